@@ -62,6 +62,14 @@ groups:
           description: 'Run `npx nestjs-ratchet diagnose`, or read the log of that process. Add the missing key, or restore the access to the KMS.'
           runbook_url: 'node_modules/nestjs-ratchet/docs/operations.md#key_unavailable'
 
+      - alert: RatchetStepsChanged
+        expr: max by (ratchet_instance, name, step) (ratchet_steps_changed) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Jobs named {{ $labels.name }} are held, because their handler does not reach the recorded step "{{ $labels.step }}". They fail after 24 hours.'
+          description: 'Roll the deploy back or restore the step, and the jobs continue by themselves. Run `npx nestjs-ratchet diagnose` to see the jobs. To end a job instead, use the command `cancel`, or `abandon` to skip its undo.'
+          runbook_url: 'node_modules/nestjs-ratchet/docs/operations.md#steps_changed'
+
       - alert: RatchetHandlersHung
         expr: ratchet_executions_hung > 0
         for: 5m

@@ -3,12 +3,10 @@
  * file, and `Waker` calls it to cancel the jobs of a stopped batch.
  * Events and wakeups are sent only after the change is committed.
  */
-import { setImmediate } from 'node:timers';
 import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
 import { withTenant } from '../jobs/job-extras.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import {
-  BulkInterruptedError,
   InvalidJobFilterError,
   JobNotFailedError,
   JobNotFoundError,
@@ -30,7 +28,6 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type {
   ControlAction,
   ControlledJob,
-  ControlCursor,
   ControlStep,
   JobQuery,
   JobView,
@@ -47,7 +44,9 @@ import {
   requireNamedJobs,
   splitCancelOptions,
 } from './job-arguments.js';
+import { ChildRedrives } from './child-redrives.js';
 import type { DebounceOrder } from './debounce-order.js';
+import { addUp, type Chunk, chunksOf, type RunChunk } from './bulk-chunks.js';
 import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
 import { changeWithin, isPassed } from './transaction-option.js';
@@ -68,6 +67,8 @@ export type ControlStore = Pick<
   | 'control'
   | 'countControllable'
   | 'countWorkflows'
+  | 'failedWorkflows'
+  | 'now'
   | 'features'
 >;
 
@@ -81,6 +82,7 @@ type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing' | 'ten
  * locked after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
  */
 const MAX_TRIES = 5;
+const REDRIVE = { kind: 'redrive' } as const;
 /** A cancel in a transaction waits only this long for a count, because the app's pool may have no further connection. */
 const SECOND_CONNECTION_MS = 2_000;
 
@@ -194,6 +196,10 @@ export class JobControl {
 
   async redrive(id: string): Promise<void> {
     this.intake?.warnCannotJoin('scheduler.redrive');
+    const children = new ChildRedrives(this.store);
+    const parent = await children.workflow(id);
+    if (parent && !(await children.isKeyHeld(parent)))
+      for (const { jobs } of (await children.repairOf(parent)).batches) await this.#redriveBatch(jobs);
     const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
@@ -249,13 +255,44 @@ export class JobControl {
     const waiting =
       leavesOutWaiting(query.statuses) && !isAborted(signal) && (await this.#countWaiting(query));
     if (preview) return { ...(await this.#preview(action, query)), ...waiting };
-    const outcome = await inChunks(action.kind, signal, async (cursor) => {
+    const chunks =
+      action.kind === 'redrive' ? this.#redriveAll(query, signal) : this.#changeAll(action, query, signal);
+    return { ...(await addUp(action.kind, signal, chunks)), ...waiting };
+  }
+
+  #changeAll(action: ControlAction, query: JobQuery, signal?: AbortSignal): AsyncGenerator<Chunk> {
+    return chunksOf(async (cursor) => {
       const step = await this.store.control(action, query, cursor, signal);
       await this.debounceOrder?.check(action, step.changed);
       this.#notify(action, step.changed);
       return { ...step, changed: step.changed.length };
     });
-    return { ...outcome, ...waiting };
+  }
+
+  /** Redrives the failed children of the matching parents, and then the matching jobs. */
+  async *#redriveAll(query: JobQuery, signal: AbortSignal | undefined): AsyncGenerator<Chunk> {
+    let startedAt: Date | undefined;
+    const search = new ChildRedrives(this.store);
+    for await (const { batches, failsAgain } of search.repairsOf(query)) {
+      const chunk = { matched: 0, changed: 0, children: 0, failAgain: failsAgain ? 1 : 0 };
+      for (const { jobs } of batches) {
+        const matching = await search.countMatching(query, jobs);
+        if (matching > 0) startedAt ??= await this.store.now();
+        const changed = await this.#redriveBatch(jobs);
+        chunk.matched += Math.min(matching, changed);
+        chunk.children += Math.max(0, changed - matching);
+      }
+      yield { ...chunk, changed: chunk.matched, hasMore: true };
+    }
+    // A child that matches the filter may already have failed again, and must not be redriven a second time.
+    const until =
+      startedAt && new Date(Math.min(startedAt.getTime() + 1, Number(query.ended?.until ?? Infinity)));
+    yield* this.#changeAll(REDRIVE, until ? { ...query, ended: { ...query.ended, until } } : query, signal);
+  }
+
+  /** Returns the number of jobs that were redriven. */
+  async #redriveBatch(jobs: JobQuery): Promise<number> {
+    return (await addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs))).changed;
   }
 
   async #countWaiting(query: JobQuery): Promise<Pick<BulkOutcome, 'waitingLeftOut'>> {
@@ -291,7 +328,7 @@ export class JobControl {
     const discardChunk = this.#discarder(query, results, signal);
     if (preview) return { matched: await this.store.count(query) };
     this.intake?.warnCannotJoin('scheduler.discard');
-    return await inChunks('discard', signal, discardChunk);
+    return await addUp('discard', signal, chunksOf(discardChunk));
   }
 
   /**
@@ -316,6 +353,7 @@ export class JobControl {
     return {
       matched,
       ...(hasWorkflows && matched > 0 && (await this.store.countWorkflows?.(action.kind, query))),
+      ...(action.kind === 'redrive' && matched > 0 && (await new ChildRedrives(this.store).count(query))),
     };
   }
 
@@ -407,53 +445,6 @@ export class JobControl {
       events.emit('job_canceled', withTenant({ jobId, name, lane, running: claimSeq !== undefined }, tenant));
     }
   }
-}
-
-/** Changes the chunk of jobs at the cursor, or the first chunk. */
-type RunChunk = (
-  cursor: ControlCursor | undefined,
-) => Promise<Omit<ControlStep, 'changed'> & { readonly changed: number }>;
-
-/** Runs a bulk action chunk by chunk, and adds up the counts. */
-async function inChunks(
-  action: string,
-  signal: AbortSignal | undefined,
-  runChunk: RunChunk,
-): Promise<BulkOutcome> {
-  let matched = 0;
-  let changed = 0;
-  let leftOut = 0;
-  let superseded = 0;
-  let cursor: ControlCursor | undefined;
-  const outcome = (aborted: boolean): BulkOutcome => ({
-    matched,
-    changed,
-    ...(leftOut > 0 && { leftOut }),
-    ...(superseded > 0 && { superseded }),
-    aborted,
-  });
-  const isAbort = (error: unknown): boolean => isAborted(signal) && error === signal?.reason;
-  do {
-    if (isAborted(signal)) return outcome(true);
-    let step: Awaited<ReturnType<RunChunk>>;
-    try {
-      step = await runChunk(cursor);
-    } catch (error) {
-      if (isAbort(error)) return outcome(true);
-      // If the first request fails, there is no progress to report, so throw the original error.
-      throw cursor ? new BulkInterruptedError(action, matched, changed, { cause: error }) : error;
-    }
-    matched += step.matched;
-    changed += step.changed;
-    leftOut += step.leftOut ?? 0;
-    superseded += step.superseded ?? 0;
-    cursor = step.next;
-    if (step.failure && isAbort(step.failure.cause)) return outcome(true);
-    if (step.failure) throw new BulkInterruptedError(action, matched, changed, step.failure);
-    // Yield to the event loop between requests, so that a large action does not block the process.
-    if (cursor) await new Promise(setImmediate);
-  } while (cursor);
-  return outcome(false);
 }
 
 /** The transaction of a handler or step commits only while its job is running, so that job would run again for ever. */

@@ -362,7 +362,7 @@ export class JobScheduler {
    */
   async explain(id: string): Promise<Explanation> {
     const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
-    return await explain(this.#parts.reasons, text, this.#parts.spoolReasons);
+    return await explain(this.#parts.reasons, text, this.#parts.spoolReasons, this.#parts.store);
   }
 
   /**
@@ -568,7 +568,7 @@ export class JobScheduler {
 
   /**
    * Moves failed jobs out of the dead letter so that they run again. The jobs are due immediately, and get all their
-   * retries back.
+   * retries back. If a batch of `ctx.all` made a job fail, the failed jobs of that batch are redriven first.
    *
    * With a filter, a job stays in the dead letter if a live job holds its business key. Such a job counts as `matched`,
    * but not as `changed`.

@@ -62,6 +62,7 @@ class TenantScope implements JobScope {
     const { store, tenant } = this;
     const discard = store.discard?.bind(store);
     const cancelWithin = store.cancelWithin?.bind(store);
+    const failedWorkflows = store.failedWorkflows?.bind(store);
     // A filter that names another tenant matches no job.
     const narrow = (query: JobQuery): JobQuery =>
       (query.tenant ?? tenant) === tenant ? { ...query, tenant } : { ...query, tenant, ids: [] };
@@ -87,6 +88,8 @@ class TenantScope implements JobScope {
       control: (action, query, ...rest) => store.control(action, narrow(query), ...rest),
       countControllable: (action, query) => store.countControllable(action, narrow(query)),
       countWorkflows: async (action, query) => (await store.countWorkflows?.(action, narrow(query))) ?? {},
+      failedWorkflows: failedWorkflows && ((query, page) => failedWorkflows(narrow(query), page)),
+      now: () => store.now(),
       discard: discard && ((query, ...rest) => discard(narrow(query), ...rest)),
       cancelWithin: cancelWithin && ((query, transaction) => cancelWithin(narrow(query), transaction)),
     };

@@ -37,23 +37,27 @@ export function storedSettlement<Outcome extends Settlement>(
   writer: ValueWriter,
   settlement: Outcome,
 ): Outcome {
-  const { result, error, progress, isKeyFault } = settlement;
+  const { result, error, progress, isKeyFault, isHeld } = settlement;
   if ((result ?? error ?? progress) === undefined) return settlement;
   return {
     ...settlement,
     ...(result !== undefined && { result: writer.json('result', result) }),
-    // `explain` must be able to read the text of a key fault while keys are missing.
-    ...(error !== undefined && !isKeyFault && { error: writer.error(error) }),
+    // `explain` must be able to read the text of a key fault while keys are missing, and stores search for held jobs.
+    ...(error !== undefined && !isKeyFault && !isHeld && { error: writer.error(error) }),
     ...(progress !== undefined && { progress: writer.json('progress', progress) }),
   };
 }
 
-/** The value of a batch stays plain, because stores read the batch's id from it. It holds only that id and counts. */
+/**
+ * The value of a batch and the list of uncaught steps stay plain, because a redrive reads them without a key. They hold
+ * only an id, counts and the names of steps.
+ */
 export function storedRecord(writer: ValueWriter, record: StepRecord): StepRecord {
-  const { kind, value, error } = record;
+  const { name, kind, value, error } = record;
+  const isPlain = kind === 'batch' || name === NOTES.escaped;
   return {
     ...record,
-    ...(value !== undefined && kind !== 'batch' && { value: writer.json('step value', value) }),
+    ...(value !== undefined && !isPlain && { value: writer.json('step value', value) }),
     ...(error !== undefined && { error: writer.error(error) }),
   };
 }

@@ -47,6 +47,7 @@ export const STORE_TREATMENTS = {
     control: 'has no values',
     countControllable: 'has no values',
     countWorkflows: 'has no values',
+    failedWorkflows: 'has no values',
     discard: 'has no values',
     addTags: 'has no values',
     declareScopes: 'has no values',

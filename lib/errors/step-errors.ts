@@ -31,6 +31,19 @@ export class InvalidStepError extends RatchetError {
 }
 
 /**
+ * Says why a name is invalid that two methods of `ctx` have used. The advice renames the second call, because the job
+ * has recorded the first, and would not fit the code if that call were renamed.
+ */
+export function usedTwice(name: string, firstMethod: string, method: string): string {
+  const shown = JSON.stringify(name);
+  return firstMethod === method
+    ? `cannot be used twice in one job, but an earlier ctx.${method}(${shown}) has used it. ` +
+        'Give the later call another name. In a loop, add the index or an id to the name.'
+    : `cannot be used twice in one job, but ctx.${firstMethod}(${shown}) has used it before ctx.${method}(${shown}). ` +
+        `Give the call of ctx.${method} another name.`;
+}
+
+/**
  * A step has no retries left. `error.step` names the step, and `error.failure` describes its error.
  * Fix the cause, and redrive the job. See docs/steps.md#retries.
  *
@@ -106,11 +119,11 @@ export class BatchFailedError extends RatchetError {
       `BATCH_FAILED: ${step === undefined ? '' : `step ${showValue(step)}: `}In batch ${batchId}, ` +
         `${counts.failed} of ` +
         `${counted(counts.total, 'job')} failed and ${counts.canceled} ${counts.canceled === 1 ? 'was' : 'were'} ` +
-        'canceled. Call redrive({ batchId }) to run the failed jobs again.' +
-        (step === undefined
-          ? ''
-          : ' Then redrive this job to let it continue. However, if steps of this job were undone, ' +
-            'redrive only this job, which enqueues the batch again.'),
+        `canceled. ${
+          step === undefined
+            ? 'Call redrive({ batchId }) to run the failed jobs again.'
+            : 'Fix the cause, and then call explain for this job to see what a redrive would do.'
+        }`,
     );
   }
 }
@@ -128,8 +141,8 @@ export class BatchNotFoundError extends RatchetError {
 }
 
 /**
- * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step, and redrive
- * the job. See docs/steps.md#changing-a-handler.
+ * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step. A held job
+ * then continues by itself, and a failed job needs a redrive. See docs/steps.md#changing-a-handler.
  *
  * No new step was run, and no step is undone.
  */
@@ -146,14 +159,45 @@ export class StepsChangedError extends RatchetError {
     /** The handler's first call that has no record, such as `ctx.step("mail")`. */
     newCall?: string,
   ) {
-    super(
-      `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step)}. ` +
-        (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
-        " inside if (await ctx.changed('…')). If the recorded step was renamed or removed, restore it. " +
-        'Then redrive the job.' +
-        (waitedMs ? ` ${slowBranchMend(waitedMs)}.` : ''),
-    );
+    super(describeChange({ owner, step, how, waitedMs, newCall }, 'Then redrive the job.'));
   }
+}
+
+/** The arguments of `StepsChangedError`. */
+export interface StepsChange {
+  readonly owner: string;
+  readonly step: string;
+  readonly how: string;
+  readonly waitedMs?: number | undefined;
+  readonly newCall?: string | undefined;
+}
+
+function describeChange({ owner, step, how, waitedMs, newCall }: StepsChange, nextSentence: string): string {
+  return (
+    `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. ` +
+    (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
+    ` inside if (await ctx.changed('…')). If the recorded step was renamed or removed, restore it. ${nextSentence}` +
+    (waitedMs ? ` ${slowBranchMend(waitedMs)}.` : '')
+  );
+}
+
+/** The longest name of a step fits, even if each of its 200 characters is escaped. */
+const MAX_SHOWN_STEP_LENGTH = 1_202;
+
+/**
+ * A job is held if it is postponed with an error that starts with this text. The stores search for the text, because no
+ * column holds the cause. It is a stored encoding, and must not change.
+ */
+export const HELD_PREFIX = 'StepsChangedError: STEPS_CHANGED: ';
+
+/** Returns the error to store for a held job. It contains no value of the job, only the names of code and steps. */
+export const heldText = (change: StepsChange): string =>
+  `StepsChangedError: ${describeChange(change, 'The job then continues by itself.')}`;
+
+/** Returns the name of the step from a text of `heldText`. Returns an empty string if `limits.errorBytes` has cut it. */
+export function heldStepIn(errorText: string): string {
+  const [, step = '""'] = / the recorded step ("(?:[^"\\]|\\.)*")\. /.exec(errorText) ?? [];
+  return JSON.parse(step) as string;
 }
 
 /**

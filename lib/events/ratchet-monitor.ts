@@ -19,6 +19,18 @@ export interface StuckJob {
   readonly schedule?: string;
 }
 
+/**
+ * A job that a node has held, because the node's code does not fit the job's recorded steps.
+ *
+ * @inline
+ */
+export interface ChangedSteps {
+  readonly jobId: string;
+  readonly name: string;
+  /** The recorded step that the handler did not reach. */
+  readonly step: string;
+}
+
 /** The state of the spool in one process. */
 export interface SpoolStatus {
   /** True while new jobs go to the spool, because the database is unavailable. */
@@ -225,6 +237,8 @@ export interface RatchetSnapshot {
   readonly isHung?: boolean;
   /** The running jobs that may hang. Absent if there are none. */
   readonly stuck?: readonly StuckJob[];
+  /** One job of each name that this node has held because of changed steps, until the last of them is due. Absent if there are none. */
+  readonly changedSteps?: readonly ChangedSteps[];
   /** The features that this process uses, and that older nodes lack. Absent if there are none. */
   readonly waitingFeatures?: readonly WaitingFeature[];
   /** The state of encryption in this process. Absent without the module option `encryption`. */

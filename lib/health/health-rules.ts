@@ -110,6 +110,10 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         `${minutesOrSeconds(sinceMs)} by ${handlers.join(', ')}.${abortedNote}`,
     );
   }
+  for (const { name, step } of snapshot.changedSteps ?? [])
+    found.push(
+      `This node has held jobs named "${name}", because its code does not fit their step "${step}".`,
+    );
   for (const { lane, count, handlers, sinceMs, stopped } of snapshot.hung ?? []) {
     const slots = lanes.find((candidate) => candidate.lane === lane)?.slots ?? snapshot.slots ?? count;
     found.push(

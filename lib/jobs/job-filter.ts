@@ -139,6 +139,16 @@ export interface WorkflowCounts {
    * their key is live or has succeeded.
    */
   readonly superseded?: number;
+  /**
+   * For `redrive`: the number of failed jobs that do not match the filter, but are redriven because their batch made a
+   * matching parent fail.
+   */
+  readonly children?: number;
+  /**
+   * For `redrive`: the number of matching parents that will fail again, because their batch cannot succeed. That happens
+   * if jobs of the batch were canceled, as with `onFailure: 'failFast'`.
+   */
+  readonly failAgain?: number;
 }
 
 /** The result of a preview. */
@@ -150,7 +160,7 @@ export interface BulkPreview extends WorkflowCounts {
 }
 
 /** The result of an action on all jobs that match a filter. */
-export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
+export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut' | 'children' | 'failAgain'> {
   /** The number of jobs that match the filter and have a status that the action applies to. */
   readonly matched: number;
   /**

@@ -13,6 +13,9 @@ import { isUnrecoverable } from './retry-policy.js';
  */
 export const MAX_OUTAGE_MS = 86_400_000;
 
+/** A job whose code does not fit its recorded steps occupies a slot for seconds in each replay, so it is replayed rarely. */
+export const HOLD_PACE = { firstMs: 60_000, maxMs: 3_600_000 } as const;
+
 /**
  * When a job is snoozed because the database or the app's database client failed, the stored error starts with this
  * text. `explain` searches for it, because no column holds the cause. The text is a stored encoding, and must not change.

@@ -5,7 +5,7 @@
  */
 import { listedDelayMs, retryDelayMs } from '../support/timing/retry.js';
 import type { ResolvedBackoff } from './backoff.js';
-import { MAX_OUTAGE_MS, MIN_BACKOFF_MS, type Outage, outageDelayMs } from './outage.js';
+import { HOLD_PACE, MAX_OUTAGE_MS, MIN_BACKOFF_MS, type Outage, outageDelayMs } from './outage.js';
 
 /** A cause that lies with Ratchet's own database or encryption keys, and not with the handler. */
 export type Trouble =
@@ -23,7 +23,9 @@ export type Cause =
   | Trouble
   | { readonly kind: 'error' | 'timeout' }
   | { readonly kind: 'retryAfter'; readonly outage: Outage }
-  /** Every retry would fail in the same way, as after changed steps. */
+  /** The handler's code does not fit the job's recorded steps, and the job may wait for code that does. */
+  | { readonly kind: 'changedSteps' }
+  /** Every retry would fail in the same way, as after a failed step. */
   | { readonly kind: 'permanent' };
 
 export interface Facts {
@@ -57,7 +59,7 @@ export interface Verdict {
   readonly isOutage: boolean;
 }
 
-const OUTAGES: readonly Cause['kind'][] = ['retryAfter', 'databaseDown', 'unconfirmed'];
+const OUTAGES: readonly Cause['kind'][] = ['retryAfter', 'databaseDown', 'unconfirmed', 'changedSteps'];
 const MIN_PAUSE_MS = 5_000;
 export const MAX_PAUSE_MS = 60_000;
 const AFTER_UNCONFIRMED = { firstMs: 500, maxMs: MAX_PAUSE_MS, jitter: 0 };
@@ -71,8 +73,10 @@ const MAX_LOCKED_TRIES = 240;
 
 export function verdictOn(cause: Cause, facts: Facts): Verdict {
   const isOutage = facts.isBreakerOpen || OUTAGES.includes(cause.kind);
-  if (cause.kind === 'permanent')
-    return { delayMs: undefined, usesRetry: true, reason: cause.kind, isOutage };
+  if (cause.kind === 'permanent' || cause.kind === 'changedSteps') {
+    const delayMs = cause.kind === 'changedSteps' ? holdDelayMs(facts.outageMs) : undefined;
+    return { delayMs, usesRetry: delayMs === undefined, reason: cause.kind, isOutage };
+  }
   const excusedMs = excusedDelayMs(cause, facts);
   if (excusedMs !== undefined) return { delayMs: excusedMs, usesRetry: false, reason: cause.kind, isOutage };
   const trialMs = facts.isBreakerOpen ? trialDelayMs(facts) : undefined;
@@ -81,6 +85,12 @@ export function verdictOn(cause: Cause, facts: Facts): Verdict {
   return delayMs === undefined || delayMs < facts.deadlineMs
     ? { delayMs, usesRetry: true, reason: 'policy', isOutage }
     : { delayMs: undefined, usesRetry: true, reason: 'deadline', isOutage };
+}
+
+/** Each delay is as long as all earlier ones plus the first, so the delays double. The last one ends with the day. */
+function holdDelayMs(heldMs: number): number | undefined {
+  const delayMs = Math.min(HOLD_PACE.firstMs + heldMs, HOLD_PACE.maxMs, MAX_OUTAGE_MS - heldMs);
+  return delayMs > 0 ? Math.ceil(delayMs) : undefined;
 }
 
 /** Returns the delay if the cause itself excuses the failure, and otherwise undefined. */

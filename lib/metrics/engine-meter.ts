@@ -155,6 +155,10 @@ export class EngineMeter implements JobMeter {
     for (const bucket of node.buckets) running.of(this.#lane(bucket.lane).label).value += bucket.running;
     for (const { lane } of node.stuck ?? []) stuck.of(this.#lane(lane).label).value += 1;
     for (const { lane } of node.blocked ?? []) blocked.of(this.#lane(lane).label).value = 1;
+    const { changedSteps } = this.instruments;
+    changedSteps.reset(node.changedSteps !== undefined);
+    for (const { name, step } of node.changedSteps?.slice(0, this.bounds.maxNames) ?? [])
+      changedSteps.of(name, step).value = 1;
     slots.set(node.slots);
     heartbeat.set(seconds(node.heartbeat?.acknowledgedAgeMs));
     grace.set(seconds(node.heartbeat?.graceMs));

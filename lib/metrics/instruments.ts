@@ -161,6 +161,11 @@ export function makeInstruments() {
       help: 'Number of jobs that run with no timeout or progress for an hour, or whose schedule has skipped 3 runs in a row.',
       labels: ['lane'],
     }),
+    changedSteps: new Gauge({
+      name: 'ratchet.steps.changed',
+      help: 'Is 1 from when this node holds a job whose recorded step its code does not reach, until that job is due again.',
+      labels: ['name', 'step'],
+    }),
     slots: new Gauge({
       name: 'ratchet.slots',
       help: 'Maximum number of handlers that this node may run at once.',

@@ -323,6 +323,14 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `false`, or `true` with `defaults: '0.4'`
    */
   cancelSuperseded?: boolean | undefined;
+  /**
+   * Whether a job waits up to 24 hours for code that fits its recorded steps, instead of failing with `STEPS_CHANGED`.
+   *
+   * The test kit ignores this option, and fails such a job at once.
+   *
+   * @defaultValue `false`, or `true` with `defaults: '0.4'`
+   */
+  holdChangedSteps?: boolean | undefined;
   /** Sets which calls join an open transaction that was not passed to them. A call opts out with `transaction: false`. */
   joinTransactions?:
     | {

@@ -336,6 +336,7 @@ function readEngine(
     permitGraceMs: reader.duration('permitGrace', DEFAULTS.permitGrace, 0, '1d'),
     ...(reader.flag('limitHungHandlers', defaults.limitHungHandlers) && { limitHungHandlers: true }),
     ...(reader.flag('cancelSuperseded', defaults.cancelSuperseded) && { cancelSuperseded: true }),
+    ...(reader.flag('holdChangedSteps', defaults.holdChangedSteps) && { holdChangedSteps: true }),
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
     keepLogs: reader.flag('keepLogs', DEFAULTS.keepLogs),
     context: readContext(reader),

@@ -33,6 +33,7 @@ export const DEFAULTS = Object.freeze({
   idempotencyExpiry: '24h',
   strictIdempotencyKeys: false,
   cancelSuperseded: false,
+  holdChangedSteps: false,
   joinTransactions: Object.freeze({ handlers: false, actions: false }),
   intake: Object.freeze({ bufferedJobs: 10_000, bufferedBytes: 16_000_000 }),
   spool: Object.freeze({ after: '1s', timeout: '5s' }),
@@ -78,7 +79,7 @@ const DEFAULTS_0_3 = {
  */
 export const VERSIONED_DEFAULTS = {
   '0.3': DEFAULTS_0_3,
-  '0.4': { ...DEFAULTS_0_3, limitHungHandlers: true, cancelSuperseded: true },
+  '0.4': { ...DEFAULTS_0_3, limitHungHandlers: true, cancelSuperseded: true, holdChangedSteps: true },
 } as const;
 
 export type DefaultsVersion = keyof typeof VERSIONED_DEFAULTS;

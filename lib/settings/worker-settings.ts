@@ -55,6 +55,8 @@ export interface WorkerSettings {
   readonly limitHungHandlers?: boolean | undefined;
   /** The module option `cancelSuperseded`. */
   readonly cancelSuperseded?: boolean | undefined;
+  /** The module option `holdChangedSteps`. */
+  readonly holdChangedSteps?: boolean | undefined;
   /** The names of the limits that have numbers in the module option `overrides`. */
   readonly overriddenLimits?: readonly string[];
   /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */

@@ -20,6 +20,7 @@ export const OWNERS: ReadonlyMap<PropertyKey, 'jobs' | 'queue' | 'nodes'> = new 
     restoredIds: 'jobs',
     cancelWithin: 'jobs',
     holdersWithin: 'jobs',
+    failedWorkflows: 'jobs',
     addTags: 'jobs',
     declareScopes: 'jobs',
     removeTenant: 'jobs',

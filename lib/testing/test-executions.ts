@@ -245,7 +245,8 @@ export class TestExecutions {
     const executor = new Executor({
       breakers: this.#breakers,
       schedules: this.parts.schedules,
-      settings,
+      // A test must show changed steps at once, instead of leaving a job that is held.
+      settings: { ...settings, holdChangedSteps: false },
       handlers: thrown.handlers,
       clock,
       children,

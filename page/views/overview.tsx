@@ -43,6 +43,7 @@ const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
   ],
   [linkTo('lanes')]: ['lane_paused', 'lane_unserved', 'lane_fallback', 'priority_disabled', 'backlog_old'],
   [linkTo('jobs', { status: 'running' })]: ['lane_blocked', 'job_stuck'],
+  [linkTo('jobs', { status: 'pending' })]: ['steps_changed'],
   [linkTo('schedules')]: ['schedule_broken', 'schedule_disputed'],
   [linkTo('dead-letter')]: ['jobs_failed', 'undo_owed'],
 };

@@ -16,6 +16,8 @@ import type {
 import { leavesOutWaiting, statusesFor } from '../../jobs/job-status.js';
 import { defineSignal } from '../../jobs/steps.js';
 import { readActionFilter } from '../../client/job-arguments.js';
+import { ChildRedrives, type WorkflowStore } from '../../client/child-redrives.js';
+import { forecastRedrive } from '../../client/reasons/redrive-reasons.js';
 import type { JobScheduler } from '../../client/job-scheduler.js';
 import { mayReorder, REORDER_ADVICE } from '../../client/debounce-order.js';
 import type { RatchetBuckets } from '../../client/ratchet-buckets.js';
@@ -46,7 +48,7 @@ export interface Services {
   readonly statistics: RatchetStatistics;
   /** Absent if the store does not support steps. */
   readonly steps: AwaitedSignals | undefined;
-  readonly store: Pick<JobRecords, 'countWorkflows' | 'find'>;
+  readonly store: WorkflowStore & Pick<JobRecords, 'find'>;
   readonly reasons: Pick<ReasonStore, 'job'> | undefined;
   /** The name of the instance that the services belong to. Undefined for the default instance. */
   readonly instance?: string | undefined;
@@ -202,6 +204,7 @@ export async function previewAction(
     : {
         matched: count,
         ...(await countWorkflows(services, action)),
+        ...(await countChildren(services, action)),
         ...(await estimateWaiting(services, action)),
       };
   const jobs = Math.max(0, found.matched - (found.leftOut ?? 0));
@@ -251,6 +254,10 @@ async function countWorkflows(
   return await store.countWorkflows?.(kind, readActionFilter(kind, kind, filter));
 }
 
+async function countChildren({ store }: Services, { kind, filter }: BulkAction): Promise<WorkflowCounts> {
+  return kind === 'redrive' ? await new ChildRedrives(store).count(readActionFilter(kind, kind, filter)) : {};
+}
+
 /**
  * Performs an action and describes the result.
  *
@@ -271,6 +278,8 @@ export async function performAction(
       leftOut = 0,
       superseded,
       waitingLeftOut,
+      children,
+      failAgain,
     } = (await actOnFilter(services, action, { signal })) as BulkOutcome;
     const why = LEFT_OUT_REASONS[action.kind] ?? 'whose status changed in the meantime';
     const others = matched - changed - leftOut;
@@ -278,14 +287,15 @@ export async function performAction(
       (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') +
       leftOutNote('Left out', action.kind, { leftOut, superseded }) +
       waitingNote(waitingLeftOut) +
-      startOverNote(workflows?.startOver);
+      startOverNote(workflows?.startOver) +
+      childrenNote('Also redrove', 'will', { children, failAgain });
     return {
       sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + notes,
       matched,
       changed,
       ...(leftOut > 0 && { leftOut }),
       ...(superseded && { superseded }),
-      ...(waitingLeftOut && { waitingLeftOut }),
+      ...defined({ waitingLeftOut, children, failAgain }),
     };
   }
   // Query how the action affects jobs with steps before performing it. If this query ran afterwards and failed, a
@@ -316,7 +326,7 @@ export function interruptedSentence(action: Action, changed: number): string {
  * Describes what a bulk redrive or cancel would do to jobs with steps. There is one sentence for each count that is not
  * 0, and each sentence starts with a space.
  */
-function workflowNotes(kind: JobActionKind, { startOver, toUndo, ...skipped }: WorkflowCounts): string {
+function workflowNotes(kind: JobActionKind, { startOver, toUndo, ...others }: WorkflowCounts): string {
   const note = (count: number | undefined, effect: string): string =>
     count ? ` ${counted(count, 'workflow')} would ${effect}.` : '';
   return (
@@ -327,7 +337,17 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, ...skipped }: W
         ? 'continue an undo that failed'
         : 'be undone. This number includes running child jobs',
     ) +
-    leftOutNote('Would leave out', kind, skipped)
+    childrenNote('Would first redrive', 'would', others) +
+    leftOutNote('Would leave out', kind, others)
+  );
+}
+
+function childrenNote(verb: string, future: string, { children, failAgain }: WorkflowCounts): string {
+  return (
+    (children ? ` ${verb} ${counted(children, 'failed child job')} of these jobs.` : '') +
+    (failAgain
+      ? ` ${counted(failAgain, 'workflow')} ${future} fail again, because a batch has jobs that a redrive cannot repair, such as canceled jobs.`
+      : '')
   );
 }
 
@@ -368,7 +388,7 @@ async function sideEffectsOf(
     if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE[move.kind]}` };
   }
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
-  const { leftOut, superseded, startOver } =
+  const { leftOut, superseded } =
     (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
   if (superseded) {
     const note =
@@ -380,7 +400,7 @@ async function sideEffectsOf(
     return {
       note: " The job's parent was undone and enqueues a new batch when it is redriven, so this work may be done twice.",
     };
-  return { note: startOver ? ' The job was undone, so it will start over from its first undone step.' : '' };
+  return { note: (await forecastRedrive(services.store, action.id)).ownEffect };
 }
 
 /**

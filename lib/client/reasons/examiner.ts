@@ -18,6 +18,8 @@ import { jobFindings } from './job-findings.js';
 import { keptFindings } from './kept-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
+import { forecastRedrive } from './redrive-reasons.js';
+import type { WorkflowStore } from '../child-redrives.js';
 import { withCancelReason } from './step-reasons.js';
 import { findBlockingWaits } from '../../store/findings/blocking-waits.js';
 import { runbookOf } from '../../store/findings/finding.js';
@@ -45,15 +47,24 @@ interface SpoolSource {
   findings(): Promise<readonly FindingDraft[]>;
 }
 
+/** @param jobs - Without this store, the advice for a failed job does not say what a redrive would do. */
 export async function explain(
   store: ReasonStore,
   id: string,
   spool?: SpoolSource | null,
+  jobs?: WorkflowStore,
 ): Promise<Explanation> {
-  if (spool) return await spool.explain(id, () => explain(store, id));
+  if (spool) return await spool.explain(id, () => explain(store, id, undefined, jobs));
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
   if (!facts) return { id, ...withMend(NOT_FOUND) };
-  const because = withExpiry(withCancelReason(withSpoolEntry(reasonFor(facts), facts), facts), facts);
+  const redrive =
+    jobs && facts.job.status === 'failed'
+      ? await forecastRedrive(jobs, facts.job.id, facts.owesUndo)
+      : undefined;
+  const because = withExpiry(
+    withCancelReason(withSpoolEntry(reasonFor(facts, redrive), facts), facts),
+    facts,
+  );
   return defined({ id: facts.job.id, status: facts.job.status, tenant: facts.tenant, ...withMend(because) });
 }
 

@@ -88,6 +88,10 @@ export interface ReasonData extends ObstacleData {
     undoFailed?: true;
     /** Set if the job has compensations that have not run. */
     undoOwed?: true;
+    /** The failed job above this job of a batch. Redrive that job instead, because its redrive covers this job. */
+    failedParentId?: string | undefined;
+    /** Set if a batch would fail again after the advised redrive, for example because some of its jobs were canceled. */
+    failsAgain?: true | undefined;
   };
   /** `error` is set if the handler called `ctx.cancel`, and holds the reason. */
   canceled: End & { error?: string | undefined };
@@ -145,6 +149,11 @@ export interface ReasonData extends ObstacleData {
    * first of these consecutive delays, if the store knows it.
    */
   key_unavailable: Delay & { error: string; since?: Date | undefined };
+  /**
+   * The job is held, because its handler does not reach the recorded `step`. The job fails 24 hours after `since`. See the
+   * option `holdChangedSteps`.
+   */
+  steps_changed: Delay & { step: string; error: string; since?: Date | undefined };
   /** `debounceKey` is set if the job is debounced, so that further calls with this key are merged into it. */
   not_due: Delay & { debounceKey?: string };
   /**

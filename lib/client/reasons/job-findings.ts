@@ -2,6 +2,7 @@
  * Produces the findings of `diagnose` about jobs, lanes and schedules. Called by examiner.ts.
  * Waiting jobs are checked with the same rules that `explain` uses for a single job, so the two always agree.
  */
+import { heldStepIn } from '../../errors/step-errors.js';
 import { counted } from '../../errors/wording.js';
 import {
   type ClusterFacts,
@@ -18,6 +19,7 @@ import { limitFindings } from './limit-reasons.js';
 import { asPositional, command, START_A_WORKER } from '../../store/findings/fixes.js';
 import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
+import { repairHeld } from './step-reasons.js';
 import {
   firstLine,
   jobsCounted,
@@ -35,6 +37,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
   yield* limitFindings(facts);
   yield* cycleFindings(facts);
+  yield* heldFindings(facts);
   yield* undoFindings(facts);
   if (failed.length > 0) {
     const count = sum(failed.map((group) => group.count));
@@ -74,6 +77,23 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
       sentence: `Too many lanes have waiting jobs to check them all. Lanes whose names sort after ${quoted(cutAfterLane)} were not checked.`,
       fix: `To check a job in one of those lanes, run ${command('explain', 'ID')}.`,
       data: { check: 'jobs', cutAfterLane },
+    };
+  }
+}
+
+/** Yields one finding for each job name. The steps of a loop have different names, so the finding names the first. */
+function* heldFindings({ heldJobs = [] }: JobsFacts): Iterable<FindingDraft> {
+  for (const [name, jobs] of groupBy(heldJobs, (job) => job.name)) {
+    const [{ id: exampleId, error } = { id: 'ID', error: '' }] = jobs;
+    const step = heldStepIn(error);
+    yield {
+      code: 'steps_changed',
+      severity: 'critical',
+      sentence:
+        `At least ${counted(jobs.length, 'job')} named ${quoted(name)} ${jobs.length === 1 ? 'is' : 'are'} held, because the handler does not fit the recorded steps. ` +
+        `Job ${exampleId} has recorded step ${quoted(step)}, which the handler does not reach. A job fails after it has been held for 24 hours.`,
+      fix: repairHeld(exampleId),
+      data: { name, step, count: jobs.length, exampleId },
     };
   }
 }

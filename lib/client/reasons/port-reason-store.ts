@@ -53,7 +53,11 @@ export class PortReasonStore extends ReasonStore {
         expiresInMs: own?.expiresInMs,
         tenant: tenantOf(job.metadata),
       }),
-      ...defined({ owesUndo: own?.owesUndo, steps: earlySignal && { records: [], earlySignal } }),
+      ...defined({
+        isUndone: own?.isUndone,
+        owesUndo: own?.owesUndo,
+        steps: earlySignal && { records: [], earlySignal },
+      }),
       lastExecution,
       cycle: waitGraph && (await findCycleOf(waitGraph, job)),
       cluster: { nodes: await nodes(job, now), pausedLanes, lastHandlers: [] },

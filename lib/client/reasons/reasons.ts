@@ -48,7 +48,8 @@ import {
   sum,
   versionOn,
 } from './nodes.js';
-import { beingUndone, hasFailedUndo, heldAtStep } from './step-reasons.js';
+import type { RedriveForecast } from './redrive-reasons.js';
+import { beingUndone, changedSteps, hasFailedUndo, heldAtStep } from './step-reasons.js';
 import {
   errorSuffix,
   firstLine,
@@ -62,7 +63,7 @@ import {
 import { shownKey } from '../../jobs/permits.js';
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
-type JobCase = Candidates & JobFacts;
+type JobCase = Candidates & JobFacts & { readonly redrive: RedriveForecast | undefined };
 export type Obstacle = Because<keyof ObstacleData> & { readonly fix: string };
 
 /**
@@ -86,8 +87,8 @@ const REASONS: readonly ((context: JobCase) => Because | undefined)[] = [
   isolated,
 ];
 
-export function reasonFor(facts: JobFacts): Because {
-  const context = { ...facts, ...candidatesFor(facts.job, facts.cluster) };
+export function reasonFor(facts: JobFacts, redrive?: RedriveForecast): Because {
+  const context = { ...facts, redrive, ...candidatesFor(facts.job, facts.cluster) };
   const because = withCycle(firstOf(REASONS, context) ?? queued(context), facts);
   return facts.job.undoing ? beingUndone(facts, because) : because;
 }
@@ -115,7 +116,7 @@ export const NOT_FOUND: Because = {
   fix: 'Check the id, and check that you are using the right database and schema.',
 };
 
-function ended({ job, now, isUndone, owesUndo }: JobCase): Because | undefined {
+function ended({ job, now, isUndone, owesUndo, redrive }: JobCase): Because | undefined {
   const { id, status, endedAt, node, executions, error, failures, crashes } = job;
   if (!endedAt) return undefined;
   const end = { endedAt, node, executions };
@@ -142,8 +143,10 @@ function ended({ job, now, isUndone, owesUndo }: JobCase): Because | undefined {
     sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${capped}${undone}`,
     fix:
       decryptionFix(id, error) ??
-      `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}${manualEntry(error)}`,
+      `Fix the cause, then run ${command('redrive', redrive?.failedParentId ?? id)}.${redrive?.effect ?? ''}${manualEntry(error)}`,
     ...failure,
+    failedParentId: redrive?.failedParentId,
+    failsAgain: redrive?.failsAgain || undefined,
   };
 }
 
@@ -265,6 +268,8 @@ function delayed(context: JobCase): Because | undefined {
   const but = obstacle ? `, but ${obstacle.sentence.replace(/^./, (first) => first.toLowerCase())}` : '.';
   const due = `is due in ${roundedDuration(dueInMs)}, at ${isoText(dueAt)}${but}`;
   const delay = { fix: obstacle?.fix, dueAt, dueInMs, obstacle: obstacle?.reason };
+  const held = changedSteps(context, delay, due);
+  if (held) return held;
   switch (lastExecution?.outcome) {
     case 'retried':
       return {

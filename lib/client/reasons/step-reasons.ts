@@ -2,10 +2,11 @@
  * Explains the state of a job with steps: what its handler is waiting for, or how far its compensations have got.
  * Called by reasons.ts. A job may wait for any length of time, so this file reports no problems to `diagnose`.
  */
-import { isFailedUndo } from '../../errors/step-errors.js';
+import { HELD_PREFIX, heldStepIn, isFailedUndo } from '../../errors/step-errors.js';
 import { counted } from '../../errors/wording.js';
 import { cancelReasonOf, supersededReasonOf } from '../../jobs/cancel-reason.js';
 import { isoText } from '../../jobs/json-writer.js';
+import { MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
 import type { StepWait } from '../../store/jobs/job-control.js';
 import { type JobFacts, MAX_COUNTED } from '../../store/operations/reason-store.js';
@@ -142,6 +143,43 @@ function sleeping(facts: JobFacts, waits: readonly StepWait[], [timer]: readonly
   const { until, words } = timeOf(facts, timer);
   const sentence = `The job is sleeping at step ${quoted(step)} and will continue ${words}.`;
   return { reason: 'sleeping', sentence, step, since: recordOf(facts, timer)?.beganAt, waits, until };
+}
+
+/**
+ * Explains a postponed job that is held because its handler does not fit its recorded steps.
+ *
+ * @param due - Completes the sentence "The job …" with the time of the next replay.
+ */
+export function changedSteps(
+  { job: { id, name, error, undoing }, outageAt: since, lastExecution, now }: JobFacts,
+  delay: Pick<Because<'steps_changed'>, 'fix' | 'dueAt' | 'dueInMs' | 'obstacle'>,
+  due: string,
+): Because | undefined {
+  if (!(since ?? lastExecution?.error) || !error?.startsWith(HELD_PREFIX)) return undefined;
+  const step = heldStepIn(error);
+  const left = since ? `in ${roundedDuration(MAX_OUTAGE_MS - msBetween(since, now))}` : 'after 24 hours';
+  return {
+    reason: 'steps_changed',
+    sentence:
+      `The job is held, because the handler of job ${quoted(name)} does not fit its recorded step ${quoted(step)}. ` +
+      `This uses no retry, but the job fails ${left} unless the code fits by then. The job ${due}`,
+    ...delay,
+    fix: delay.fix ?? repairHeld(id, undoing),
+    step,
+    error,
+    since,
+  };
+}
+
+export function repairHeld(id: string, isUndoing = false): string {
+  return (
+    'Roll the deploy back, or restore the step and guard new steps with `ctx.changed`. The job then continues by itself, ' +
+    `or at once with ${command('run-now', id)}. ` +
+    (isUndoing
+      ? ''
+      : `To end the job instead, run ${command('cancel', id)}. Its undo then waits for code that fits. `) +
+    `To end the job without ${isUndoing ? 'the rest of its' : 'an'} undo, run ${command('abandon', id)}.`
+  );
 }
 
 /**

@@ -30,6 +30,7 @@ export const FINDING_CODES = [
   'lane_blocked',
   'no_handler',
   'version_too_new',
+  'steps_changed',
   'feature_waiting',
   'encryption_waiting',
   'encryption_partial',

@@ -76,6 +76,17 @@ export class DefinitionTags {
         }
         return counts;
       },
+      failedWorkflows: async (query, request) => {
+        const { workflows = [], next } = { ...(await jobs.failedWorkflows?.(query, request)) };
+        const all = [...workflows];
+        for await (const page of next ? [] : this.#untaggedMatches(narrowedTo(ACTS_ON.redrive, query))) {
+          const ids = page.map(({ id }) => id);
+          all.push(
+            ...((await jobs.failedWorkflows?.({ ids }, { ...request, after: undefined }))?.workflows ?? []),
+          );
+        }
+        return { workflows: all, next };
+      },
       control: async (action, query, cursor, signal) => {
         if (!cursor) await this.#addToMatching(narrowedTo(ACTS_ON[action.kind], query), signal);
         return await jobs.control(action, query, cursor);

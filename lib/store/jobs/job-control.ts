@@ -2,9 +2,11 @@
  * Declares the queries, actions and results of `JobRecords`, which `client/` uses to read and change jobs. `JobStore`
  * uses the same types.
  */
+import type { BatchProgress } from '../../jobs/batches.js';
 import type { ShownAttributes } from '../../jobs/job-attributes.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/priority.js';
+import type { StepRecord } from '../steps/step-store.js';
 
 /** A job as the store returns it. The job may be live, in the history or in the dead letter. */
 export interface JobView extends ShownAttributes {
@@ -327,6 +329,39 @@ export interface ControlStep {
    * call that fails before it changes anything rejects instead.
    */
   readonly failure?: { readonly cause: unknown };
+}
+
+/**
+ * A failed job that has steps.
+ *
+ * @inline
+ */
+export interface FailedWorkflow {
+  readonly id: string;
+  /** The key as it is stored. */
+  readonly businessKey?: string | undefined;
+  /** All records of the job. Only batches and the note `@escaped` need their `value`. */
+  readonly records: readonly Pick<StepRecord, 'name' | 'no' | 'kind' | 'state' | 'value'>[];
+  /**
+   * The current state of each batch whose record has failed. `maxFailures` is -1 if the batch was stopped before all of
+   * its jobs were enqueued, because that batch can never succeed.
+   */
+  readonly batches: readonly (BatchProgress & { readonly maxFailures?: number | undefined })[];
+}
+
+/** @inline */
+export interface WorkflowPage {
+  /** The `next` of the previous page. */
+  readonly after?: string | undefined;
+  /** If true, only the jobs are listed that have the record of a failed batch. */
+  readonly onlyParents?: boolean | undefined;
+}
+
+/** @inline */
+export interface FailedWorkflows {
+  readonly workflows: readonly FailedWorkflow[];
+  /** Undefined on the last page. An earlier page can be empty. */
+  readonly next: string | undefined;
 }
 
 /** The result of one call of `JobRecords.discard`. */

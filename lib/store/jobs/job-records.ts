@@ -13,11 +13,13 @@ import type {
   DiscardStep,
   EndedAnswer,
   ExecutionView,
+  FailedWorkflows,
   FoundJobs,
   JobQuery,
   JobView,
   PageRequest,
   Redriven,
+  WorkflowPage,
 } from './job-control.js';
 import type { LogLimits, StoredLogLine } from './job-logs.js';
 import type { Inserted, NewJob } from './new-job.js';
@@ -120,6 +122,11 @@ export interface JobRecords<Tx = unknown> {
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
   /** Counts how the action would affect the matching jobs that have steps. */
   countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
+  /**
+   * Lists the next few hundred failed jobs that match and have steps, in the order of their ids. Without this method, the
+   * redrive of a parent leaves its failed children alone, and `explain` does not say what a redrive would do.
+   */
+  failedWorkflows?(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows>;
   /**
    * Deletes the next few hundred ended jobs that match, each with its payload, executions, steps, logs and failure jobs.
    * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must

@@ -78,6 +78,8 @@ export const MAX_CHECKED_FOR_PLAIN = 5_000;
 /** These two numbers bound the search for `JobsFacts.owedUndos`. */
 export const MAX_CHECKED_FAILURES = 5_000;
 export const MAX_CHECKED_WORKFLOWS = 200;
+/** This number bounds the search for `JobsFacts.heldJobs`. */
+export const MAX_CHECKED_DELAYED = 20_000;
 /** This number bounds the search for `StepFacts.earlySignal`. */
 export const MAX_CHECKED_SIGNALS = 20;
 
@@ -108,7 +110,7 @@ export interface JobFacts {
   readonly debounceKey?: string | undefined;
   /** Only set for a live debounced job. True if another job of its key is pending or paused. */
   readonly sharesDebounceKey?: boolean | undefined;
-  /** True if the job has finished undoing its steps. */
+  /** True if the job has finished an undo that had compensations to run. */
   readonly isUndone?: boolean | undefined;
   /** True if the job has failed, and has compensations that have not run. */
   readonly owesUndo?: boolean | undefined;
@@ -283,6 +285,11 @@ export interface JobsFacts {
    * or after 200 failed jobs that have steps and were not undone.
    */
   readonly owedUndos?: readonly { readonly id: string; readonly name: string }[];
+  /**
+   * The pending jobs that are in an outage, and whose error starts with `StepsChangedError: STEPS_CHANGED: `. Such a job is
+   * due within an hour. A store may stop after 1,000 of them, or after it has read 5,000 due jobs and 20,000 others.
+   */
+  readonly heldJobs?: readonly { readonly id: string; readonly name: string; readonly error: string }[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
   /** Problems that the store has found in its own storage of jobs. */
   readonly findings?: readonly FindingDraft[];

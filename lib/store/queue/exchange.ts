@@ -56,6 +56,8 @@ export interface Settlement {
    * encrypted. A store ignores this field.
    */
   readonly isKeyFault?: boolean;
+  /** Works like `isKeyFault`, for a job that is snoozed because the handler's code does not fit its recorded steps. */
+  readonly isHeld?: boolean;
   /**
    * Adds detail to the outcome of a job with steps:
    * - `waits` (outcome `snoozed`): the job is suspended until a signal, timer or batch that it waits for may be ready.

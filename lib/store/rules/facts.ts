@@ -1,4 +1,5 @@
 /** Builds the facts about one job for `explain` and `diagnose`. The memory store and the MongoDB store call these functions. */
+import { HELD_PREFIX } from '../../errors/step-errors.js';
 import { reservedFor } from '../../jobs/features.js';
 import { extrasOf, tenantOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
@@ -7,7 +8,7 @@ import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
 import { debounceKeyIn } from '../jobs/new-job.js';
-import type { JobFacts, Work } from '../operations/reason-store.js';
+import type { JobFacts, JobsFacts, Work } from '../operations/reason-store.js';
 import { isLive, type JobState } from './job-state.js';
 
 /** Crashes and failures are reported for this long. */
@@ -23,6 +24,15 @@ export function workOf(
   const reserved = reservedFor(limits?.turns);
   const features = reserved.length > 0 ? reserved : undefined;
   return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion, features });
+}
+
+/** Returns the job's entry for `JobsFacts.heldJobs`, or no entry if the job is not held. */
+export function asHeld(
+  job: { readonly id: string; readonly name: string },
+  { status, outageSince, error }: Pick<JobState, 'status' | 'outageSince' | 'error'>,
+): NonNullable<JobsFacts['heldJobs']> {
+  const isHeld = status === 'pending' && outageSince && error?.startsWith(HELD_PREFIX);
+  return isHeld && error ? [{ id: job.id, name: job.name, error }] : [];
 }
 
 /**

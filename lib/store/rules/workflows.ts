@@ -1,10 +1,14 @@
 /**
  * Reads from a job's step records what a cancel or a redrive does to the job and its batches. The memory store and the
  * MongoDB store call these rules. They must match `stores/postgres/control/workflows.ts`, and must predict what
- * `Records.takeRedrive` does.
+ * `planRedrive` decides.
  */
+import type { BatchProgress } from '../../jobs/batches.js';
+import { defined } from '../../support/collections/defined.js';
+import type { FailedWorkflow } from '../jobs/job-control.js';
 import { NOTES, type StepRecord } from '../steps/step-store.js';
 import type { JobState } from './job-state.js';
+import type { StoredBatch } from './waits.js';
 
 type Records = readonly StepRecord[];
 
@@ -32,9 +36,40 @@ export function openBatchesOf(records: Records): string[] {
 }
 
 export function batchesOf(records: Records, test: (record: StepRecord) => boolean): string[] {
-  return records
-    .filter((record) => record.kind === 'batch' && test(record))
-    .map(({ value = '{}' }) => (JSON.parse(value) as { batchId: string }).batchId);
+  return records.flatMap((record) => (test(record) ? (batchIdIn(record) ?? []) : []));
+}
+
+/** Returns undefined unless this is the record of a batch. */
+export function batchIdIn({ kind, value = '{}' }: Pick<StepRecord, 'kind' | 'value'>): string | undefined {
+  return kind === 'batch' ? (JSON.parse(value) as { batchId: string }).batchId : undefined;
+}
+
+/** Builds one entry of `JobRecords.failedWorkflows`. `batchOf` returns a batch with its current counts. */
+export function failedWorkflowOf(
+  job: Pick<FailedWorkflow, 'id' | 'businessKey'>,
+  records: Records,
+  batchOf: (id: string) => readonly [StoredBatch | undefined, BatchProgress | undefined],
+): FailedWorkflow {
+  return {
+    ...defined({ id: job.id, businessKey: job.businessKey }),
+    records: records.map(({ name, no, kind, state, value }) =>
+      defined({
+        name,
+        no,
+        kind,
+        state,
+        value: kind === 'batch' || name === NOTES.escaped ? value : undefined,
+      }),
+    ),
+    batches: failedBatchesOf(records).flatMap((id) => {
+      const [batch, progress] = batchOf(id);
+      return batch && progress ? { ...progress, maxFailures: batch.isWhole ? batch.maxFailures : -1 } : [];
+    }),
+  };
+}
+
+export function failedBatchesOf(records: Records): string[] {
+  return batchesOf(records, ({ state }) => state === 'failed');
 }
 
 /** True if undoing the job compensates a step or stops a batch. */
@@ -49,6 +84,11 @@ export function hasUnfinishedUndo(records: Records): boolean {
 /** True if the failed job has compensations that have not run. Only a redrive can run them. */
 export function owesUndo(records: Records): boolean {
   return !hasNote(records, NOTES.undone) && (hasNote(records, NOTES.undo) || hasWorkToUndo(records));
+}
+
+/** True if the job has finished an undo that had compensations to run. */
+export function isUndone(records: Records): boolean {
+  return hasNote(records, NOTES.undone) && firstCompensated(records) < Infinity;
 }
 
 /** True if a redrive runs steps again that were undone. */

@@ -22,6 +22,8 @@ export const NOTES = {
    * deletes it.
    */
   redriven: '@redriven',
+  /** Lists the failed steps whose errors the handler did not catch. Only the worker writes this entry. */
+  escaped: '@escaped',
 } as const;
 
 /** Passing this step name to {@link StepStore.noteWithin} makes the commit of the app's transaction fail. */

@@ -14,11 +14,13 @@ import type {
   DiscardStep,
   EndedAnswer,
   ExecutionView,
+  FailedWorkflows,
   FoundJobs,
   JobQuery,
   JobView,
   PageRequest,
   Redriven,
+  WorkflowPage,
 } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
 import type { AddedTags, JobRecords, DeclaredScope } from '../../store/jobs/job-records.js';
@@ -37,7 +39,7 @@ import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 import { type MemorySession, viewOf } from './memory-session.js';
 import { retain } from './retention.js';
-import { countWorkflows, isLeftOut, isSuperseded } from './steps/workflows.js';
+import { countWorkflows, failedWorkflows, isLeftOut, isSuperseded } from './steps/workflows.js';
 
 /**
  * The maximum number of jobs that one call of `control` changes. This cap does not apply to a redrive or to a query by
@@ -208,6 +210,12 @@ export class MemoryJobRecords implements Required<
   countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
     return this.session.run((now) =>
       countWorkflows(this.session.data, action, this.#controllable(action, query, now)),
+    );
+  }
+
+  failedWorkflows(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows> {
+    return this.session.run((now) =>
+      failedWorkflows(this.session.data, this.#controllable('redrive', query, now), page),
     );
   }
 

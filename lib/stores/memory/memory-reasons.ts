@@ -26,9 +26,9 @@ import {
   type WaitingJobs,
 } from '../../store/operations/reason-store.js';
 import { compareDue, isSuspect, parsed } from '../../store/rules/claims.js';
-import { LOST_FOR_MS, ownFactsOf, RECENTLY_MS, workOf } from '../../store/rules/facts.js';
+import { asHeld, LOST_FOR_MS, ownFactsOf, RECENTLY_MS, workOf } from '../../store/rules/facts.js';
 import { isAtWait } from '../../store/rules/job-state.js';
-import { owesUndo } from '../../store/rules/workflows.js';
+import { isUndone, owesUndo } from '../../store/rules/workflows.js';
 import { NOTES } from '../../store/steps/step-store.js';
 import { findCycleOf, findCycles, type WaitGraph } from '../../store/steps/wait-graph.js';
 import { defined } from '../../support/collections/defined.js';
@@ -66,7 +66,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
       const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
       return defined({
         ...ownFactsOf(view, job.state, now, jobs.sharesDebounceKey(job)),
-        isUndone: job.steps?.stored.has(NOTES.undone),
+        isUndone: job.steps && isUndone(job.steps.records),
         owesUndo: status === 'failed' && owesUndo(job.steps?.records ?? []),
         steps: this.#stepFacts(job, view),
         lastExecution: view.status === 'pending' ? job.executions.at(-1) : undefined,
@@ -170,6 +170,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
           .filter(({ steps }) => steps && owesUndo(steps.records))
           .sort((one, other) => Number(other.state.endedAt) - Number(one.state.endedAt))
           .map(({ id, job }) => ({ id, name: job.name })),
+        heldJobs: [...jobs.live].flatMap(({ job, state }) => asHeld(job, state)),
         brokenSchedules: [...schedules.byId].flatMap(([id, { fault, removedAt }]) =>
           fault && !removedAt ? { id, fault } : [],
         ),

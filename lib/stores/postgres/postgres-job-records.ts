@@ -11,6 +11,7 @@ import { addTags } from './control/add-tags.js';
 import { discardStep } from './control/discard.js';
 import { BulkStep, cancelWithin, countControllable, holdersWithin } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
+import { failedWorkflows } from './control/failed-workflows.js';
 import { countWorkflows } from './control/workflows.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
 import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
@@ -74,6 +75,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
       session.withPartitions(() => new BulkStep(session, action, query, cursor).run()),
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
+    failedWorkflows: (query, page) => failedWorkflows(session, query, page),
     discard: (query, cursor, signal) => discardStep(session, query, cursor, signal),
     addTags: (jobs, purpose) => addTags(session, jobs, purpose),
     holderOf: (id) => holderOf(session, id),

@@ -17,6 +17,9 @@ export const OPERATION_WARNINGS = {
     aborted. <others?> <stopped?> (${RUNBOOK}#hung_jobs)`,
   /** A job has not ended for so long that it may be stuck. See docs/operations.md#job_stuck. */
   JOB_STUCK: `[every 1h for each <jobName>] Job "<jobName>" (<id>) <problem>. <fix> (${RUNBOOK}#job_stuck)`,
+  /** The handler's code does not fit the recorded steps of a job. See docs/operations.md#steps_changed. */
+  JOB_HELD: `[every 1m for each <jobName>] The job is held, and will be replayed in <delay>. This does not use a retry,
+    but the job fails after 24 hours. <cause> (${RUNBOOK}#steps_changed)`,
   LANE_BLOCKED: `Lane "<lane>" is blocked. Jobs are due, but no slot has become free for <duration>. The slots are
     occupied by <holders>. <fix> (${RUNBOOK}#lane_blocked)`,
   /** A waiting workflow has blocked its ordered key for an hour. See docs/operations.md#line_blocked. */

@@ -8,6 +8,7 @@ import {
   InvalidStepError,
   StepFailedError,
   StepsUnsupportedError,
+  usedTwice,
 } from '../../errors/step-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { type BatchItem, type BatchOptions, type BatchResult, newBatchId } from '../../jobs/batches.js';
@@ -53,6 +54,8 @@ const afterJson = (value: unknown): unknown => parsed(encodeResult(value, Infini
 export class DirectSteps {
   readonly #signals: TestSignal[];
   readonly #compensations: (() => Promise<unknown>)[] = [];
+  /** The method that has used each name, such as `step`. */
+  readonly #methods = new Map<string, string>();
 
   constructor(
     private readonly context: JobContext,
@@ -193,11 +196,10 @@ export class DirectSteps {
     };
     if (outer)
       refuse(`cannot be used inside the step "${outer.name}". Move this call into the handler itself.`);
-    if (this.recorded.steps.includes(name))
-      refuse(
-        'cannot be used twice in one job. In a loop, add the index or an id to the name. ' +
-          'To call the handler again, create a new context.',
-      );
+    const firstMethod = this.#methods.get(name);
+    if (firstMethod)
+      refuse(`${usedTwice(name, firstMethod, method)} To call the handler again, create a new context.`);
+    this.#methods.set(name, method);
     this.recorded.steps.push(name);
     return { name, call };
   }

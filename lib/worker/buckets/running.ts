@@ -358,7 +358,7 @@ export function emitSettled(
   if (failed && inHandlersContext)
     inHandlersContext(() => logFailure(job, settlement, outcome, failures, events.logger));
   else if (failed) logFailure(job, settlement, outcome, failures, events.logger);
-  if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage);
+  if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage && !settlement.isHeld);
   if (events.heard('settled')) {
     events.emit(
       'settled',

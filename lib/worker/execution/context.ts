@@ -273,7 +273,12 @@ export class ExecutionContext
   }
 
   override progress(value: unknown): void {
-    if (!this.#stopReason()) this.#progress.set(value);
+    if (this.#stopReason() || this.#progress.stopped) return;
+    // Serialize the value immediately, because the handler may change the object before the report is sent.
+    const encoded = encodeProgress(value === undefined ? null : value);
+    const { steps } = this.#owner;
+    if (steps && !this.currentStep()) steps.progress(() => this.#progress.set(encoded));
+    else this.#progress.set(encoded);
   }
 
   override snooze(delay: Duration | Date): void {
@@ -624,10 +629,9 @@ export class ExecutionProgress {
     return this.#stopped;
   }
 
-  set(value: unknown): void {
+  set(value: CleanJson): void {
     if (this.#stopped) return;
-    // Serialize the value immediately, because the handler may change the object before the report is sent.
-    this.#last = encodeProgress(value === undefined ? null : value);
+    this.#last = value;
     if (this.#last.replaced !== undefined)
       this.log.warn('PROGRESS_NOT_STORED', { error: this.#last.replaced });
     if (this.#holdCount > 0 || this.#alarm?.isSet) this.#pending = true;

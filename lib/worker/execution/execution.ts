@@ -30,6 +30,7 @@ import {
   TransactionalExecutionContext,
 } from './context.js';
 import type { ExecutionParts, ExecutorParts, ListenerOf } from './executor-parts.js';
+import { HeldWorkflows } from './held-workflows.js';
 import { ExecutionHooks } from './hooks.js';
 import { HungHandlerWatch } from './hung-handler-watch.js';
 import type { KeptLog } from './log-keeper.js';
@@ -70,6 +71,7 @@ export class Executor {
       ...parts,
       logger,
       hungHandlers: new HungHandlerWatch(parts.clock, logger),
+      heldWorkflows: new HeldWorkflows(parts.clock),
       lostClaims: new Streaks(parts.clock, LOST_CLAIMS_GAP_MS),
       isDrainHalfOver: () => this.#drain?.isHalfOver === true,
     };
@@ -85,6 +87,10 @@ export class Executor {
 
   get hungHandlers(): Omit<HungHandlerWatch, 'watch'> {
     return this.#parts.hungHandlers;
+  }
+
+  get heldWorkflows(): Pick<HeldWorkflows, 'report'> {
+    return this.#parts.heldWorkflows;
   }
 
   /**
@@ -501,7 +507,11 @@ export class Execution {
 
   #settleHandlerEnd(end: HandlerEnd): LateOutcome | undefined {
     if (this.#state !== 'open') return this.#lateOutcomeOf(end);
-    this.#record(this.#settlementOf(end));
+    const settlement = this.#settlementOf(end);
+    // An undo with nothing to undo would still appear in the log, the events and the job's timeline.
+    const skipsUndo =
+      settlement.outcome === 'failed' && !settlement.steps && this.#steps?.hasOnlyEndedBatches;
+    this.#record(skipsUndo ? { ...settlement, steps: 'final' } : settlement);
     return undefined;
   }
 

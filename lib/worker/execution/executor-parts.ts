@@ -13,9 +13,10 @@ import type { TransactionSource } from './handler-transactions.js';
 import type { LogKeeper } from './log-keeper.js';
 import type { OutcomeParts } from './outcome.js';
 import type { InstanceRoute } from '../../jobs/instance-route.js';
+import type { HeldWorkflows } from './held-workflows.js';
 import type { HungHandlerWatch } from './hung-handler-watch.js';
 
-export interface ExecutorParts extends Omit<OutcomeParts, 'lostClaims'> {
+export interface ExecutorParts extends Omit<OutcomeParts, 'lostClaims' | 'heldWorkflows'> {
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   readonly clock: Clock;
   readonly children: ChildIntake;
@@ -56,6 +57,7 @@ export interface ListenerOf<Execution> {
 export type ExecutionParts = ExecutorParts & {
   readonly logger: EngineLogger;
   readonly hungHandlers: HungHandlerWatch;
+  readonly heldWorkflows: HeldWorkflows;
   readonly lostClaims: OutcomeParts['lostClaims'];
   readonly isDrainHalfOver: () => boolean;
 };

@@ -7,7 +7,7 @@ import { describeError, errorText } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { ClaimLostError } from '../../errors/execution-errors.js';
 import { tenantOf, withTenant } from '../../jobs/job-extras.js';
-import { failedStepPrefix } from '../../errors/step-errors.js';
+import { failedStepPrefix, HELD_PREFIX, heldText, type StepsChange } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import type { RatchetWarningCode } from '../../support/warnings/catalogue.js';
@@ -46,6 +46,7 @@ import { withLogFields } from '../../support/logging/log-fields.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
+import { roundedDuration } from '../../store/findings/words.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
@@ -53,6 +54,7 @@ import type { BreakerWatch } from '../limits/breakers.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import type { FailedStep, StepsLog, StepsOutcome } from '../steps/step.js';
 import { troubleIn } from '../steps/trouble.js';
+import type { HeldWorkflows } from './held-workflows.js';
 import type { Streaks } from './streaks.js';
 
 export type ExecutionSettings = Pick<
@@ -67,6 +69,7 @@ export type ExecutionSettings = Pick<
   | 'context'
   | 'onError'
   | 'retriesScheduledJobs'
+  | 'holdChangedSteps'
 >;
 
 /**
@@ -96,6 +99,7 @@ export interface OutcomeParts {
    */
   readonly outages: boolean | undefined;
   readonly lostClaims: Streaks;
+  readonly heldWorkflows: Pick<HeldWorkflows, 'add'>;
 }
 
 interface Deadline {
@@ -272,6 +276,12 @@ export class SettlementMaker implements StepsOutcome {
     return verdict.usesRetry ? undefined : verdict;
   }
 
+  holdDelayMs(): number | undefined {
+    if (!this.parts.settings.holdChangedSteps || !this.parts.outages) return undefined;
+    const outageMs = this.#isInOtherOutage ? 0 : (this.job.outageMs ?? 0);
+    return verdictOn({ kind: 'changedSteps' }, { ...this.#facts(), outageMs }).delayMs;
+  }
+
   /** Decides how to retry a step that threw, by the same rules as for a job. */
   async stepFailed(error: unknown, step: FailedStep): Promise<Verdict & { isBreakerOpen: boolean }> {
     const { breakers } = this;
@@ -330,6 +340,8 @@ export class SettlementMaker implements StepsOutcome {
         return { ...this.snoozed(0), steps: 'waits' };
       case 'released':
         return this.releasedFor(end.why);
+      case 'held':
+        return this.#hold(end.change, end.delayMs);
       case 'canceling':
         return this.canceled(end.reason);
       case 'canceled':
@@ -361,6 +373,21 @@ export class SettlementMaker implements StepsOutcome {
   /** Returns the string to store for an error, truncated to `limits.errorBytes`. */
   errorOf(error: unknown): string {
     return this.#clean(errorText(error));
+  }
+
+  /** True if the store's clock for outages is running for something other than changed steps. */
+  get #isInOtherOutage(): boolean {
+    return this.job.outageMs !== undefined && !this.job.lastError?.startsWith(HELD_PREFIX);
+  }
+
+  #hold(change: StepsChange, delayMs: number): Settlement {
+    // A plain snooze resets the store's clock, so that the hold that follows gets its whole day.
+    if (this.#isInOtherOutage) return this.snoozed(0);
+    const { id: jobId, name } = this.job;
+    const error = this.#clean(heldText(change));
+    this.parts.heldWorkflows.add({ name, step: change.step, jobId }, delayMs);
+    this.log.warn('JOB_HELD', { delay: roundedDuration(delayMs), cause: error.slice(HELD_PREFIX.length) });
+    return { ...this.snoozed(delayMs), error, outage: true, isHeld: true };
   }
 
   #postpone(trouble: Trouble, error: unknown, why: string): Settlement {

@@ -24,6 +24,7 @@ export type NodeReport = Pick<
   | 'hung'
   | 'isHung'
   | 'stuck'
+  | 'changedSteps'
   | 'faults'
   | 'partitions'
 > & { readonly node: RatchetSnapshot['node'] | undefined };

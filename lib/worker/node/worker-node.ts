@@ -130,6 +130,7 @@ export class WorkerNode {
     const heartbeat = this.#heartbeat;
     const buckets = this.parts.buckets.all.map(bucketSnapshot);
     const hung = executor.hungHandlers.report();
+    const changedSteps = executor.heldWorkflows.report();
     const transactions = this.parts.transactions.fault;
     return {
       node: ref && { id: ref.id, epoch: ref.epoch },
@@ -137,6 +138,7 @@ export class WorkerNode {
       lanes: this.lanes.map((lane) => laneSnapshot(lane, buckets)),
       buckets,
       ...(hung.length > 0 && { hung }),
+      ...(changedSteps.length > 0 && { changedSteps }),
       ...(executor.hungHandlers.holdsAllSlots(this.lanes, settings.heartbeat.stallMs) && { isHung: true }),
       faults: { ...faults.report(), ...(transactions !== undefined && { transactions }) },
       ...(heartbeat && {

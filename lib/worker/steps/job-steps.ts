@@ -6,11 +6,11 @@
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
-import { InvalidStepError } from '../../errors/step-errors.js';
+import { InvalidStepError, usedTwice } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
-import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
+import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { EnqueuedChildren } from './enqueued-children.js';
@@ -19,7 +19,7 @@ import { ForgottenAwaits } from './forgotten-awaits.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
-import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun, owedNote } from './records.js';
+import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
 import { type Branch, readStep, requireTenantFor } from './step-arguments.js';
@@ -67,7 +67,8 @@ export class JobSteps {
   readonly #batches: BatchSteps;
   readonly #warnings: StepWarnings;
   readonly #forgotten = new ForgottenAwaits();
-  readonly #names = new Set<string>();
+  /** The method that has used each name in this execution, such as `step`. */
+  readonly #names = new Map<string, string>();
   #repeatable: Map<string, RepeatableCall> | undefined;
   #waits: OpenWaits | undefined;
   #children: EnqueuedChildren | undefined;
@@ -125,6 +126,10 @@ export class JobSteps {
 
   get hasRecords(): boolean {
     return this.#replay.records.size > 0;
+  }
+
+  get hasOnlyEndedBatches(): boolean {
+    return this.#replay.records.hasOnlyEndedBatches;
   }
 
   get isUndoing(): boolean {
@@ -252,6 +257,12 @@ export class JobSteps {
   log(write: () => void): void {
     if (this.#lines) this.#lines.write(write);
     else write();
+  }
+
+  /** Works like `log` for a value of `ctx.progress`. */
+  progress(report: () => void): void {
+    if (this.#lines) this.#lines.writeProgress(report);
+    else report();
   }
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
@@ -408,7 +419,7 @@ export class JobSteps {
       replay.end({ error }, error);
       return this.#refuse(callKind);
     }
-    const record = isRepeat ? this.#useNameAgain(name, earlier) : this.#useName(name, label);
+    const record = isRepeat ? this.#useNameAgain(name, earlier) : this.#useName(name, method, label);
     if (record && record.kind !== kind) {
       replay.changed(name, `calls ctx.${method} in place of`);
       return this.#refuse(callKind);
@@ -458,15 +469,10 @@ export class JobSteps {
    *
    * @throws InvalidStepError if the name was already used, or the job has too many steps.
    */
-  #useName(name: string, label: string): StepRecord | undefined {
-    if (this.#names.has(name))
-      throw new InvalidStepError(
-        label,
-        'name',
-        name,
-        'cannot be used twice in one job. In a loop, add the index or an id to the name.',
-      );
-    this.#names.add(name);
+  #useName(name: string, method: string, label: string): StepRecord | undefined {
+    const firstMethod = this.#names.get(name);
+    if (firstMethod) throw new InvalidStepError(label, 'name', name, usedTwice(name, firstMethod, method));
+    this.#names.set(name, method);
     const isNewCall = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
     if (isNewCall) this.#lines?.flush();
     else this.#lines?.forget();
@@ -608,9 +614,9 @@ export class JobSteps {
     if (failed.length === 0 || isOver()) return;
     // Each write replaces the whole list, so the set also keeps the names from earlier executions and from writes that
     // are still in flight.
-    const escaped = (this.#escaped ??= new Set(records.valueOf(ESCAPED) as string[] | undefined));
+    const escaped = (this.#escaped ??= new Set(records.valueOf(NOTES.escaped) as string[] | undefined));
     for (const name of failed) escaped.add(name);
-    const note = records.get(ESCAPED) ?? records.begin(ESCAPED, 'note');
+    const note = records.get(NOTES.escaped) ?? records.begin(NOTES.escaped, 'note');
     this.#writeInBackground({ records: [{ ...note, value: JSON.stringify([...escaped]) }] });
   }
 

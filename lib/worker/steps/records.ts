@@ -4,6 +4,7 @@
  * instance. This file does no I/O: its methods return the changes, and the caller must save them.
  */
 import type { StepKind } from '../../jobs/steps.js';
+import { planRedrive } from '../../store/rules/redrive-plan.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import {
   ENQUEUED,
@@ -23,8 +24,6 @@ export const endOf = (step: string): string => `@end ${step}`;
 
 const owedOf = (step: string): string => `@owed ${step}`;
 
-/** The name of the internal record that lists the failed steps whose errors the handler did not catch. */
-export const ESCAPED = '@escaped';
 /** The name of the internal record that stores a call of `ctx.cancel`, so that the cancel survives a crash. */
 export const CANCEL = '@cancel';
 /** The name of the internal record that stores what a job must remember across redrives (see `Round`). */
@@ -249,7 +248,7 @@ export class Records {
    */
   answerInUndo(record: StepRecord): StepRecord | undefined {
     const { earlier } = attemptNoteOf(record);
-    const wasCaught = (): boolean => !((this.valueOf(ESCAPED) ?? []) as string[]).includes(record.name);
+    const wasCaught = (): boolean => !((this.valueOf(NOTES.escaped) ?? []) as string[]).includes(record.name);
     if (!earlier || (record.state === 'failed' && wasCaught()))
       return record.state === 'open' ? undefined : record;
     return { ...record, state: 'succeeded', value: earlier.value };
@@ -271,6 +270,12 @@ export class Records {
     return [...this.#all.values()]
       .filter((record) => record.compensates && this.isUndoable(record) && !this.#isUndone(record))
       .sort((a, b) => b.no - a.no);
+  }
+
+  /** True if the store would start an undo only because of a batch, although that batch has ended. */
+  get hasOnlyEndedBatches(): boolean {
+    const hasBatch = this.#names(({ kind }) => kind === 'batch').length > 0;
+    return hasBatch && !this.isUndoing && this.owed().length + this.openBatches().length === 0;
   }
 
   openBatches(): StepRecord[] {
@@ -295,50 +300,24 @@ export class Records {
 
   /**
    * Applies a pending redrive to the records, and returns the changes to save. Returns undefined if the job was not
-   * redriven.
-   *
-   * - If a compensation had failed, the job continues with its compensations.
-   * - Otherwise the steps that made the job fail run again.
-   * - If all compensations had finished, the earliest compensated step runs again too. So do all later steps, because
-   *   they depended on that step.
+   * redriven. `planRedrive` decides which steps run again.
    */
   takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo' | 'hashesKeys'> | undefined {
     if (!this.#all.has(NOTES.redriven)) return undefined;
     const before = new Set(this.#all.keys());
     const { round } = this;
     const lastNo = this.#lastNo;
-    const undoContinues = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
+    const { continuesUndo, restartsAt, toRunAgain, reopened } = planRedrive(this.#all.values());
     // Delete the records of unfinished sleeps and signal waits. The store removed their timers and signal subscriptions
     // when the job went to the dead letter.
     const gone = [NOTES.redriven, ...this.#names(({ kind, state }) => kind === 'wait' && state === 'open')];
     const records: StepRecord[] = [];
-    if (undoContinues)
+    if (continuesUndo)
       gone.push(...this.#names(({ name, state }) => name.startsWith(undoOf('')) && state === 'failed'));
     else {
       const handlerRecords = [...this.#all.values()].filter((record) => !isInternal(record));
-      const undoneFrom = Math.min(
-        ...handlerRecords.filter(({ name }) => this.#all.has(undoOf(name))).map(({ no }) => no),
-      );
-      const lastGood = Math.max(
-        0,
-        ...handlerRecords.filter(({ state }) => state === 'succeeded').map(({ no }) => no),
-      );
-      const escaped = (this.valueOf(ESCAPED) ?? []) as string[];
-      const failed = handlerRecords.filter(
-        ({ state, no, name }) =>
-          state === 'failed' && no < undoneFrom && (no > lastGood || escaped.includes(name)),
-      );
-      // A failed batch is reopened and keeps its child jobs, which the user redrives separately. If the batch was
-      // stopped because this job began to undo its steps, the batch is enqueued again from scratch.
-      const reopenedBatches = failed.filter(({ kind }) => kind === 'batch');
-      const stopped = this.#all.has(NOTES.undone) ? this.openBatches() : [];
-      const toRunAgain = [
-        ...handlerRecords.filter(({ no }) => no >= undoneFrom),
-        ...failed.filter(({ kind }) => kind !== 'batch'),
-        ...stopped,
-      ];
-      const firstGone = Math.min(...toRunAgain.map(({ no }) => no), ...reopenedBatches.map(({ no }) => no));
-      const isRestart = undoneFrom < Infinity;
+      const firstGone = Math.min(...toRunAgain.map(({ no }) => no), ...reopened.map(({ no }) => no));
+      const isRestart = restartsAt !== undefined;
       gone.push(...toRunAgain.map(({ name }) => name));
       const forgotten = new Set(gone);
       const owed = new Set(handlerRecords.flatMap(({ name }) => (forgotten.has(name) ? [] : owedOf(name))));
@@ -353,7 +332,7 @@ export class Records {
         keptKeys: isRestart ? [] : round.keptKeys?.filter((name) => !gone.includes(name)),
       };
       records.push(
-        ...reopenedBatches.map((record): StepRecord => ({
+        ...reopened.map((record): StepRecord => ({
           ...record,
           state: 'open',
           error: undefined,
@@ -383,7 +362,9 @@ export class Records {
     this.#lastCommitNo = 0;
     const { round } = this;
     for (const record of this.#all.values()) {
-      const { no, name, kind, isRolledBack } = record;
+      const { no, name, kind, isRolledBack, value } = record;
+      // The job has taken the old path, so the code from before this call of `ctx.changed` still fits after a rollback.
+      if (kind === 'changed' && value === 'false') continue;
       if (kind === 'commit') this.#lastCommitNo = Math.max(this.#lastCommitNo, no);
       if (!isInternal(record) && !isRolledBack && !isOptional(record, round)) this.#unreached.add(name);
     }

@@ -2,7 +2,7 @@
  * Keeps `ctx.logger` from repeating its lines each time a handler is replayed. `JobSteps` passes in the lines that the
  * handler logs between steps, and they are held back during a replay. If the handler next reaches a recorded step, an
  * earlier execution has logged them, so they are discarded. If the handler ends or reaches a new step instead, they are
- * written.
+ * written. The values of `ctx.progress` follow the same rule, so that a replay does not report old progress again.
  */
 import type { Replay } from './replay.js';
 
@@ -10,6 +10,7 @@ const MAX_HELD_LINES = 100;
 
 export class RepeatedLines {
   #held: (() => void)[] = [];
+  #heldProgress: (() => void) | undefined;
   /**
    * True if the job was suspended, for example in `ctx.sleep`, and the replayed handler has not received a new result
    * yet. An earlier execution has already run all code up to the call that suspended the job.
@@ -21,10 +22,15 @@ export class RepeatedLines {
   }
 
   write(line: () => void): void {
-    const { replay } = this;
-    const isRepeated = !replay.isEnding && (replay.isCatchingUp || this.#awaitsNewAnswer);
-    if (!isRepeated && !replay.records.isUndoing) line();
+    const { isEnding, records } = this.replay;
+    if ((isEnding || !this.#isRepeated) && !records.isUndoing) line();
     else if (this.#held.push(line) > MAX_HELD_LINES) this.#held.shift();
+  }
+
+  writeProgress(report: () => void): void {
+    const isHeld = this.#isRepeated || this.replay.records.isUndoing;
+    this.#heldProgress = isHeld ? report : undefined;
+    if (!isHeld) report();
   }
 
   /**
@@ -33,6 +39,7 @@ export class RepeatedLines {
    */
   forget(): void {
     this.#held.length = 0;
+    this.#heldProgress = undefined;
   }
 
   /** Called when a step or wait gives the handler a result that no earlier execution has received. */
@@ -43,5 +50,12 @@ export class RepeatedLines {
 
   flush(): void {
     for (const line of this.#held.splice(0)) line();
+    // If the handler ends before it has reached its recorded steps, its lines help to find the cause, but its progress is old.
+    if (!this.replay.isCatchingUp) this.#heldProgress?.();
+    this.#heldProgress = undefined;
+  }
+
+  get #isRepeated(): boolean {
+    return this.replay.isCatchingUp || this.#awaitsNewAnswer;
   }
 }

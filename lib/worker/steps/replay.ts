@@ -3,7 +3,7 @@
  * it. The execution has four phases:
  *
  * - Catching up: New work waits until the handler has reached all its recorded steps. If the handler never does, its
- *   code has changed, and the job fails.
+ *   code has changed, and the job is held or fails.
  * - Running: The execution cannot end while work that was passed to `busy` is in progress, even if the handler ends.
  * - Ending: The first reason to end decides the outcome, and no new work starts. The handler's pending `ctx` calls
  *   either reject or never settle (see handler-calls.ts).
@@ -15,7 +15,7 @@ import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
-import { StepsChangedError } from '../../errors/step-errors.js';
+import { type StepsChange, StepsChangedError } from '../../errors/step-errors.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { StepRecord, StepWrite } from '../../store/steps/step-store.js';
 import { isOutage } from '../../store/faults/store-fault.js';
@@ -26,6 +26,7 @@ import { type AnyCall, HandlerCalls } from './handler-calls.js';
 import { HeldUpTime } from './held-up-time.js';
 import { type Journal, LOST } from './journal.js';
 import { Records } from './records.js';
+import type { StepsOutcome } from './step.js';
 import type { SurroundingTransactions } from './surrounding-transactions.js';
 
 export type HandlerEnd = { readonly result: unknown } | { readonly error: unknown };
@@ -47,6 +48,8 @@ export type ReplayEnd =
    * attempt.
    */
   | { readonly left: 'outage'; readonly cause: unknown }
+  /** The handler's code does not fit the recorded steps. The job runs again later, and this does not use a retry. */
+  | { readonly left: 'held'; readonly change: StepsChange; readonly delayMs: number }
   /** The handler has called `ctx.cancel`. The job's completed steps will be undone in another execution. */
   | { readonly left: 'canceling'; readonly reason: string }
   /** The job was canceled, and its completed steps have been undone. `reason` is that of `ctx.cancel`. */
@@ -96,6 +99,7 @@ export interface ReplayParts {
     readonly busy: RenewedMap<Replay, true>;
   };
   readonly log: JobWarnings;
+  readonly outcome: Pick<StepsOutcome, 'holdDelayMs'>;
   readonly context: { abort(reason: Error): void };
   /** Returns the milliseconds until the job times out. */
   readonly timeLeftMs: () => number;
@@ -247,13 +251,13 @@ export class Replay {
 
   /**
    * Ends the execution without waiting for the handler's result. The handler's pending `ctx` calls reject with
-   * `reason`, or by default with an `ExecutionEndedError`. If the job is being suspended or undone, only calls inside a
-   * transaction reject, and the others never settle.
+   * `reason`, or by default with an `ExecutionEndedError`. If the job is being suspended, held or undone, only calls
+   * inside a transaction reject, and the others never settle.
    */
   end(end: ReplayEnd, reason?: Error): void {
     const isLost = 'left' in end && end.left === 'lost';
     if (!this.isEnding) {
-      const isWaiting = 'left' in end && end.left === 'waiting';
+      const isWaiting = 'left' in end && (end.left === 'waiting' || end.left === 'held');
       const rejected = isWaiting || this.#records.isUndoing ? 'calls in a transaction' : 'all calls';
       this.calls.stop(rejected, () => reason ?? reasonOf(end, this.parts.job));
     }
@@ -307,10 +311,19 @@ export class Replay {
     else this.advance();
   }
 
-  /** Fails the job with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
+  /** Holds the job or fails it with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
     const cause = new StepsChangedError(this.parts.owner, step, how, waitedMs, this.#firstNewCall);
-    this.end({ left: 'failed', text: `StepsChangedError: ${cause.message}`, cause });
+    const text = `StepsChangedError: ${cause.message}`;
+    this.end(this.holdFor(step, how, waitedMs) ?? { left: 'failed', text, cause });
+  }
+
+  /** Returns the end that holds the job until its code matches the recorded `step`, or undefined if the job must fail. */
+  holdFor(step: string, how: string, waitedMs?: number): ReplayEnd | undefined {
+    const { owner, outcome } = this.parts;
+    const delayMs = outcome.holdDelayMs();
+    const change = { owner, step, how, waitedMs, newCall: this.#firstNewCall };
+    return delayMs === undefined ? undefined : { left: 'held', change, delayMs };
   }
 
   /**
@@ -517,7 +530,8 @@ export class Replay {
     const isBehind =
       waitsForHandler && this.#records.firstUnreached !== undefined && !this.#records.isUndoing;
     const isStalled = (holdsBack || isBehind) && this.#rerunCount === 0 && !this.answers.isFlowing;
-    this.heldUp.set(holdsBack && isStalled === true);
+    // A timeout that is shorter than `graceMs` would otherwise hide changed steps, and use up the job's retries.
+    this.heldUp.set(isStalled === true);
     if (!isStalled) return this.#stall?.clear();
     (this.#stall ??= new Alarm(realTime)).setIfSooner(this.parts.node.graceMs, () => this.#stalled());
   }
@@ -525,7 +539,7 @@ export class Replay {
   /**
    * Called when the handler has not reached its next recorded step within `graceMs`. Tries the least harmful fix first.
    * If `ctx.changed` calls are pending, they resolve to false. Otherwise results that are held back are delivered out
-   * of their recorded order. If neither applies, the job fails.
+   * of their recorded order. If neither applies, the steps have changed.
    */
   #stalled(): void {
     const { firstUnreached: firstUnmet } = this.#records;
@@ -579,6 +593,7 @@ function reasonOf(end: ReplayEnd, { name }: ClaimedJob): Error {
   const why = {
     lost: 'a step record may not have been saved',
     waiting: 'the job has to wait',
+    held: 'the handler does not fit the recorded steps',
     released: 'the job was released',
     outage: 'the database is unavailable',
     canceling: 'the job was canceled',

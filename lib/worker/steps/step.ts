@@ -83,6 +83,8 @@ export interface StepsOutcome {
   readonly hasBreaker: boolean;
   /** Returns the verdict if this trouble lets the step run again without using a retry. */
   excuse(trouble: Trouble, step: FailedStep): Verdict | undefined;
+  /** Returns how long to postpone the job if its code does not fit its recorded steps, or undefined if it must fail. */
+  holdDelayMs(): number | undefined;
   /** Resolves to true if the job's breakers let a step be retried now, without a new permit. */
   mayRetryInPlace(): Promise<boolean>;
   /** Returns the string to store for an error. */

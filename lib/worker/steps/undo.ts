@@ -139,7 +139,7 @@ export class Undo {
     replay.answers.close();
     this.loader.close();
     const [missing] = this.#missing;
-    if (missing !== undefined) return this.#failure(this.#whyMissing(missing));
+    if (missing !== undefined) return this.#endWithout(missing);
     const failure = await this.#compensateAll();
     if (failure) return failure;
     await this.#write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
@@ -280,14 +280,17 @@ export class Undo {
   }
 
   /** A compensation is a closure in the handler, so the undo cannot run one that the replay does not reach. */
-  #whyMissing(step: string): string {
+  #endWithout(step: string): ReplayEnd {
     const { owner, node } = this.parts;
-    if (!this.#hasEndedAtCancel)
-      return `${owner} no longer reaches the step "${step}" with its compensate function. ${slowBranchMend(node.graceMs)}`;
-    return (
+    if (!this.#hasEndedAtCancel) {
+      const problem = `${owner} no longer reaches the step "${step}" with its compensate function. ${slowBranchMend(node.graceMs)}`;
+      const held = this.replay.holdFor(step, 'no longer reaches the compensate function of', node.graceMs);
+      return held ?? this.#failure(problem);
+    }
+    return this.#failure(
       `${owner} ended right after ctx.cancel, before it reached the recorded step "${step}", so that step is not undone yet. ` +
-      'During an undo, ctx.cancel returns, so that the handler can reach its compensate functions. ' +
-      'Call ctx.cancel(reason) as a statement, without return or throw before or after it'
+        'During an undo, ctx.cancel returns, so that the handler can reach its compensate functions. ' +
+        'Call ctx.cancel(reason) as a statement, without return or throw before or after it',
     );
   }
 

@@ -19,6 +19,7 @@ import {
   drainedNode,
   failedUndo,
   fullSlots,
+  heldWorkflows,
   jobWithoutHandler,
   openBreakers,
   otherWorker,
@@ -39,7 +40,7 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
     { of: 'jobs whose only node is drained', run: 'resume', data: { count: 1 }, arrange: drainedNode },
   ],
   no_handler: [jobWithoutHandler('cancel'), jobWithoutHandler('abandon')],
-  steps_changed: [],
+  steps_changed: heldWorkflows,
   limit_paused: [{ of: 'a paused limit', run: 'resume-limit', arrange: pausedLimit }],
   breaker_open: openBreakers([BY_TENANT_KEY, BY_TENANT_BESIDE_KEYS]),
   line_blocked: [

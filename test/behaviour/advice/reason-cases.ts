@@ -27,6 +27,7 @@ import {
   drainedNode,
   failedUndo,
   fullSlots,
+  heldWorkflows,
   jobWithoutHandler,
   KEY,
   key,
@@ -86,6 +87,21 @@ const FAILED: AdviceCase[] = [
       };
     },
   },
+  ...['parent', 'child'].map((explained): AdviceCase => ({
+    of: `the ${explained} of a batch that has failed`,
+    run: 'redrive',
+    async arrange(scene) {
+      const { enqueue } = await scene.worker((_, ctx) => ctx.all('pages', Child, [null]), {
+        more: { child: [Child, scene.fail] },
+      });
+      const parentId = await scene.reaches('failed', enqueue());
+      return {
+        id: explained === 'parent' ? parentId : await scene.childOf(parentId),
+        fixCause: scene.repair,
+        afterwards: () => scene.reaches('succeeded', parentId),
+      };
+    },
+  })),
   {
     of: 'a failed undo, which continues',
     run: 'redrive',
@@ -300,7 +316,7 @@ async function retriedInAnHour(scene: Scene, handler: Handler): Promise<Situatio
 export const REASON_CASES: AdviceTable<Reason> = {
   failed: FAILED,
   canceled: 'no command',
-  steps_changed: [],
+  steps_changed: heldWorkflows,
   signal: SIGNAL,
   batch: BATCH,
   limit: LIMITED,

@@ -20,6 +20,27 @@ export const KEY = awkward('key');
 export const TENANT = awkward('tenant');
 export const key = (): string => KEY;
 
+/** The cases for a workflow that is held, because a deploy has turned its first step into a sleep. */
+export const heldWorkflows: AdviceCase[] = ['run-now', 'cancel', 'abandon'].map((run) => ({
+  of: 'a workflow whose steps have changed',
+  run,
+  async arrange(scene) {
+    const Approved = defineSignal('approved');
+    let isDeployed = false;
+    const { enqueue, scheduler } = await scene.worker(
+      async (_, ctx) => {
+        await (isDeployed ? ctx.sleep(KEY, '1s') : ctx.step(KEY, () => 1));
+        await ctx.waitForSignal('approval', Approved);
+      },
+      { options: { holdChangedSteps: true } },
+    );
+    const id = await scene.reaches('signal', enqueue());
+    isDeployed = true;
+    await scheduler.signal(Approved, undefined);
+    return run === 'run-now' ? { id, fixCause: () => (isDeployed = false) } : { id, ends: 'canceled' };
+  },
+}));
+
 export async function pausedLane(scene: Scene): Promise<Situation> {
   const { enqueue } = await scene.worker(undefined, { policy: { lane: LANE } });
   await scene.buckets.pauseLane(LANE);

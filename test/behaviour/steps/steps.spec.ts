@@ -246,6 +246,11 @@ describe('a step', () => {
       '"a" cannot be used twice in one job',
     ],
     [
+      'a step with the name of its ctx.changed',
+      (ctx: JobContext) => ctx.changed('a').then(() => ctx.step('a', () => 2)),
+      'but ctx.changed("a") has used it before ctx.step("a"). Give the call of ctx.step another name.',
+    ],
+    [
       'a wait inside a step',
       (ctx: JobContext) => ctx.step('a', () => ctx.sleep('b', 1)),
       'cannot be used inside the step "a"',

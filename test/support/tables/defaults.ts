@@ -22,6 +22,8 @@ const EFFECTS: Readonly<Record<string, string>> = {
     'The retries of a job that [ignores its timeout](troubleshooting.md#handlers-that-ignore-their-timeout) cannot take all slots of a node.',
   cancelSuperseded:
     'An outdated [debounced](enqueueing.md#debounce) job is canceled instead of being retried or resumed.',
+  holdChangedSteps:
+    'A workflow survives a deploy that [changes its steps](steps.md#changing-a-handler), and continues after a rollback.',
 };
 
 export function saferDefaultsTable(): Table {

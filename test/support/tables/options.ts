@@ -67,6 +67,7 @@ const SECTIONS = {
     'idempotencyExpiry',
     'strictIdempotencyKeys',
     'cancelSuperseded',
+    'holdChangedSteps',
     'spool',
     'intake',
     'keepLogs',

@@ -27,6 +27,7 @@ const ERROR: Cause = { kind: 'error' };
 const TIMEOUT: Cause = { kind: 'timeout' };
 const DOWN: Cause = { kind: 'databaseDown' };
 const LOST: Cause = { kind: 'lostConnection' };
+const CHANGED: Cause = { kind: 'changedSteps' };
 const NO_KEY: Cause = { kind: 'missingKey' };
 const retryAfter = (retryAfterMs?: number): Cause => ({ kind: 'retryAfter', outage: { retryAfterMs } });
 const nth = (count: number, kind: 'unconfirmed' | 'conflict' | 'locked'): Cause => ({ kind, count });
@@ -44,7 +45,12 @@ it.each<[string, Cause, Partial<Facts>, Expected]>([
   ['a timeout uses a retry', TIMEOUT, {}, RETRIED],
   ['an error of a step uses a retry', ERROR, STEP, RETRIED],
   ['an error after the last retry fails', ERROR, { failures: 3 }, FAILED],
-  ['changed steps fail although retries are left', { kind: 'permanent' }, TRIAL, [undefined, true, 'permanent']],
+  ['a permanent cause fails although retries are left', { kind: 'permanent' }, TRIAL, [undefined, true, 'permanent']],
+  ['changed steps hold a job for a minute, even if it may run once', CHANGED, ONCE, free(60_000, 'changedSteps')],
+  ['the third hold lasts four minutes', CHANGED, { outageMs: 180_000 }, free(240_000, 'changedSteps')],
+  ['a hold lasts at most an hour', CHANGED, { outageMs: DAY_MS / 2 }, free(3_600_000, 'changedSteps')],
+  ['the last hold ends with the day', CHANGED, { outageMs: DAY_MS - 5 }, free(5, 'changedSteps')],
+  ['changed steps fail after a day although retries are left', CHANGED, { ...TRIAL, outageMs: DAY_MS }, [undefined, true, 'changedSteps']],
   ['a retry before the deadline is made', ERROR, { deadlineMs: 2_001 }, RETRIED],
   ['a retry at the deadline is not made', ERROR, { deadlineMs: 2_000 }, [undefined, true, 'deadline']],
 

@@ -67,6 +67,7 @@ export function listScheduler(
       count: unasked,
       countControllable: unasked,
       control: unasked,
+      now: unasked,
       ...overrides.store,
     },
   });

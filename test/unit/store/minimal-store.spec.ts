@@ -28,6 +28,7 @@ function requiredParts(full: StoreConnection): StoreConnection {
     jobs: without(full.jobs, {
       features: 0, restore: 0, restoredIds: 0, progressOfBatches: 0, cancelWithin: 0, holdersWithin: 0,
       countWorkflows: 0, discard: 0, addTags: 0, declareScopes: 0, removeTenant: 0, holderOf: 0,
+      failedWorkflows: 0,
     }),
     queue: without(full.queue, { features: 0, insertClaimed: 0, probe: 0, foreign: 0, watchFailovers: 0 }),
     nodes: without(full.nodes, { updateNode: 0, activateFeatures: 0, reservations: 0, isInProcess: 0 }),

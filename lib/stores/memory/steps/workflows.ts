@@ -4,8 +4,11 @@
  */
 import { batchIdOf } from '../../../jobs/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
+import type { FailedWorkflows, WorkflowPage } from '../../../store/jobs/job-control.js';
 import {
   batchesToSendAgain,
+  failedBatchesOf,
+  failedWorkflowOf,
   hasUnfinishedUndo,
   hasWorkToUndo,
   openBatchesOf,
@@ -65,6 +68,19 @@ export function countWorkflows(
         if (child.state.undo === 'owed') canceled.add(child);
   }
   return defined({ toUndo: count(canceled, hasWorkToUndo) });
+}
+
+/** @param failed - The failed jobs that match, in the order of their ids. */
+export function failedWorkflows(
+  { batches }: MemoryData,
+  failed: readonly MemoryJob[],
+  { onlyParents }: WorkflowPage,
+): FailedWorkflows {
+  const batchOf = (id: string) => [batches.byId.get(id)?.state, batches.progress(id)] as const;
+  const workflows = failed
+    .filter((job) => (onlyParents ? failedBatchesOf(recordsOf(job)) : recordsOf(job)).length > 0)
+    .map((job) => failedWorkflowOf(job.job, recordsOf(job), batchOf));
+  return { workflows, next: undefined };
 }
 
 export function recordsOf({ steps }: MemoryJob): StepRecord[] {

@@ -13,11 +13,13 @@ import type {
   DiscardStep,
   EndedAnswer,
   ExecutionView,
+  FailedWorkflows,
   FoundJobs,
   JobQuery,
   JobView,
   PageRequest,
   Redriven,
+  WorkflowPage,
 } from '../../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import type {
@@ -38,7 +40,7 @@ import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
-import { countWorkflows } from '../steps/workflows.js';
+import { countWorkflows, failedWorkflows } from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
 import { deleteDetails, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
@@ -182,6 +184,10 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     return database.request('app', () =>
       countWorkflows(database, action, controllableFilterOf(action, query, database.now)),
     );
+  }
+
+  failedWorkflows(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows> {
+    return this.database.request('app', () => failedWorkflows(this.database, query, page));
   }
 
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {

@@ -2,16 +2,19 @@
  * Reads what `diagnose` needs to know about jobs, for `MongoReasons`. It takes a sample from the front of each lane and
  * priority, so its cost does not grow with the number of jobs.
  */
+import { HELD_PREFIX } from '../../../errors/step-errors.js';
+import { HOLD_PACE } from '../../../jobs/outage.js';
 import { readStoppedLimits } from '../../../store/limits/stopped-limits.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
 import {
   type JobCount,
   type JobsFacts,
+  MAX_CHECKED_DELAYED,
   MAX_CHECKED_FOR_PLAIN,
   MAX_COUNTED,
   type WaitingJobs,
 } from '../../../store/operations/reason-store.js';
-import { RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
+import { asHeld, RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { defined } from '../../../support/collections/defined.js';
 import { readAll } from '../commands.js';
@@ -46,6 +49,7 @@ const SAMPLED = {
   limits: 1,
   keyQueue: 1,
   keyQueueMs: 1,
+  outageSince: 1,
 };
 
 export async function readJobsFacts(database: Database): Promise<JobsFacts> {
@@ -88,8 +92,46 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
     cluster: await readCluster(database, names, someAreDue),
     failed: await countRecentFailures(database, now),
     owedUndos: await findOwedUndos(database),
+    heldJobs: await readHeldJobs(database, streams, fronts),
     brokenSchedules: broken.map(({ _id: id, fault = '' }) => ({ id, fault })),
   });
+}
+
+/** Held jobs can lie behind a backlog, so the search also reads the jobs that are due within the longest hold. */
+async function readHeldJobs(
+  database: Database,
+  streams: readonly object[],
+  fronts: readonly JobHead[],
+): Promise<JobsFacts['heldJobs']> {
+  const { now } = database;
+  const scheduledAt = { $gt: now, $lte: new Date(now.getTime() + HOLD_PACE.maxMs) };
+  const delayed = await readAll<JobHead>(
+    database.jobs,
+    streams.map((stream) => [
+      { $match: { ...stream, scheduledAt } },
+      { $sort: IN_DUE_ORDER },
+      { $limit: Math.ceil(MAX_CHECKED_DELAYED / streams.length) },
+      { $project: { outageSince: 1, versionMark: 1 } },
+      { $match: { outageSince: { $exists: true } } },
+    ]),
+    inSnapshot(database),
+  );
+  const ids = [...fronts, ...delayed].flatMap((job) =>
+    job.outageSince && job.versionMark > 0 ? job._id : [],
+  );
+  if (ids.length === 0) return [];
+  const jobs = await database.jobs
+    .find(
+      { _id: { $in: ids }, error: new RegExp(`^${HELD_PREFIX}`) },
+      {
+        projection: { name: 1, status: 1, outageSince: 1, error: 1 },
+        sort: { _id: 1 },
+        limit: MAX_COUNTED,
+        hint: '_id_',
+      },
+    )
+    .toArray();
+  return jobs.flatMap((job) => asHeld({ id: job._id, name: job.name }, job));
 }
 
 /**

@@ -20,6 +20,7 @@ import {
 import { parsed } from '../../../store/rules/claims.js';
 import { ownFactsOf } from '../../../store/rules/facts.js';
 import { isLive } from '../../../store/rules/job-state.js';
+import { isUndone, owesUndo } from '../../../store/rules/workflows.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { findCycleOf, findCycles, type WaitGraph } from '../../../store/steps/wait-graph.js';
 import { defined } from '../../../support/collections/defined.js';
@@ -38,7 +39,7 @@ import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
 import { checkSchema, checkServer } from './database-findings.js';
 import { countPlainJobs, readBlockingParents, readJobsFacts } from './jobs-facts.js';
 import { readKept } from '../history/needed.js';
-import { hasOwedUndo } from './owed-undos.js';
+import { readWithoutResults } from './owed-undos.js';
 
 export class MongoReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
@@ -95,10 +96,12 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
   const { now } = database;
   const [view] = (await viewsOf(database, [job], now)) as [JobView];
   const isDue = job.status === 'pending' && job.scheduledAt <= now;
+  const records = isLive(job) ? [] : await readWithoutResults(database, job);
   return defined({
     ...ownFactsOf(view, job, now, isLive(job) && (await sharesDebounceKey(database, job))),
-    ...(job.versionMark > 0 && (await readStepFacts(database, job, view))),
-    owesUndo: job.status === 'failed' && (await hasOwedUndo(database, job)),
+    steps: await readStepFacts(database, job, view),
+    isUndone: isUndone(records) || undefined,
+    owesUndo: job.status === 'failed' && owesUndo(records),
     lastExecution: view.status === 'pending' ? job.closed?.[0] : undefined,
     orphaned,
     ahead: isDue ? await countAhead(database, job, now) : undefined,
@@ -130,14 +133,13 @@ async function readStepFacts(
   database: Database,
   job: JobDocument,
   { waitingFor, undoing }: JobView,
-): Promise<Pick<JobFacts, 'isUndone' | 'steps'>> {
+): Promise<StepFacts | undefined> {
   const waits = waitingFor?.reason === 'step' ? waitingFor.waits : [];
+  if (waits.length === 0 && !undoing) return undefined;
   const waitNames = [...new Set(waits.map(({ step }) => step))];
-  const names = [...waitNames, NOTES.undo, NOTES.undone];
+  const names = [...waitNames, NOTES.undo];
   const documents = await readDocuments(database, [job], () => names);
   const stored = await applyLog(database, job, documents, { isWanted: (name) => names.includes(name) });
-  const isUndone = stored.get(NOTES.undone) !== undefined;
-  if (waits.length === 0 && !undoing) return { isUndone };
   const records = waitNames
     .flatMap((name) => stored.get(name) ?? [])
     .map(({ name, beganAt, error, failures }) => {
@@ -152,10 +154,7 @@ async function readStepFacts(
   const batchId = waits.find((wait) => wait.batchId)?.batchId;
   const batch = batchId === undefined ? undefined : await readBatch(database, batchId);
   const earlySignal = await findEarlySignal(database, job);
-  return {
-    isUndone,
-    steps: defined({ records, undo: note && defined({ beganAt: note.beganAt, error }), batch, earlySignal }),
-  };
+  return defined({ records, undo: note && defined({ beganAt: note.beganAt, error }), batch, earlySignal });
 }
 
 async function findEarlySignal(

@@ -4,7 +4,7 @@
  */
 import { MAX_CHECKED_FAILURES, MAX_CHECKED_WORKFLOWS } from '../../../store/operations/reason-store.js';
 import { owesUndo } from '../../../store/rules/workflows.js';
-import { NOTES } from '../../../store/steps/step-store.js';
+import { NOTES, type StepRecord } from '../../../store/steps/step-store.js';
 import type { Database } from '../database.js';
 import { stepRange, stepsOf } from '../steps/step-documents.js';
 import { applyLog, LOGGED_JOB, type LoggedJob } from '../steps/step-log.js';
@@ -39,9 +39,13 @@ export async function findOwedUndos(database: Database): Promise<{ id: string; n
 }
 
 export async function hasOwedUndo(database: Database, job: LoggedJob): Promise<boolean> {
+  return owesUndo(await readWithoutResults(database, job));
+}
+
+export async function readWithoutResults(database: Database, job: LoggedJob): Promise<StepRecord[]> {
   const filter = { _id: stepRange(job._id, 'record') };
   const options = { projection: { 'record.value': 0, 'record.error': 0 } };
   const documents = job.movedEntries ? await stepsOf(database).find(filter, options).toArray() : [];
   const records = await applyLog(database, job, documents);
-  return owesUndo([...records.values()].filter((record) => record !== undefined));
+  return [...records.values()].filter((record) => record !== undefined);
 }

@@ -5,10 +5,19 @@
 import type { ClientSession } from 'mongodb';
 import { batchIdOf } from '../../../jobs/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
-import type { ControlAction } from '../../../store/jobs/job-control.js';
+import {
+  type ControlAction,
+  type FailedWorkflow,
+  type FailedWorkflows,
+  type JobQuery,
+  narrowedTo,
+  type WorkflowPage,
+} from '../../../store/jobs/job-control.js';
 import { batchAfterRedrive } from '../../../store/rules/waits.js';
 import {
   batchesToSendAgain,
+  failedBatchesOf,
+  failedWorkflowOf,
   hasUnfinishedUndo,
   hasWorkToUndo,
   openBatchesOf,
@@ -31,14 +40,15 @@ import {
   LOCK_WAIT_MS,
 } from '../jobs/change-jobs.js';
 import { newRevision, updateOf } from '../jobs/job-document.js';
-import { allOf, type JobFilter } from '../jobs/job-filter.js';
-import { SCAN_TIMEOUT } from '../jobs/scan-jobs.js';
+import { allOf, filterOf, type JobFilter } from '../jobs/job-filter.js';
+import { SCAN_TIMEOUT, scanJobs } from '../jobs/scan-jobs.js';
 import { supersededIds } from '../jobs/superseded-jobs.js';
-import { LIVE } from './batches.js';
+import { LIVE, progressOfBatches } from './batches.js';
 import { firstTimerOf } from './job-changes.js';
 import { batchesOf } from './step-documents.js';
 import { LOGGED_JOB, readRecords, recordsOf } from './step-log.js';
 
+const WORKFLOW_PAGE = 200;
 const HAS_STEPS: JobFilter = { versionMark: { $gt: 0 } };
 const IN_BATCH: JobFilter = { 'batch.id': { $exists: true } };
 
@@ -202,6 +212,36 @@ export async function countWorkflows(
     leftOut: counts.leftOut || undefined,
     superseded: superseded.size || undefined,
   });
+}
+
+/** Implements `JobRecords.failedWorkflows`. */
+export async function failedWorkflows(
+  database: Database,
+  given: JobQuery,
+  { after, onlyParents }: WorkflowPage,
+): Promise<FailedWorkflows> {
+  const query = narrowedTo(['failed'], given);
+  const filter = allOf(filterOf(query, database.now), HAS_STEPS);
+  const { ids, next } = await scanJobs(database, {
+    query,
+    filter,
+    order: 1,
+    cursor: after,
+    limit: WORKFLOW_PAGE,
+  });
+  const workflows: FailedWorkflow[] = [];
+  const options = { projection: { ...LOGGED_JOB, businessKey: 1 }, sort: { _id: 1 }, batchSize: 20 } as const;
+  for await (const job of ids.length > 0 ? database.jobs.find({ _id: { $in: ids } }, options) : []) {
+    const records = await readRecords(database, job);
+    const batchIds = failedBatchesOf(records);
+    if (onlyParents && batchIds.length === 0) continue;
+    const stored = await findByIds(batchesOf(database), batchIds);
+    const progress = batchIds.length > 0 ? await progressOfBatches(database, batchIds) : [];
+    const batchOf = (id: string) =>
+      [stored.find(({ _id }) => _id === id), progress.find((batch) => batch.id === id)] as const;
+    workflows.push(failedWorkflowOf({ id: job._id, businessKey: job.businessKey }, records, batchOf));
+  }
+  return { workflows, next };
 }
 
 /** Returns a test for whether a job descends from a batch that its parent replaces. The test reads each batch once. */

@@ -214,8 +214,10 @@ export function matching(
       last: `case when ${full} then ${lastMatched} end`,
     };
   }
-  // With a tenant, the window comes from the tenant's index, and has no jobs of other tenants.
-  const range = `${id} > ${after} and ${conditionOn(table, { tenant: query.tenant }, parameters)}`;
+  // With a tenant, the window comes from the tenant's index, and has no jobs of other tenants. With a batch, the scan
+  // ends at the batch's last id.
+  const { tenant, batchId } = query;
+  const range = `${id} > ${after} and ${conditionOn(table, { tenant, batchId }, parameters)}`;
   return {
     matched: `
   select w.id from (

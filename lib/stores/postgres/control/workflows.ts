@@ -1,7 +1,7 @@
 /**
  * Works out how a redrive or a cancel affects jobs with steps, and the child jobs in their batches. Actions and their
  * previews use this SQL. For example, if a parent will send a new batch, the old batch is superseded, and its failed
- * jobs must not be redriven. The rules must predict what `Records.takeRedrive` does. The memory store has the same
+ * jobs must not be redriven. The rules must predict what `planRedrive` decides. The memory store has the same
  * rules in stores/memory/steps/workflows.ts.
  */
 import { defined } from '../../../support/collections/defined.js';
@@ -32,10 +32,10 @@ const UNDO_OWED = 1;
  * Returns SQL for the batch id in a row of `step`, or null if the row is not a batch. The `case` keeps PostgreSQL from
  * parsing the values of other kinds of records.
  */
-const batchIn = (step: string): string =>
+export const batchIn = (step: string): string =>
   `case when ${step}.kind = 'batch' then (${step}.value ->> 'batchId')::uuid end`;
 
-const hasRecord = (schema: string, jobId: string, condition: string): string =>
+export const hasRecord = (schema: string, jobId: string, condition: string): string =>
   `(select true from ${schema}.step r where r.job_id = ${jobId} and ${condition} limit 1) is not null`;
 
 export const hasNote = (schema: string, jobId: string, note: string): string =>
@@ -55,6 +55,10 @@ const firstCompensated = (schema: string, jobId: string): string => `(
 /** Returns an SQL condition that is true if undoing the job compensates a step or stops a batch. */
 const hasWorkToUndo = (schema: string, jobId: string): string =>
   `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
+
+/** Returns an SQL condition that is true if the job has finished an undo that had compensations to run. */
+export const isUndone = (schema: string, jobId: string): string =>
+  `(${hasNote(schema, jobId, NOTES.undone)} and ${firstCompensated(schema, jobId)} is not null)`;
 
 /** Returns an SQL condition that is true if a failed job has compensations that have not run. */
 export const owesUndo = (schema: string, jobId: string): string =>

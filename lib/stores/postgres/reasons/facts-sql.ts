@@ -3,6 +3,8 @@
  * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
+import { HELD_PREFIX } from '../../../errors/step-errors.js';
+import { HOLD_PACE } from '../../../jobs/outage.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { tenantIn } from '../job-columns.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
@@ -10,6 +12,7 @@ import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
 import {
   FEATURE_WANTED_MS,
+  MAX_CHECKED_DELAYED,
   MAX_CHECKED_FAILURES,
   MAX_CHECKED_FOR_PLAIN,
   MAX_CHECKED_SIGNALS,
@@ -18,7 +21,7 @@ import {
 } from '../../../store/operations/reason-store.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
-import { hasNote, owesUndo } from '../control/workflows.js';
+import { hasNote, isUndone, owesUndo } from '../control/workflows.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
 import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
@@ -67,7 +70,7 @@ select ${NOW} as now,
                      (select true from ${schema}.job j where j.id = v.id and ${hasMark(schema, 'j')}) as "hasSteps",
                      (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion",
                      (select ${RESERVED_FOR} from ${schema}.job j where j.id = v.id) as features`)} as job,
-       (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
+       nullif(${isUndone(schema, 'v.id')}, false) as "isUndone",
        v.status = 'failed' and ${owesUndo(schema, 'v.id')} as "owesUndo",
        (select substr(j.turns[1], strpos(j.turns[1], E'\\t') + 1) from ${schema}.job j
          where j.id = v.id and ${isForDebounce('j.turns[1]')} and right(j.rate_turns[1], 36) is distinct from j.id::text) as "debounceKey",
@@ -181,17 +184,20 @@ select ${NOW} as now,
  *
  * The sample is read from the start of an index. A healthy backlog behind one limit can fill the whole sample and hide
  * later jobs. So for each job name, lane and priority, the statement also reads the first job that waits for one limit
- * key. Jobs that wait for a signal, a batch or a timer are left out, because they are not late.
+ * key. Jobs that wait for a signal, a batch or a timer are left out, because they are not late. Held jobs can
+ * lie behind a backlog, so the search for them also reads the jobs that are due within the longest hold.
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
+  const isHeld = `j.outage_since is not null and starts_with(j.last_error, '${HELD_PREFIX}') as is_held`;
+  const isDueSoon = `j.scheduled_at > ${NOW} and j.scheduled_at <= ${NOW} + interval '${HOLD_PACE.maxMs} milliseconds'`;
   const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
             ${HASHED_VERSION} as "hashedVersion", ${RESERVED_FOR} as features, j.lane, j.priority, j.scheduled_at,
-            j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait`;
-  const head = (limit: string): string =>
+            j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait, ${isHeld}`;
+  const head = (limit: string, selected = columns, when = 'true'): string =>
     [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
       .map(
         (jobs) => `
-    (select ${columns} from ${schema}.job j where ${jobs} and j.lane = s.lane and j.priority = s.priority
+    (select ${selected} from ${schema}.job j where ${jobs} and ${when} and j.lane = s.lane and j.priority = s.priority
       order by j.lane, j.priority, j.scheduled_at, j.id limit ${limit})`,
       )
       .join(' union all');
@@ -220,6 +226,11 @@ sampled as (
   select ${columns} from ${schema}.job j where j.id = any (array(select head from kinds)) and (${WAITING}) is true
   union all
   (select ${columns} from ${schema}.job j where j.status = ${STATUS.pending} and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MAX_COUNTED})
+),
+held as (
+  select id from sampled where is_held
+  union
+  select j.id from streams s cross join lateral (${head(`(select ${MAX_CHECKED_DELAYED} / count(*) from streams)`, `j.id, ${isHeld}`, isDueSoon)}) j where is_held
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
@@ -243,6 +254,8 @@ select ${NOW} as now, $2::text as schema,
                  where d.version > ${HASHED_KEYS_MARK} and not ${hasNote(schema, 'd.id', NOTES.undone)}
                  order by d.ended_at desc limit ${MAX_CHECKED_WORKFLOWS}) w
                where ${owesUndo(schema, 'w.id')} order by w.ended_at desc`)} as "owedUndos",
+       ${jsonArray(`select id, name, last_error as error from ${schema}.job
+               where id = any (array(select id from held order by id limit ${MAX_COUNTED})) order by id`)} as "heldJobs",
        ${jsonArray(`select id, fault from (select id, fault, removed_at from ${schema}.schedule limit ${MAX_SCHEDULES}) s
                where fault is not null and removed_at is null limit ${MAX_LISTED}`)} as "brokenSchedules",
        (select bool_and(exists (select from pg_inherits where inhrelid =

@@ -41,6 +41,7 @@ const CHECKS = {
   coordinator: (store) => store.coordinator !== undefined,
   errorGroups: ({ jobs }) => jobs.features?.errorGroups,
   countWorkflows: ({ jobs }) => jobs.countWorkflows !== undefined,
+  failedWorkflows: ({ jobs }) => jobs.failedWorkflows !== undefined,
   holderOf: ({ jobs }) => jobs.holderOf !== undefined,
   restore: ({ jobs }) => jobs.restore !== undefined,
   discard: ({ jobs }) => jobs.discard !== undefined,

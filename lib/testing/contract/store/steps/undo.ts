@@ -2,6 +2,7 @@
  * Cases of `describeStoreContract` for jobs that have compensations to run (`undo: 'owed'`). After a failure, a cancel
  * or too many crashes, such a job stays live until a worker has run its undo.
  */
+import { HELD_PREFIX } from '../../../../errors/step-errors.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import { NOTES } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
@@ -231,6 +232,48 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
       chunk = await scene.jobs.control({ kind: 'redrive' }, {}, chunk.next);
     expect(await scene.jobs.count({ statuses: ['failed'] })).toBe(0);
   });
+
+  itWith('failedWorkflows')(
+    'failedWorkflows lists the records and the failed batches of failed jobs',
+    async (scene) => {
+      const [other, parent] = [await claimJobWithCompensation(scene), await scene.node.claimOne()];
+      const { id } = await scene.steps.openBatch(newBatch({ parentId: parent.id, maxFailures: 2 }));
+      const batch = step('all', 1, {
+        kind: 'batch',
+        state: 'failed',
+        value: JSON.stringify({ batchId: id }),
+      });
+      await write(scene, parent, {
+        records: [batch, step(NOTES.escaped, 2, { kind: 'note', value: '["all"]' })],
+      });
+      for (const job of [other, parent, await scene.node.claimOne()]) await scene.node.settle(job, FINAL);
+      const list = async (onlyParents: boolean) =>
+        (await scene.jobs.failedWorkflows?.({}, { onlyParents }))?.workflows ?? [];
+      expect(idsOf(await list(false))).toEqual([other.id, parent.id]);
+      const [found, ...others] = await list(true);
+      expect(others).toEqual([]);
+      expect(found?.batches).toMatchObject([{ id, failed: 0, canceled: 0, maxFailures: -1 }]);
+      const values = found?.records
+        .toSorted((a, b) => a.no - b.no)
+        .map(({ value = '' }): unknown => JSON.parse(value));
+      expect(values).toEqual([{ batchId: id }, ['all']]);
+      await scene.steps.closeBatch(id, 'sent');
+      expect(await list(true)).toMatchObject([{ batches: [{ maxFailures: 2 }] }]);
+    },
+  );
+
+  itWith('examination', 'failedWorkflows')(
+    'the reasons list the jobs that are held because of changed steps',
+    async (scene) => {
+      const [held, down] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
+      const error = `${HELD_PREFIX}The handler has changed.`;
+      await scene.node.settle(held, { outcome: 'snoozed', delayMs: 60_000, outage: true, error });
+      await scene.node.settle(down, { outcome: 'snoozed', delayMs: 60_000, outage: true, error: 'down' });
+      expect((await scene.reasons.examination?.jobs())?.heldJobs).toEqual([
+        { id: held.id, name: held.name, error },
+      ]);
+    },
+  );
 
   it('after a redrive, a failure starts an undo only if the job has not been undone', async (scene) => {
     const [owing, undone] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];

@@ -1,0 +1,53 @@
+/**
+ * Decides from a failed job's step records what a redrive runs again. `Records.takeRedrive` applies the plan, and
+ * `client/child-redrives.ts` reads the same plan to redrive the job's children and to explain the redrive.
+ */
+import { NOTES, type StepRecord } from '../steps/step-store.js';
+
+/** The fields of a record that the plan needs. Only batches and the note `NOTES.escaped` need their `value`. */
+export type StepOutline = Pick<StepRecord, 'name' | 'no' | 'kind' | 'state' | 'value'>;
+
+export interface RedrivePlan<Step> {
+  /** True if a compensation had failed. The job then only continues its undo, and the other fields are empty. */
+  readonly continuesUndo: boolean;
+  /** The earliest step that was undone. The job starts over there, because all later steps depended on that step. */
+  readonly restartsAt: Step | undefined;
+  /** The records that are deleted, so that their steps run again and their batches are enqueued again. */
+  readonly toRunAgain: readonly Step[];
+  /** The failed batches that keep their child jobs. The job waits for these batches again. */
+  readonly reopened: readonly Step[];
+  /** Those of the reopened batches that made the job fail. Their failed children are redriven before the job. */
+  readonly toRepair: readonly Step[];
+}
+
+export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): RedrivePlan<Step> {
+  const byName = new Map([...records].map((record) => [record.name, record]));
+  const isUndone = byName.has(NOTES.undone);
+  if (byName.has(NOTES.undo) && !isUndone)
+    return { continuesUndo: true, restartsAt: undefined, toRunAgain: [], reopened: [], toRepair: [] };
+  const steps = [...byName.values()].filter(({ name }) => !name.startsWith('@')).sort((a, b) => a.no - b.no);
+  const restartsAt = steps.find(({ name }) => byName.has(`${NOTES.undo} ${name}`));
+  const restartNo = restartsAt?.no ?? Infinity;
+  const lastGoodNo = steps.findLast(({ state }) => state === 'succeeded')?.no ?? 0;
+  // Version 0.3.0 encrypted this list, which then arrives as a string if only the store has read it.
+  const listed: unknown = JSON.parse(byName.get(NOTES.escaped)?.value ?? '[]');
+  const escaped: unknown[] = Array.isArray(listed) ? listed : [];
+  const failed = steps.filter(
+    ({ state, no, name }) =>
+      state === 'failed' && no < restartNo && (no > lastGoodNo || escaped.includes(name)),
+  );
+  const reopened = failed.filter(({ kind }) => kind === 'batch');
+  // The undo has stopped the batches that were still open, so those are enqueued again from scratch.
+  const isStopped = ({ kind, state }: Step): boolean => isUndone && kind === 'batch' && state === 'open';
+  return {
+    continuesUndo: false,
+    restartsAt,
+    toRunAgain: [
+      ...steps.filter((step) => step.no >= restartNo || isStopped(step)),
+      ...failed.filter(({ kind }) => kind !== 'batch'),
+    ],
+    reopened,
+    // If the job's error names the steps that caused it, the handler has caught the failure of any other batch.
+    toRepair: reopened.filter(({ name }) => escaped.length === 0 || escaped.includes(name)),
+  };
+}
