@@ -160,7 +160,7 @@ export interface BulkPreview extends WorkflowCounts {
 }
 
 /** The result of an action on all jobs that match a filter. */
-export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut' | 'children' | 'failAgain'> {
+export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   /** The number of jobs that match the filter and have a status that the action applies to. */
   readonly matched: number;
   /**
@@ -174,6 +174,10 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut' | 'children'
   readonly changed: number;
   /** See {@link WorkflowCounts.superseded}. */
   readonly superseded?: number;
+  /** See {@link WorkflowCounts.children}. */
+  readonly children?: number;
+  /** See {@link WorkflowCounts.failAgain}. */
+  readonly failAgain?: number;
   /**
    * The number of `waiting` jobs that did not match only because `status` has `pending` but not `waiting`. Absent if
    * there are none, and for a cancel in a transaction.

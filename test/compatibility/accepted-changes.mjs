@@ -14,6 +14,12 @@ const SINCE_0_3_0 = [
       'A new reason of `explain`. Programs only read this type, and its comment says that releases add reasons.',
   },
   {
+    declaration: 'ReasonData',
+    was: 'not_due:',
+    now: 'steps_changed: Delay & { step: string; error: string; since?: Date | undefined; }; not_due:',
+    reason: 'Another new reason of `explain`.',
+  },
+  {
     declaration: 'RecurringScheduler',
     was: 'options?: TriggerOptions',
     now: 'options?: TriggerOptions<TransactionOption>',

@@ -41,6 +41,8 @@ export interface Call extends Span {
   end?: 'returned' | 'threw' | 'snoozed' | 'canceled' | 'suspended' | 'killed';
   error?: { readonly name: string; readonly code: string | undefined; readonly message: string };
   abort?: { readonly cause: string; readonly atMs: number };
+  /** True if the handler has called a part that the job had passed under another name. */
+  isMisfit?: boolean;
   readonly works: Work[];
   readonly marks: Mark[];
   /** The ids that the enqueues outside steps have returned, by the name of the part. */
@@ -108,7 +110,7 @@ export type JobSnapshot = Pick<JobInfo, 'status' | 'failures' | 'crashes' | 'exe
   readonly isUndoing: boolean;
   /** The part of the workflow at which the job is suspended. */
   readonly waitsAt: string | undefined;
-  /** The claim that has reported the job's progress. */
+  /** The claim that has reported the job's progress, or with `reportsParts` the index of a part. */
   readonly progress: number | undefined;
 };
 
@@ -126,6 +128,8 @@ export interface RecordedExecution {
   readonly isDatabaseFault: boolean;
   /** True if the execution has failed because a call to Ratchet or its transaction lost the connection. */
   readonly hasLostConnection: boolean;
+  /** True if the job was postponed because of changed steps. */
+  readonly isHeld: boolean;
 }
 
 /** A job as the API showed it after it had ended. A job that was redriven has several endings. */
@@ -231,7 +235,7 @@ export class History {
   /** From the call of `drain` to its end. */
   readonly drains: (Span & { readonly process: string })[] = [];
   readonly absences: Absence[] = [];
-  /** The processes that have the option `limitHungHandlers`. */
+  /** The processes that have `defaults: '0.4'`, and so the option `limitHungHandlers`. */
   readonly limitingHung = new Set<string>();
   readonly samples: Sample[] = [];
   readonly endEvents: { readonly jobId: string; readonly status: 'succeeded' | 'failed' }[] = [];

@@ -81,6 +81,12 @@ export function pathsOf({
     ...staleWrites.map(({ kind, isOnSameNode }) => `stale ${kind}${isOnSameNode ? ' on the same node' : ''}`),
     ...[...lostReplies].map((request) => `lost reply to ${request}`),
     ...executions.map(({ outcome }) => `execution ${outcome}`),
+    ...executions.flatMap(({ isHeld }) => (isHeld ? 'hold' : [])),
+    ...[...jobs.values()].flatMap(({ endings }) =>
+      endings[0]?.error?.includes('BATCH_FAILED') && endings.at(-1)?.status === 'succeeded'
+        ? 'repaired parent'
+        : [],
+    ),
     ...[...jobs.values()].flatMap(({ endings }) =>
       endings.at(-1)?.error?.startsWith('superseded') ? 'superseded' : [],
     ),

@@ -1,6 +1,6 @@
 /**
  * Measures how long Ratchet itself has delayed an execution, for example by holding back a step's result in a replay.
- * `Replay` and `RecordLoader` report the delays, and the execution extends the job's timeout by the total.
+ * `Replay`, `Undo` and `RecordLoader` report the delays, and the execution extends the job's timeout by the total.
  */
 import { realTime } from '../../support/timing/clock.js';
 

@@ -177,8 +177,17 @@ export class Undo {
       // to reach their steps.
       const isStuck = this.#isBlocked || this.#handlerEnd !== undefined;
       if (answers.isFlowing || answers.isHolding || (isMissing && !isStuck)) await changed;
-      else if (!(await within(realTime, isMissing ? this.parts.node.graceMs : replay.patienceMs, changed)))
-        break;
+      else {
+        // As in any replay, the wait for a recorded step does not count against the job's timeout.
+        replay.heldUp.set(isMissing);
+        const hasChanged = await within(
+          realTime,
+          isMissing ? this.parts.node.graceMs : replay.patienceMs,
+          changed,
+        );
+        replay.heldUp.set(false);
+        if (!hasChanged) break;
+      }
     }
     this.#haltIfEnding();
     const ownEnd = this.#handlerEnd;

@@ -113,7 +113,7 @@ describe('a workflow whose recorded step was renamed', () => {
   });
 
   it('waits with its undo for code that has the compensation', async () => {
-    const { scheduler, done, start, isHeld, deploy, runNow } = await boot();
+    const { scheduler, done, start, isHeld, deploy, runNow } = await boot({ policy: { timeout: '2s' } });
     const job = await start();
     await hasLeft(scheduler, job);
     deploy(RENAMED);

@@ -15,6 +15,7 @@ import { KEY_RULES } from './keys.js';
 import { LIMIT_RULES } from './limits.js';
 import { LIVENESS_RULES } from './liveness.js';
 import { NODE_RULES } from './nodes.js';
+import { REPAIR_RULES } from './repairs.js';
 import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
 import { STEP_RULES } from './steps.js';
@@ -44,6 +45,7 @@ const RULES: Rules = {
   ...WAIT_RULES,
   ...BATCH_RULES,
   ...UNDO_RULES,
+  ...REPAIR_RULES,
   ...SCHEDULE_RULES,
   ...LIVENESS_RULES,
 };

@@ -3,7 +3,11 @@ import { type RecordedExecution } from '../history.js';
 import { mayBeTrial } from './breaker-states.js';
 import { isExpiry, livesOf } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { FIRST_HOLD_MS } from './repairs.js';
 import { isUndo } from './workflows.js';
+
+/** A replay waits this long for the handler to reach a recorded step. */
+const STEP_WAIT_MS = 5_000;
 
 export const TIME_RULES: Rules = {
   *'a job does not start before its delay, backoff or snooze is over'(facts) {
@@ -31,7 +35,9 @@ export const TIME_RULES: Rules = {
         const crashMs = last?.outcome === 'crashed' && seen.crashes > 1 ? 60_000 : 0;
         // Ratchet itself snoozes or releases a job whose requests fail, and chooses the wait.
         if (['snoozed', 'released'].includes(last?.outcome ?? '') && !facts.isCalm(0, fromMs)) continue;
-        const waitMs = crashMs + Math.max(plannedWaitMs(facts, job, last), trialWaitMs(facts, job, last));
+        const waitMs =
+          crashMs +
+          Math.max(plannedWaitMs(facts, job, last), trialWaitMs(facts, job, last), holdMs(facts, job, last));
         const latestMs = Math.max(
           (last?.endedMs ?? job.createdMs ?? Infinity) + waitMs,
           ...facts
@@ -60,7 +66,9 @@ export const TIME_RULES: Rules = {
         timedOutAfterMs < timeoutMs - restoreMs - facts.toleranceMs
       )
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
-      if (ranMs > timeoutMs + REACTION_MS && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
+      // The time in which Ratchet waits for a recorded step does not count.
+      const limitMs = timeoutMs + REACTION_MS + (call.isMisfit ? STEP_WAIT_MS : 0);
+      if (ranMs > limitMs && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
         yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);
     }
   },
@@ -113,6 +121,12 @@ function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {
     ? Math.min(last.endedMs, call?.toMs ?? -Infinity, call?.abort?.atMs ?? Infinity)
     : facts.enqueueOf(job)?.fromMs;
   return (sinceMs ?? -Infinity) + plannedWaitMs(facts, job, last);
+}
+
+/** Returns how long a hold lasts at most, which is a minute longer than the time since the job's first hold. */
+function holdMs(facts: Facts, job: Job, last: RecordedExecution | undefined): number {
+  const first = facts.executionsOf(job).find(({ isHeld }) => isHeld);
+  return first && last?.isHeld ? FIRST_HOLD_MS + last.endedMs - first.endedMs : 0;
 }
 
 /** Returns how long a failed trial is snoozed at most. */

@@ -65,6 +65,7 @@ export class Cluster {
       service,
       definitions: defineJobs(workload),
       approval: approvalOf(workload),
+      badDeploys: new Set(),
       appData,
     };
     this.#machines = [undefined, ...workload.nodes].map((plan, index) => ({
@@ -135,6 +136,13 @@ export class Cluster {
         return this.#restart(machine, fault.kind, fault.forMs);
       case 'unregister':
         return up && this.#unregister(up, fault);
+      case 'badDeploy': {
+        // This is no disturbance, so it excuses nothing in the rules about time.
+        const deploy = { node: id };
+        this.world.badDeploys.add(deploy);
+        await sleep(realTime, fault.forMs);
+        return void this.world.badDeploys.delete(deploy);
+      }
       case 'freeze':
         if (!up) return;
         up.process.freeze();

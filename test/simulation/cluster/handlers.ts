@@ -48,6 +48,7 @@ export interface World {
   readonly service: Service;
   readonly definitions: ReadonlyMap<string, JobDefinition<Payload>>;
   readonly approval: ReturnType<typeof approvalOf>;
+  readonly badDeploys: Set<{ readonly node: string }>;
   /** Only a store with transactions has this. */
   readonly appData: AppData | undefined;
 }
@@ -176,7 +177,12 @@ class Handler {
     const { history, service, definitions, appData } = this.world;
     const job = history.plans.get(call.label)!;
     try {
-      for (const part of this.plan.parts ?? []) await this.#runPart(part, call, ctx);
+      const renamed = this.#renamedPart(call);
+      for (const [index, part] of (this.plan.parts ?? []).entries()) {
+        if (job.reportsParts && part.kind !== 'enqueue') ctx.progress(index);
+        call.isMisfit = part === renamed;
+        await this.#runPart(part === renamed ? { ...part, name: `${part.name} renamed` } : part, call, ctx);
+      }
       if (this.plan.usesScheduler && appData) {
         const notice = this.#planNotice(job, 'handler');
         call.notices['handler'] = (
@@ -222,6 +228,23 @@ class Handler {
       this.#end(call, 'threw');
       throw thrown;
     }
+  }
+
+  /**
+   * A bad deploy renames only a part that the job has recorded. A job that recorded the new name would not fit after the
+   * rollback, and would be held for a day. A redrive may delete records, so a job that has ended is spared.
+   */
+  #renamedPart({ jobId, node, process }: Call): Part | undefined {
+    const { history, badDeploys } = this.world;
+    const { calls, endings } = history.jobs.get(jobId)!;
+    const isDeployed =
+      [...badDeploys].some((each) => each.node === node) && history.limitingHung.has(process);
+    if (!isDeployed || endings.length > 0) return undefined;
+    const passed = calls.flatMap(({ marks }) => marks).filter(({ kind }) => kind === 'passed');
+    return this.plan.parts?.findLast(
+      ({ kind, name }) =>
+        kind !== 'enqueue' && kind !== 'parallel' && passed.some(({ part }) => part === name),
+    );
   }
 
   async #removeTenant({ jobId, tenant }: JobContext): Promise<void> {

@@ -128,6 +128,7 @@ export class Observer {
       node: each.node,
       isDatabaseFault: each.error?.startsWith('Database fault') === true,
       hasLostConnection: /^\w+: (ENQUEUE_IN_DOUBT|TRANSACTION_CUT_OFF)/.test(each.error ?? ''),
+      isHeld: each.outcome === 'snoozed' && each.error?.startsWith('StepsChangedError') === true,
       endedMs: each.endedAt ? history.msOf(each.endedAt) : Infinity,
     }));
     const steps = await this.#scheduler.steps(id);

@@ -7,8 +7,9 @@ import {
   RatchetLimits,
   RecurringScheduler,
 } from '../../../lib/index.js';
+import { batchIdOf } from '../../../lib/jobs/batches.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
-import { type AwaitedResult, type History, type Request } from '../history.js';
+import { type AwaitedResult, type History, type JobHistory, type Request } from '../history.js';
 import { bareKey, otherTenant, TENANTS } from '../workload/tenancy.js';
 import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
 import { type Cluster } from './cluster.js';
@@ -280,14 +281,37 @@ export class Operator {
     const failed = [...history.jobs.values()].filter(
       ({ id, endings }) => endings.at(-1)?.status === 'failed' && !isBusy(id),
     );
+    const isSpared = ({ id }: JobHistory): boolean =>
+      action.sparesChildren === true &&
+      failed.some((parent) => this.#redrivenWith(parent).some((child) => child.id === id));
     await Promise.all(
-      failed.map(({ id }) => {
-        const redrive: Send = async (app) => {
-          const scheduler = app.get(JobScheduler);
-          return action.isByFilter ? (await scheduler.redrive({ id })).changed > 0 : scheduler.redrive(id);
-        };
-        return this.#send(action, redrive, { jobId: id });
-      }),
+      failed
+        .filter((job) => !isSpared(job))
+        .map(async (job) => {
+          const { id } = job;
+          const children = this.#redrivenWith(job).map((child): Request => ({
+            ...history.begin(),
+            ...{ action, isReversal: false, outcome: 'unknown', jobId: child.id },
+          }));
+          history.requests.push(...children);
+          const redrive: Send = async (app) => {
+            const scheduler = app.get(JobScheduler);
+            return action.isByFilter ? (await scheduler.redrive({ id })).changed > 0 : scheduler.redrive(id);
+          };
+          const { outcome, toMs } = await this.#send(action, redrive, { jobId: id });
+          for (const request of children) Object.assign(request, { toMs }, outcome === 'yes' && { outcome });
+        }),
+    );
+  }
+
+  /** Lists the failed children that the redrive of a parent must also redrive. The rules see a request for each of them. */
+  #redrivenWith({ endings }: JobHistory): JobHistory[] {
+    const { status, steps = [] } = endings.at(-1) ?? {};
+    const batch = steps.find(({ kind, state }) => kind === 'batch' && state === 'failed');
+    if (status !== 'failed' || !batch || steps.some(({ name }) => name.startsWith('@undo '))) return [];
+    const { batchId } = batch.value as { batchId: string };
+    return [...this.history.jobs.values()].filter(
+      (child) => batchIdOf(child.id) === batchId && child.endings.at(-1)?.status === 'failed',
     );
   }
 

@@ -29,6 +29,7 @@ const FAULT_KINDS: readonly Event['kind'][] = [
   'freeze',
   'cutOff',
   'unregister',
+  'badDeploy',
   'badNetwork',
 ];
 /** The operator of the calm time is slow enough that a lost wakeup shows before the operator's next call hides it. */

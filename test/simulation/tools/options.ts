@@ -36,6 +36,7 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
     freeze: true,
     cutOff: true,
     unregister: true,
+    badDeploy: true,
     badNetwork: true,
   },
 };

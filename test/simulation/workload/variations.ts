@@ -18,6 +18,8 @@ import {
 
 /** Lower seeds have no flood, because tests and the scores of the planted faults rely on their workloads. */
 const FIRST_FLOOD_SEED = 1_000_000;
+/** For the same reason, lower seeds have no bad deploys, and no redrives of parents alone. */
+const FIRST_REPAIR_SEED = 1_000;
 const SEEDS_PER_FLOOD = 25;
 /** The tests run these seeds. The flood of the second seed has ordered keys. */
 export const FLOOD_SEEDS = [1_000_100, 1_008_400];
@@ -69,7 +71,8 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
     ),
   };
   const failing = addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose)));
-  const complete = addClosings(addSwitches(failing));
+  const closing = addClosings(addSwitches(failing));
+  const complete = workload.seed >= FIRST_REPAIR_SEED ? addRepairs(closing) : closing;
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;
 }
@@ -207,6 +210,36 @@ function addClosings(workload: Workload): Workload {
     if (hasParent || hasSteps) events.push({ kind: 'signal', label: tenant, id: tenant, atMs: atMs + 200 });
   }
   return { ...workload, definitions, events: events.sort((one, other) => one.atMs - other.atMs) };
+}
+
+/**
+ * Adds deploys that rename steps and are rolled back, and a failing child for each workflow with a batch, whose parent an
+ * operator redrives. It has its own random numbers, so that no other choice changes.
+ */
+function addRepairs(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x7feb352d));
+  const { durationMs, definitions, nodes, settings } = workload;
+  const partsOf = (name: string): readonly Part[] =>
+    definitions.find((each) => each.name === name)?.parts ?? [];
+  const events = workload.events.flatMap((event): Event[] => {
+    if (event.kind !== 'enqueue' || partsOf(event.definition).length === 0) return [event];
+    const job = { ...event.job, reportsParts: choose.chance(0.5) };
+    const isPlain = !job.trouble && TENANTS.some((tenant) => tenant === job.tenant);
+    if (!isPlain || !partsOf(event.definition).some(({ kind }) => kind === 'batch') || !choose.chance(0.5))
+      return [{ ...event, job }];
+    const trouble = { kind: 'unrecoverable', at: 'child', times: choose.one([1, 1, 2]), forMs: 0 } as const;
+    const atMs = choose.integer(event.atMs, durationMs);
+    return [
+      { ...event, job: { ...job, trouble } },
+      { kind: 'redrive', isByFilter: choose.chance(0.4), sparesChildren: true, atMs },
+    ];
+  });
+  for (let left = settings.defaultsVersion === '0.4' ? choose.one([0, 1, 2]) : 0; left > 0; left--) {
+    const node = choose.one(['all', ...nodes.map(({ id }) => id)]);
+    const forMs = choose.one([3_000, 20_000, 80_000]);
+    events.push({ kind: 'badDeploy', node, atMs: choose.integer(0, durationMs), forMs });
+  }
+  return { ...workload, events: events.sort((one, other) => one.atMs - other.atMs) };
 }
 
 function varyRegistration(workload: Workload, choose: Random): Workload {

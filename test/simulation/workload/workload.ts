@@ -148,6 +148,8 @@ export interface JobPlan {
   readonly ignoresSignal?: boolean;
   /** The handler reports its claim as progress, before and after it calls the service. Only saved workloads have this. */
   readonly reportsProgress?: boolean;
+  /** The workflow reports the index of each recorded part as its progress, before it starts the part. */
+  readonly reportsParts?: boolean;
   readonly trouble?: Trouble;
   /** The option of the call that creates the job or its schedule. The job passes the same option to its children. */
   readonly maxRetries?: number;
@@ -203,7 +205,8 @@ export type Action =
   | { readonly kind: 'cancel'; readonly label: string }
   | { readonly kind: 'pause'; readonly label: string; readonly forMs: number }
   | { readonly kind: 'reschedule'; readonly label: string; readonly delayMs: number }
-  | { readonly kind: 'redrive'; readonly isByFilter: boolean }
+  /** With `sparesChildren`, the operator leaves the failed children of a failed parent to the redrive of that parent. */
+  | { readonly kind: 'redrive'; readonly isByFilter: boolean; readonly sparesChildren?: boolean }
   | { readonly kind: 'unblock'; readonly limit: string; readonly key: string | undefined }
   | { readonly kind: 'pauseLane'; readonly lane: string; readonly forMs: number }
   | { readonly kind: 'pauseLimit' | 'holdLimit'; readonly limit: string; readonly forMs: number }
@@ -229,6 +232,8 @@ export type Fault =
       readonly definition: string;
       readonly forMs: number;
     }
+  /** Until the rollback, a node with `defaults: '0.4'` has another name for the last part that each workflow has passed. */
+  | { readonly kind: 'badDeploy'; readonly node: string; readonly forMs: number }
   | { readonly kind: 'kill' | 'drain' | 'freeze' | 'cutOff'; readonly node: string; readonly forMs: number }
   | {
       readonly kind: 'badNetwork';
