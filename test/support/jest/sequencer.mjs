@@ -11,7 +11,7 @@ const LONG =
   /chaos|sample\.|embedded|contract|property|plans\/|slow\/|smoke\/|refused-outcomes|cli\/cluster|fleet-/;
 /** These take minutes. By their size they would start late, and then run alone at the end. */
 const LONGEST =
-  /(postgres-|clients\/|every-version\/)contract|failover-mix|snippets|sample\.|simulation\/(servers|simulation)/;
+  /(postgres-|clients\/|every-version\/)contract|failover-mix|renamed-step|snippets|sample\.|simulation\/(servers|simulation)/;
 const OTHERS_BETWEEN = 2;
 
 export default class Sequencer extends JestSequencer {

@@ -60,6 +60,8 @@ export const GATE = {
   'gate-postgres': {
     store: 'postgres',
     paths: [
+      // This file waits for a minute. Here it waits beside other files, and in the suite of the chaos mix it would wait alone.
+      'test/chaos/renamed-step.spec.ts',
       'test/postgres/every-version/exchange/',
       'test/postgres/store/rules/',
       'test/simulation/servers/',
@@ -73,6 +75,7 @@ export const GATE = {
       'test/mongodb/contention.spec.ts',
       'test/mongodb/every-version/',
       'test/mongodb/late-claims.spec.ts',
+      'test/mongodb/renamed-step.spec.ts',
       'test/mongodb/upgrade.spec.ts',
       'test/simulation/servers/',
     ],

@@ -1,0 +1,3 @@
+import { describeRenamedStep } from './renamed-step.js';
+
+describeRenamedStep();
