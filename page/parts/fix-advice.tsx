@@ -8,7 +8,7 @@ import type { JobActionKind } from '../../lib/admin/operator/action.js';
 import { type FixCommand, parseFixCommand } from '../../lib/admin/operator/fix-commands.js';
 import { isUuid } from '../../lib/support/input/values.js';
 import { linkTo } from '../route.js';
-import { ActionButton, type Question, SIGNAL_FIELDS, titleOf, useMayRun } from './actions.js';
+import { ActionButton, type Question, SIGNAL_FIELDS, titleOf, useMayRun, verbOf } from './actions.js';
 
 const JOB_KINDS = new Map<string, JobActionKind>([
   ['cancel', 'cancel'],
@@ -24,12 +24,15 @@ const NUMBER_FIELDS = [
   { name: 'rate', label: 'Rate', hint: 'such as 100/1m' },
 ] as const;
 
-/** Do not use this for text that quotes an error, because a command in the error would become a button. */
-export function FixAdvice({ text }: { text: string }) {
+/**
+ * Do not use this for text that quotes an error, because a command in the error would become a button.
+ * A button hides the id in its command. So a button for the job `parentId` says that it acts on the parent.
+ */
+export function FixAdvice({ text, parentId }: { text: string; parentId?: string | undefined }) {
   const mayRun = useMayRun();
   // The parts at odd positions are the ones between backticks.
   const parts = text.split(/`([^`]+)`/);
-  const controls = parts.map((part, index) => (index % 2 ? controlFor(part, mayRun) : undefined));
+  const controls = parts.map((part, index) => (index % 2 ? controlFor(part, mayRun, parentId) : undefined));
   return (
     <>
       {parts.map((part, index) => {
@@ -45,6 +48,7 @@ export function FixAdvice({ text }: { text: string }) {
 function controlFor(
   code: string,
   mayRun: ReturnType<typeof useMayRun>,
+  parentId: string | undefined,
 ): { element: VNode; verb: string } | undefined {
   const command = parseFixCommand(code);
   if (!command) return undefined;
@@ -59,7 +63,7 @@ function controlFor(
   }
   const question = questionFor(command);
   if (!question || !mayRun(question.action.kind)) return undefined;
-  return { element: <ActionButton label={labelOf(question)} {...question} />, verb: 'use' };
+  return { element: <ActionButton label={labelOf(question, parentId)} {...question} />, verb: 'use' };
 }
 
 function linkFor({ verb, words: [name], flags }: FixCommand): [text: string, href: string] | undefined {
@@ -115,7 +119,8 @@ function capitalize(word: string): string {
 }
 
 /** The same advice can offer an action for a whole limit and for one of its keys, so the labels must differ. */
-function labelOf({ action }: Question): string {
+function labelOf({ action }: Question, parentId: string | undefined): string {
+  if (parentId && 'id' in action && action.id === parentId) return verbOf(action.kind, 'parent job');
   const isForKey = 'limit' in action && action.key !== undefined && action.kind !== 'unblock_limit';
   return isForKey ? `${titleOf(action)} for this key` : titleOf(action);
 }

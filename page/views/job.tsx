@@ -62,6 +62,8 @@ function JobPage(story: Found) {
   const session = useAnswer('session', { id: job.id }, false).data;
   // The general list comes from example jobs, and may hide an action that the guard allows for this job.
   const refused = refusedForAll.filter((kind) => !session?.mayAct || session.refusedActions?.includes(kind));
+  const isHeld =
+    (explanation.reason === 'undoing' ? explanation.meanwhile : explanation.reason) === 'steps_changed';
   return (
     <>
       <Heading
@@ -70,6 +72,7 @@ function JobPage(story: Found) {
             <Name text={job.name} />
             <Badge status={job.status} />
             {job.undoing && <Badge status="undoing" />}
+            {isHeld && <Badge status="held" />}
           </span>
         }
         note={<span class="mono">{job.id}</span>}
@@ -84,13 +87,16 @@ function JobPage(story: Found) {
           ))}
         </RefusedActions.Provider>
       </Heading>
-      <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
+      <section class={`notice ${toneOf(isHeld ? 'critical' : job.status)}`} aria-label="Explanation">
         <Icon name="info" />
         <div>
           <p>{inLocalTime(explanation.sentence)}</p>
           {explanation.fix && (
             <p class="muted advice">
-              <FixAdvice text={explanation.fix} />
+              <FixAdvice
+                text={explanation.fix}
+                parentId={explanation.reason === 'failed' ? explanation.failedParentId : undefined}
+              />
             </p>
           )}
         </div>
@@ -108,7 +114,7 @@ function JobPage(story: Found) {
             </Card>
           )}
           <RunningBatches {...story} />
-          {story.steps.length > 0 && <Timeline {...story} />}
+          {story.steps.length > 0 && <Timeline {...story} isHeld={isHeld} />}
           <Progress value={job.progress} />
           <Data title="Payload" value={job.payload} />
           <Data title="Result" value={job.result} />

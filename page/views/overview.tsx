@@ -43,7 +43,6 @@ const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
   ],
   [linkTo('lanes')]: ['lane_paused', 'lane_unserved', 'lane_fallback', 'priority_disabled', 'backlog_old'],
   [linkTo('jobs', { status: 'running' })]: ['lane_blocked', 'job_stuck'],
-  [linkTo('jobs', { status: 'pending' })]: ['steps_changed'],
   [linkTo('schedules')]: ['schedule_broken', 'schedule_disputed'],
   [linkTo('dead-letter')]: ['jobs_failed', 'undo_owed'],
 };
@@ -186,7 +185,7 @@ function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data
   // The job list has a "Cancel all" button, so the link must filter the list by the job name that this problem is
   // about.
   const link =
-    code === 'no_handler' || code === 'version_too_new'
+    code === 'no_handler' || code === 'version_too_new' || code === 'steps_changed'
       ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
       : ofLimit
         ? linkTo('limit', { name: limit as string, key: key as string | undefined })

@@ -17,7 +17,7 @@ type Entry = JobReport['steps'][number];
 
 const PREVIEW_LENGTH = 200;
 
-export function Timeline({ steps, earlierSteps }: JobReport) {
+export function Timeline({ steps, earlierSteps, isHeld }: JobReport & { isHeld: boolean }) {
   return (
     <Card
       title="Steps"
@@ -28,6 +28,11 @@ export function Timeline({ steps, earlierSteps }: JobReport) {
           <li key={`${entry.kind} ${entry.step}`} class={`${entry.kind}-entry ${toneOf(shownState(entry))}`}>
             <Head {...entry} />
             <Body {...entry} />
+            {isHeld && entry.kind === 'wait' && !entry.endedAt && (
+              <p class="muted">
+                A signal may have arrived already. This wait cannot end while the job is held.
+              </p>
+            )}
           </li>
         ))}
       </ol>
