@@ -3,7 +3,7 @@ import { createRequire } from 'node:module';
 import { metrics } from '@opentelemetry/api';
 import { MeterProvider, type MetricReader, type ResourceMetrics } from '@opentelemetry/sdk-metrics';
 import { type HandlerApps } from '../../support/handler-app.js';
-import { scrape, workedApp } from './scrape.js';
+import { scrape, withHeldJob, workedApp } from './scrape.js';
 
 const { PrometheusExporter, PrometheusSerializer } = createRequire(import.meta.url)(
   '@opentelemetry/exporter-prometheus',
@@ -12,12 +12,18 @@ const { PrometheusExporter, PrometheusSerializer } = createRequire(import.meta.u
   PrometheusSerializer: new () => { serialize(collected: ResourceMetrics): string };
 };
 
-export async function pagesOf(apps: HandlerApps): Promise<Record<string, string>> {
+/** Installs the global `MeterProvider`, and returns a function that reads the exporter's page. Call `metrics.disable()` afterwards. */
+export function installExporter(): () => Promise<string> {
   const reader = new PrometheusExporter({ preventServerStart: true });
   metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
+  return async () => new PrometheusSerializer().serialize((await reader.collect()).resourceMetrics);
+}
+
+export async function pagesOf(apps: HandlerApps): Promise<Record<string, string>> {
+  const readExporter = installExporter();
   try {
-    const app = await workedApp(apps, { openTelemetry: { traces: false } });
-    const exported = new PrometheusSerializer().serialize((await reader.collect()).resourceMetrics);
+    const app = await withHeldJob(await workedApp(apps, { openTelemetry: { traces: false } }));
+    const exported = await readExporter();
     return { 'prom-client': await scrape(app), exporter: exported, collector: withUnitSuffixes(exported) };
   } finally {
     metrics.disable();

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { type INestApplicationContext } from '@nestjs/common';
-import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
+import { defineJob, type JobContext, JobScheduler, UnrecoverableError } from 'nestjs-ratchet';
 import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from 'nestjs-ratchet/metrics';
 import { type HandlerApps } from '../../support/handler-app.js';
 import { nowMs } from '../../support/time.js';
@@ -45,8 +45,10 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
         () => undefined,
       ],
       never: (_, ctx) => ctx.step('no', () => Promise.reject(new UnrecoverableError('no'))),
+      changed: changeStep,
     },
     {
+      holdChangedSteps: true,
       spool: { put: () => Promise.resolve(), after: '10s' },
       encryption: { keys: { first: Buffer.alloc(32, 1) } },
     },
@@ -61,6 +63,20 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
   await reaches(app, 'limit_concurrency{limit="limited"}', 2);
   await reaches(app, 'coordinator_connected', 1);
   await until(async () => 'heartbeat_age_seconds' in valuesOf(await scrape(app)));
+  return app;
+}
+
+/** A handler that records the step "scan", and then behaves as if a deploy had changed the kind of that step. */
+export async function changeStep(_: unknown, ctx: JobContext): Promise<void> {
+  if (ctx.execution > 1) return ctx.sleep('scan', '1s');
+  await ctx.step('scan', () => undefined);
+  ctx.snooze(1);
+}
+
+/** Makes a `workedApp` hold a job. The metric of changed steps has no series before that. */
+export async function withHeldJob(app: INestApplicationContext): Promise<INestApplicationContext> {
+  await app.get(JobScheduler).enqueueNamed('changed');
+  await reaches(app, 'steps_changed{name="changed",step="scan"}', 1);
   return app;
 }
 

@@ -16,6 +16,7 @@ const CONDITIONS: Readonly<Record<string, (numbers: Numbers) => string>> = {
   RatchetHeartbeatLate: () => "A node's last heartbeat is older than `heartbeat.grace`.",
   RatchetJobsUnsaved: ({ range }) => `A buffered job was lost in the last ${range}.`,
   RatchetKeyUnavailable: () => 'A process cannot use an encryption key.',
+  RatchetStepsChanged: () => 'A node holds a job, because its code does not fit the recorded steps.',
   RatchetHandlersHung: () => 'Handlers keep running after a timeout or cancel.',
   RatchetJobStuck: () =>
     'A running job has no timeout or progress for an hour, or makes its schedule skip 3 runs.',
