@@ -1,7 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { type BatchOptions, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { Operator } from '../../../lib/admin/operator/operator.js';
+import { aborted } from '../../behaviour/steps/flows.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../../behaviour/steps/support.js';
+import { type Options } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
 import { cli } from '../../support/terminal.js';
@@ -180,5 +182,90 @@ describe('the command line and steps', () => {
     ] as const) {
       expect(await ratchet(line)).toMatchObject({ code, err: expect.stringContaining(words) });
     }
+  });
+});
+
+describe('the command line and a parent whose batch has failed', () => {
+  const Page = defineJob<string>('page');
+
+  /**
+   * Returns a failed parent, whose pages would succeed now. The page `slow` runs until it is canceled. With `notifies`, the
+   * handler catches the error of the batch, runs a step, and throws the error again.
+   */
+  async function failedParent(
+    names: string[],
+    { batch, notifies, options }: { batch?: BatchOptions; notifies?: true; options?: Options } = {},
+  ) {
+    const ran: string[] = [];
+    let isBroken = true;
+    const page = async (name: string, ctx: JobContext) => {
+      ran.push(name);
+      if (name === 'slow') await aborted(ctx.signal);
+      if (isBroken && name.startsWith('bad')) throw new UnrecoverableError('torn');
+    };
+    const { scheduler, start, done } = await bootFlow(
+      apps,
+      async (ctx, did) => {
+        try {
+          return (await ctx.all('pages', Page, names, batch)).succeeded;
+        } catch (error) {
+          if (notifies) await ctx.step('notify', () => did('notify'));
+          throw error;
+        }
+      },
+      { options, more: { page: [Page, page] } },
+    );
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toContain('BATCH_FAILED');
+    isBroken = false;
+    ran.length = 0;
+    return { id: job.id, ran, done, result: () => scheduler.handle(job.id).result() };
+  }
+
+  it('repairs the parent with one redrive of its id, and runs only the failed children again', async () => {
+    const { id, ran, result } = await failedParent(['good', 'bad 1', 'bad 2']);
+    expect(await ratchet(`redrive ${id}`)).toMatchObject({
+      code: 0,
+      out: expect.stringContaining('2 failed child jobs'),
+    });
+    expect(await result()).toBe(3);
+    expect(ran.sort()).toEqual(['bad 1', 'bad 2']);
+  });
+
+  it('repairs the parent without the encryption key, although the handler ran a step before it rethrew the error', async () => {
+    const options = { encryption: { keys: { one: '11'.repeat(32) } } };
+    const { id, ran, done, result } = await failedParent(['good', 'bad'], { notifies: true, options });
+    expect(await out('jobs --status failed --json')).not.toContain('torn');
+
+    expect(await ratchet(`redrive ${id}`)).toMatchObject({
+      code: 0,
+      out: expect.stringContaining('1 failed child job'),
+    });
+    expect(await result()).toBe(2);
+    expect({ ran, done }).toEqual({ ran: ['bad'], done: ['notify'] });
+  });
+
+  it('counts the children in the preview of a redrive by name, and redrives them only with --yes', async () => {
+    const { ran, result } = await failedParent(['good', 'bad 1', 'bad 2']);
+    const preview = await out('redrive --name flow');
+    expect(preview).toMatch(/Would redrive 1 job .* Would first redrive 2 failed child jobs/);
+    expect(preview).not.toContain('fail again');
+    expect(JSON.parse(await out('jobs --status failed --json')).jobs).toHaveLength(3);
+
+    expect(await out('redrive --name flow --yes')).toMatch(
+      /Redrove 1 job .* Also redrove 2 failed child jobs/,
+    );
+    expect(await result()).toBe(3);
+    expect(ran.sort()).toEqual(['bad 1', 'bad 2']);
+  });
+
+  it('says in the preview that a failFast batch would fail again, and the batch then does', async () => {
+    const { ran, result } = await failedParent(['slow', 'bad'], { batch: { onFailure: 'failFast' } });
+    expect(await out('redrive --name flow')).toMatch(
+      /Would first redrive 1 failed child job.* 1 workflow would fail again, because .* canceled jobs/,
+    );
+    expect(await out('redrive --name flow --yes')).toContain('1 workflow will fail again');
+    await expect(result()).rejects.toThrow('BATCH_FAILED');
+    expect(ran).toEqual(['bad']);
   });
 });
