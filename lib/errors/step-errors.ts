@@ -122,7 +122,7 @@ export class BatchFailedError extends RatchetError {
         `canceled. ${
           step === undefined
             ? 'Call redrive({ batchId }) to run the failed jobs again.'
-            : 'Fix the cause, and then call explain for this job to see what a redrive would do.'
+            : 'Fix the cause, and then redrive this job instead of its children.'
         }`,
     );
   }

@@ -53,7 +53,7 @@ async function describeRedrive(
   const stopped = toRunAgain.find(({ kind, no }) => kind === 'batch' && no < (restartsAt?.no ?? Infinity));
   const sentences = [
     count > 0 &&
-      `The redrive first redrives ${children.isCut ? 'at least ' : ''}${counted(count, 'failed child job')}.`,
+      `This first redrives ${children.isCut ? 'at least ' : ''}${counted(count, 'failed child job')}.`,
     stopped && `The batch of step ${quoted(stopped.name)} was stopped, and will be enqueued again.`,
     restartsAt && `The workflow will start over from its first undone step, ${quoted(restartsAt.name)}.`,
     failsAgain &&
