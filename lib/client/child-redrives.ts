@@ -29,7 +29,7 @@ export interface Repair {
 
 /** One instance serves one call, and lists each batch only once. */
 export class ChildRedrives {
-  /** True if `maxBatches` has ended the search, so that a repair may have more batches than it lists. */
+  /** True if `maxExamined` has ended the search, so that a repair may have more batches than it lists. */
   isCut = false;
   /** Says for each examined batch whether it will fail again. */
   readonly #failsAgain = new Map<string, boolean>();
@@ -39,7 +39,7 @@ export class ChildRedrives {
 
   constructor(
     private readonly store: WorkflowStore,
-    private readonly maxBatches = Infinity,
+    private readonly maxExamined = Infinity,
   ) {}
 
   /** Returns undefined unless the job has failed and has steps. */
@@ -130,19 +130,18 @@ export class ChildRedrives {
   ): Promise<boolean> {
     const known = this.#failsAgain.get(batchId);
     if (known !== undefined) return known;
-    this.isCut ||= (this.#examinedCount += 1) > this.maxBatches;
-    if (this.isCut) return false;
     const jobs = { ...this.#scope, batchId };
     const redriven = await this.store.count({ ...jobs, statuses: ['failed'] });
     // A child stays failed if it belongs to another tenant, only continues its undo, or has a batch that fails again.
     let lost = canceled + Math.max(0, failed - redriven);
     for await (const page of redriven > 0 ? this.#pages(jobs, false) : []) {
       for (const child of page) {
+        this.isCut ||= (this.#examinedCount += 1) > this.maxExamined;
+        if (this.isCut) break;
         const plan = planRedrive(child.records);
         if (plan.continuesUndo || (await this.#examine(child, plan, found))) lost += 1;
       }
-      // A bounded search also reads only one page of each batch.
-      if (this.maxBatches < Infinity) break;
+      if (this.isCut) break;
     }
     if (redriven > 0) found.push({ jobs, failed: redriven });
     // Only the redrive of a child reopens a batch that has ended.

@@ -199,7 +199,8 @@ export class JobControl {
     const children = new ChildRedrives(this.store);
     const parent = await children.workflow(id);
     if (parent && !(await children.isKeyHeld(parent)))
-      for (const { jobs } of (await children.repairOf(parent)).batches) await this.#redriveBatch(jobs);
+      for (const { jobs } of (await children.repairOf(parent)).batches)
+        await addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs));
     const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
@@ -274,25 +275,21 @@ export class JobControl {
     let startedAt: Date | undefined;
     const search = new ChildRedrives(this.store);
     for await (const { batches, failsAgain } of search.repairsOf(query)) {
-      const chunk = { matched: 0, changed: 0, children: 0, failAgain: failsAgain ? 1 : 0 };
+      yield { matched: 0, changed: 0, failAgain: failsAgain ? 1 : 0, hasMore: true };
       for (const { jobs } of batches) {
-        const matching = await search.countMatching(query, jobs);
+        let matching = await search.countMatching(query, jobs);
         if (matching > 0) startedAt ??= await this.store.now();
-        const changed = await this.#redriveBatch(jobs);
-        chunk.matched += Math.min(matching, changed);
-        chunk.children += Math.max(0, changed - matching);
+        for await (const { changed, failure } of this.#changeAll(REDRIVE, jobs, signal)) {
+          const matched = Math.min(matching, changed);
+          matching -= matched;
+          yield { matched, changed: matched, children: changed - matched, failure, hasMore: true };
+        }
       }
-      yield { ...chunk, changed: chunk.matched, hasMore: true };
     }
     // A child that matches the filter may already have failed again, and must not be redriven a second time.
     const until =
       startedAt && new Date(Math.min(startedAt.getTime() + 1, Number(query.ended?.until ?? Infinity)));
     yield* this.#changeAll(REDRIVE, until ? { ...query, ended: { ...query.ended, until } } : query, signal);
-  }
-
-  /** Returns the number of jobs that were redriven. */
-  async #redriveBatch(jobs: JobQuery): Promise<number> {
-    return (await addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs))).changed;
   }
 
   async #countWaiting(query: JobQuery): Promise<Pick<BulkOutcome, 'waitingLeftOut'>> {

@@ -122,7 +122,7 @@ export class BatchFailedError extends RatchetError {
         `canceled. ${
           step === undefined
             ? 'Call redrive({ batchId }) to run the failed jobs again.'
-            : 'Fix the cause, and then redrive this job instead of its children.'
+            : `Fix the cause, and then redrive this job.${counts.canceled > 0 ? ' Canceled jobs do not run again.' : ''}`
         }`,
     );
   }

@@ -24,6 +24,7 @@ import type { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { RatchetLimits } from '../../client/ratchet-limits.js';
 import type { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import { narrowedTo } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { ReasonStore } from '../../store/operations/reason-store.js';
 import type { JobCount } from '../../store/operations/statistics-store.js';
@@ -212,7 +213,8 @@ export async function previewAction(
     sentence:
       buildSentence(estimated ? `${would} about` : would, action, jobs) +
       workflowNotes(action.kind, found) +
-      waitingNote(found.waitingLeftOut),
+      waitingNote(found.waitingLeftOut) +
+      (await parentNote(services, action)),
     ...found,
     estimated,
     ...(action.asOf && { asOf: action.asOf.toISOString() }),
@@ -258,6 +260,20 @@ async function countChildren({ store }: Services, { kind, filter }: BulkAction):
   return kind === 'redrive' ? await new ChildRedrives(store).count(readActionFilter(kind, kind, filter)) : {};
 }
 
+/** Points to the parent that a redrive of its children leaves failed. Only the newest matching job is checked. */
+async function parentNote({ store }: Services, { kind, filter }: BulkAction): Promise<string> {
+  if (kind !== 'redrive') return '';
+  const query = narrowedTo(['failed'], readActionFilter(kind, kind, filter));
+  const [job] = query.statuses?.length ? (await store.find(query, { limit: 1 })).jobs : [];
+  const parent = job && (await new ChildRedrives(store).ancestorOf(job.id));
+  if (!parent || parent.replaces) return '';
+  const isMatched =
+    (query.ids?.includes(parent.id) ?? true) && (await store.count({ ...query, ids: [parent.id] })) > 0;
+  return isMatched
+    ? ''
+    : ` The filter leaves out the parent job ${parent.id}, which stays failed. Redrive that parent, which also redrives its failed children.`;
+}
+
 /**
  * Performs an action and describes the result.
  *
@@ -271,6 +287,7 @@ export async function performAction(
   if ('filter' in action) {
     // The count must come first, because a redrive takes the workflows out of the dead letter.
     const workflows = action.kind === 'redrive' ? await countWorkflows(services, action) : undefined;
+    const noteOnParent = await parentNote(services, action);
     const {
       matched,
       changed,
@@ -288,7 +305,8 @@ export async function performAction(
       leftOutNote('Left out', action.kind, { leftOut, superseded }) +
       waitingNote(waitingLeftOut) +
       startOverNote(workflows?.startOver) +
-      childrenNote('Also redrove', 'will', { children, failAgain });
+      childrenNote('Also redrove', 'will', { children, failAgain }) +
+      noteOnParent;
     return {
       sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + notes,
       matched,
@@ -388,18 +406,13 @@ async function sideEffectsOf(
     if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE[move.kind]}` };
   }
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
-  const { leftOut, superseded } =
-    (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
+  const { superseded } = (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
   if (superseded) {
     const note =
       ' The job is debounced, and a later job of its key is live or has succeeded. ' +
       "So this job's older payload may overwrite newer data.";
     return { note, superseded };
   }
-  if (leftOut)
-    return {
-      note: " The job's parent was undone and enqueues a new batch when it is redriven, so this work may be done twice.",
-    };
   return { note: (await forecastRedrive(services.store, action.id)).ownEffect };
 }
 

@@ -90,7 +90,7 @@ export interface ReasonData extends ObstacleData {
     undoOwed?: true;
     /** The failed job above this job of a batch. Redrive that job instead, because its redrive covers this job. */
     failedParentId?: string | undefined;
-    /** Set if a batch would fail again after the advised redrive, for example because some of its jobs were canceled. */
+    /** Set if a batch would fail again after a redrive, for example because some of its jobs were canceled. */
     failsAgain?: true | undefined;
   };
   /** `error` is set if the handler called `ctx.cancel`, and holds the reason. */

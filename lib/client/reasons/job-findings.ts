@@ -81,18 +81,18 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
   }
 }
 
-/** Yields one finding for each job name. The steps of a loop have different names, so the finding names the first. */
+/** Yields one finding for each step, because after a rollback other jobs are held than before it. */
 function* heldFindings({ heldJobs = [] }: JobsFacts): Iterable<FindingDraft> {
-  for (const [name, jobs] of groupBy(heldJobs, (job) => job.name)) {
-    const [{ id: exampleId, error } = { id: 'ID', error: '' }] = jobs;
+  for (const jobs of groupBy(heldJobs, ({ name, error }) => `${name}\n${heldStepIn(error)}`).values()) {
+    const { id: exampleId = 'ID', name = '', error = '', undoing } = jobs[0] ?? {};
     const step = heldStepIn(error);
     yield {
       code: 'steps_changed',
       severity: 'critical',
       sentence:
-        `At least ${counted(jobs.length, 'job')} named ${quoted(name)} ${jobs.length === 1 ? 'is' : 'are'} held, because the handler does not fit the recorded steps. ` +
-        `Job ${exampleId} has recorded step ${quoted(step)}, which the handler does not reach. A job fails after it has been held for 24 hours.`,
-      fix: repairHeld(exampleId),
+        `At least ${counted(jobs.length, 'job')} named ${quoted(name)} ${jobs.length === 1 ? 'is' : 'are'} held, because the last replay did not reach the recorded step ${quoted(step)}. ` +
+        `One such job is ${exampleId}. A job fails after it has been held for 24 hours.`,
+      fix: repairHeld(exampleId, undoing),
       data: { name, step, count: jobs.length, exampleId },
     };
   }

@@ -127,6 +127,7 @@ function ended({ job, now, isUndone, owesUndo, redrive }: JobCase): Because | un
     return { reason: status, sentence: `The job was canceled ${when}.${undone}`, ...end };
   const failure = { ...end, error, failures, crashes, ...(owesUndo && { undoOwed: owesUndo }) };
   const capped = error?.endsWith(RETRIES_CAPPED) ? ` ${RETRIES_CAPPED}` : '';
+  const parentId = redrive?.failedParentId;
   if (hasFailedUndo(job)) {
     return {
       reason: 'failed',
@@ -143,10 +144,13 @@ function ended({ job, now, isUndone, owesUndo, redrive }: JobCase): Because | un
     sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${capped}${undone}`,
     fix:
       decryptionFix(id, error) ??
-      `Fix the cause, then run ${command('redrive', redrive?.failedParentId ?? id)}.${redrive?.effect ?? ''}${manualEntry(error)}`,
+      (redrive?.failsAgain
+        ? `A redrive cannot repair ${parentId ? `the failed parent job ${parentId}` : 'this job'}. ${redrive.failsAgain}`
+        : `Fix the cause, then run ${command('redrive', parentId ?? id)}.${redrive?.effect ?? ''}`) +
+        manualEntry(error),
     ...failure,
-    failedParentId: redrive?.failedParentId,
-    failsAgain: redrive?.failsAgain || undefined,
+    failedParentId: parentId,
+    failsAgain: redrive?.failsAgain ? true : undefined,
   };
 }
 

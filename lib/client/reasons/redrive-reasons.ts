@@ -3,16 +3,17 @@
  * Every sentence follows from `planRedrive` and `ChildRedrives`, which the redrive itself uses.
  */
 import { counted } from '../../errors/wording.js';
+import { batchIdOf } from '../../jobs/batches.js';
 import { quoted } from '../../store/findings/words.js';
 import { planRedrive } from '../../store/rules/redrive-plan.js';
 import { ChildRedrives, type WorkflowStore } from '../child-redrives.js';
 
-/** `explain` must do a bounded amount of work, so it examines at most this many nested batches. */
-const MAX_EXAMINED_BATCHES = 100;
+/** `explain` must do a bounded amount of work, so it examines about this many nested workflows at most. */
+const MAX_EXAMINED = 100;
 
 export interface RedriveForecast {
-  /** True if a batch of the job would fail again. */
-  readonly failsAgain: boolean;
+  /** Set if a batch would fail again after the advised redrive. Says why, and what to do instead. */
+  readonly failsAgain: string | undefined;
   /** The job to redrive instead, because its redrive covers this job. */
   readonly failedParentId: string | undefined;
   /** Sentences about the effect of the advised redrive. Each starts with a space. */
@@ -45,26 +46,38 @@ async function describeRedrive(
   store: WorkflowStore,
   id: string,
 ): Promise<Pick<RedriveForecast, 'failsAgain' | 'effect'>> {
-  const children = new ChildRedrives(store, MAX_EXAMINED_BATCHES);
+  const children = new ChildRedrives(store, MAX_EXAMINED);
   const workflow = await children.workflow(id);
-  const { restartsAt, toRunAgain } = planRedrive(workflow?.records ?? []);
+  const { restartsAt, toRunAgain, caught } = planRedrive(workflow?.records ?? []);
   const { batches = [], failsAgain } = workflow ? await children.repairOf(workflow) : {};
   const count = batches.reduce((sum, { failed }) => sum + failed, 0);
   const stopped = toRunAgain.find(({ kind, no }) => kind === 'batch' && no < (restartsAt?.no ?? Infinity));
+  // A custom store may be unable to list workflows, and a child's parent may have started over or ended since.
+  const counts =
+    !workflow || batchIdOf(id) ? await store.countWorkflows?.('redrive', { ids: [id] }) : undefined;
+  const whyFailsAgain =
+    failsAgain &&
+    `The batch of step ${quoted(failsAgain.step)} will fail again, because ${
+      failsAgain.canceled > 0
+        ? `${failsAgain.canceled} of its jobs ${failsAgain.canceled === 1 ? 'was' : 'were'} canceled, and canceled jobs never run again`
+        : 'some of its jobs cannot succeed'
+    }. To finish the work, enqueue a new job instead.`;
   const sentences = [
+    counts?.leftOut &&
+      !counts.superseded &&
+      "The job's parent was undone and enqueues a new batch when it is redriven, so this work may be done twice.",
     count > 0 &&
       `This first redrives ${children.isCut ? 'at least ' : ''}${counted(count, 'failed child job')}.`,
     stopped && `The batch of step ${quoted(stopped.name)} was stopped, and will be enqueued again.`,
     restartsAt && `The workflow will start over from its first undone step, ${quoted(restartsAt.name)}.`,
-    failsAgain &&
-      `The batch of step ${quoted(failsAgain.step)} will fail again, because ${
-        failsAgain.canceled > 0
-          ? `${counted(failsAgain.canceled, 'job of it was', 'jobs of it were')} canceled, and canceled jobs never run again`
-          : 'the redrive cannot bring all of its jobs to succeed'
-      }. To finish the work, enqueue a new job instead.`,
+    !workflow && counts?.startOver && 'The workflow will start over from its first undone step.',
+    caught &&
+      `The batch of step ${quoted(caught.name)} stays failed, because the handler has caught its error. ` +
+        'A redrive repairs a batch only if the job has failed with that error, or with an error that has it as its `cause`.',
+    whyFailsAgain,
   ];
   return {
-    failsAgain: failsAgain !== undefined,
+    failsAgain: whyFailsAgain,
     effect: sentences.map((sentence) => (sentence ? ` ${sentence}` : '')).join(''),
   };
 }

@@ -173,7 +173,7 @@ export function changedSteps(
 
 export function repairHeld(id: string, isUndoing = false): string {
   return (
-    'Roll the deploy back, or restore the step and guard new steps with `ctx.changed`. The job then continues by itself, ' +
+    'Deploy code that has this step, usually by rolling the last deploy back, and guard new steps with `ctx.changed`. The job then continues by itself, ' +
     `or at once with ${command('run-now', id)}. ` +
     (isUndoing
       ? ''

@@ -289,7 +289,7 @@ export interface JobsFacts {
    * The pending jobs that are in an outage, and whose error starts with `StepsChangedError: STEPS_CHANGED: `. Such a job is
    * due within an hour. A store may stop after 1,000 of them, or after it has read 5,000 due jobs and 20,000 others.
    */
-  readonly heldJobs?: readonly { readonly id: string; readonly name: string; readonly error: string }[];
+  readonly heldJobs?: readonly (Pick<JobView, 'id' | 'name' | 'undoing'> & { readonly error: string })[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
   /** Problems that the store has found in its own storage of jobs. */
   readonly findings?: readonly FindingDraft[];

@@ -29,10 +29,12 @@ export function workOf(
 /** Returns the job's entry for `JobsFacts.heldJobs`, or no entry if the job is not held. */
 export function asHeld(
   job: { readonly id: string; readonly name: string },
-  { status, outageSince, error }: Pick<JobState, 'status' | 'outageSince' | 'error'>,
+  { status, outageSince, error, undo }: Pick<JobState, 'status' | 'outageSince' | 'error' | 'undo'>,
 ): NonNullable<JobsFacts['heldJobs']> {
   const isHeld = status === 'pending' && outageSince && error?.startsWith(HELD_PREFIX);
-  return isHeld && error ? [{ id: job.id, name: job.name, error }] : [];
+  return isHeld && error
+    ? [{ id: job.id, name: job.name, error, ...(undo === 'begun' && { undoing: true }) }]
+    : [];
 }
 
 /**

@@ -18,6 +18,8 @@ export interface RedrivePlan<Step> {
   readonly reopened: readonly Step[];
   /** Those of the reopened batches that made the job fail. Their failed children are redriven before the job. */
   readonly toRepair: readonly Step[];
+  /** A failed batch that stays failed, in a job whose error names no step. The handler may have replaced the batch's error. */
+  readonly caught?: Step | undefined;
 }
 
 export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): RedrivePlan<Step> {
@@ -49,5 +51,11 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
     reopened,
     // If the job's error names the steps that caused it, the handler has caught the failure of any other batch.
     toRepair: reopened.filter(({ name }) => escaped.length === 0 || escaped.includes(name)),
+    caught: byName.has(NOTES.escaped)
+      ? undefined
+      : steps.findLast(
+          ({ kind, state, no }) =>
+            kind === 'batch' && state === 'failed' && no < Math.min(lastGoodNo, restartNo),
+        ),
   };
 }

@@ -10,24 +10,24 @@ const REPLAY_MS = 60_000;
 
 export class HeldWorkflows {
   /** Has one entry for each job name, because the names of steps are unbounded and become labels of a metric. */
-  readonly #byName = new Map<string, { readonly first: ChangedSteps; readonly untilMs: number }>();
+  readonly #byName = new Map<
+    string,
+    { readonly held: ChangedSteps; readonly sinceMs: number; readonly untilMs: number }
+  >();
 
   constructor(private readonly clock: Clock) {}
 
   add(held: ChangedSteps, delayMs: number): void {
-    this.#forgetExpired();
-    const { first = held, untilMs = 0 } = this.#byName.get(held.name) ?? {};
-    const endMs = this.clock.monotonicMs() + delayMs + REPLAY_MS;
-    this.#byName.set(held.name, { first, untilMs: Math.max(untilMs, endMs) });
+    const nowMs = this.clock.monotonicMs();
+    const known = this.#byName.get(held.name);
+    // Jobs that are held together share one example, so that an alert does not change its labels with each job.
+    const example = known && nowMs < known.sinceMs + REPLAY_MS ? known : { held, sinceMs: nowMs };
+    const untilMs = Math.max(known?.untilMs ?? 0, nowMs + delayMs + REPLAY_MS);
+    this.#byName.set(held.name, { ...example, untilMs });
   }
 
   report(): ChangedSteps[] {
-    this.#forgetExpired();
-    return [...this.#byName.values()].map(({ first }) => first);
-  }
-
-  #forgetExpired(): void {
-    for (const [name, { untilMs }] of this.#byName)
-      if (untilMs <= this.clock.monotonicMs()) this.#byName.delete(name);
+    const nowMs = this.clock.monotonicMs();
+    return [...this.#byName.values()].flatMap(({ held, untilMs }) => (nowMs < untilMs ? held : []));
   }
 }

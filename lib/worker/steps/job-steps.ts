@@ -93,6 +93,8 @@ export class JobSteps {
   #wasStartedByOlderCode = false;
   /** True from when the handler gets the error of a failed step or batch, until it starts another step or wait. */
   #hasGivenFailure = false;
+  /** The batches that have failed in that time. An error names only the first of several parallel batches. */
+  readonly #failedBatches: string[] = [];
 
   constructor(private readonly parts: JobStepsParts) {
     const replay = new Replay(parts);
@@ -106,10 +108,7 @@ export class JobSteps {
       replay,
       waits,
       () => this.#recordLoader(),
-      (record) => {
-        if (record.state === 'failed' && replay.isEnding) this.#noteEscaped([record.name]);
-        parts.onEnded(record);
-      },
+      (record) => this.#ended(record),
     );
   }
 
@@ -187,7 +186,7 @@ export class JobSteps {
       // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
       if ((isSnoozed || 'error' in end) && this.#replay.records.hasOpenWait)
         this.#children?.forgetLastCalls();
-      if ('error' in end) this.#noteEscaped(failedStepsIn(end.error));
+      if ('error' in end) this.#noteEscaped([...failedStepsIn(end.error), ...this.#failedBatches]);
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
   }
@@ -346,7 +345,7 @@ export class JobSteps {
       if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
       return this.#startNewWork(request, answerOf, async () => {
         const ended = await this.#batches.run(name, send);
-        this.parts.onEnded(ended);
+        this.#ended(ended);
         return ended;
       });
     });
@@ -428,12 +427,27 @@ export class JobSteps {
     for (const call of this.parts.context.takeEarlyChildren() ?? []) this.children.track(call);
     this.#children?.save();
     if (callKind.isWait && transaction === undefined) this.#children?.beforeWait();
-    if (kind === 'step' || callKind.isWait) this.#hasGivenFailure = false;
+    if (kind === 'step' || callKind.isWait) {
+      this.#hasGivenFailure = false;
+      this.#failedBatches.length = 0;
+    }
     const result = answer({ ...callKind, name, label, record });
     this.#noteRepeatable(name, transaction, record, result);
     // A commit needs no await, because later steps and the end of the execution wait for it.
     if (kind !== 'commit') this.#forgotten.watch(result, label);
     return result;
+  }
+
+  #ended(record: StepRecord): void {
+    this.#noteIfFailed(record);
+    this.parts.onEnded(record);
+  }
+
+  /** A handler that is already ending cannot catch the failure. */
+  #noteIfFailed({ state, kind, name }: StepRecord): void {
+    if (state !== 'failed') return;
+    if (this.#replay.isEnding) this.#noteEscaped([name]);
+    else if (kind === 'batch') this.#failedBatches.push(name);
   }
 
   #noteRepeatable(
@@ -556,6 +570,7 @@ export class JobSteps {
   #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
     this.#forgotten.noteResult();
     if (record.state === 'failed') this.#hasGivenFailure = true;
+    if (record.kind === 'batch') this.#noteIfFailed(record);
     return answerOf(record);
   }
 

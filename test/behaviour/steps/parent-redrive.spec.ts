@@ -126,7 +126,9 @@ describe('the redrive of a parent', () => {
 
     expect(await scheduler.explain(job.id)).toMatchObject({
       failsAgain: true,
-      fix: expect.stringMatching(/step "pages" will fail again, because 1 job of it was canceled/),
+      fix: expect.stringMatching(
+        /^A redrive cannot repair this job.*step "pages" will fail again, because 1 of its jobs was canceled/,
+      ),
     });
     expect(await scheduler.redrive({ id: job.id }, { preview: true })).toEqual({
       matched: 1,
@@ -161,8 +163,35 @@ describe('the redrive of a parent', () => {
 
     await scheduler.redrive(job.id);
     await ends(job);
-    expect(await scheduler.get(childId)).toMatchObject({ status: 'failed' });
+    expect(await scheduler.explain(childId)).toMatchObject({
+      status: 'failed',
+      fix: expect.stringContaining('may be done twice'),
+    });
     expect(ran).toEqual(['bad']);
+  });
+
+  it.each(['all', 'allSettled'] as const)(
+    'repairs two parallel batches that were awaited with Promise.%s',
+    async (method) => {
+      const { scheduler, start, fix, ran, ends } = await boot(async (ctx) => {
+        const batches = ['a', 'b'].map((name) => ctx.all(name, Page, [`bad ${name}`]));
+        if (method === 'allSettled') await Promise.allSettled(batches);
+        await Promise.all(batches);
+      });
+      const job = await fix(await start());
+      await scheduler.redrive(job.id);
+      await ends(job);
+      expect(ran.sort()).toEqual(['bad a', 'bad b']);
+    },
+  );
+
+  it('says that a batch stays failed if the handler has replaced its error after a step', async () => {
+    const { scheduler, start, fix } = await boot(async (ctx) => {
+      await ctx.all('pages', Page, ['bad']).catch(() => ctx.step('notify', () => undefined));
+      throw new UnrecoverableError('The upload has failed.');
+    });
+    const job = await fix(await start());
+    expect((await scheduler.explain(job.id)).fix).toContain('The batch of step "pages" stays failed');
   });
 
   it('leaves the children of a batch alone whose failure the handler has caught', async () => {

@@ -124,7 +124,7 @@ async function readHeldJobs(
     .find(
       { _id: { $in: ids }, error: new RegExp(`^${HELD_PREFIX}`) },
       {
-        projection: { name: 1, status: 1, outageSince: 1, error: 1 },
+        projection: { name: 1, status: 1, outageSince: 1, error: 1, undo: 1 },
         sort: { _id: 1 },
         limit: MAX_COUNTED,
         hint: '_id_',

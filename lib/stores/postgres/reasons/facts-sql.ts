@@ -29,7 +29,7 @@ import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS, UNDO } from '../job-codes.js';
 import { reaches } from '../steps/waits.js';
 
 /**
@@ -254,7 +254,7 @@ select ${NOW} as now, $2::text as schema,
                  where d.version > ${HASHED_KEYS_MARK} and not ${hasNote(schema, 'd.id', NOTES.undone)}
                  order by d.ended_at desc limit ${MAX_CHECKED_WORKFLOWS}) w
                where ${owesUndo(schema, 'w.id')} order by w.ended_at desc`)} as "owedUndos",
-       ${jsonArray(`select id, name, last_error as error from ${schema}.job
+       ${jsonArray(`select id, name, last_error as error, nullif(undo = ${UNDO.begun}, false) as undoing from ${schema}.job
                where id = any (array(select id from held order by id limit ${MAX_COUNTED})) order by id`)} as "heldJobs",
        ${jsonArray(`select id, fault from (select id, fault, removed_at from ${schema}.schedule limit ${MAX_SCHEDULES}) s
                where fault is not null and removed_at is null limit ${MAX_LISTED}`)} as "brokenSchedules",
