@@ -21,18 +21,31 @@ type BatchQuery = JobQuery & { readonly batchId: string };
 
 /** What the redrive of one parent does to the batches that made the parent fail. */
 export interface Repair {
-  /** The batches whose failed jobs are redriven, with the number of those jobs. A nested batch comes before the outer one. */
-  readonly batches: readonly { readonly jobs: BatchQuery; readonly failed: number }[];
-  /** Set if the parent will fail again. Names the step of the batch, and counts its canceled jobs. */
-  readonly failsAgain?: { readonly step: string; readonly canceled: number } | undefined;
+  /** The batches whose failed jobs are redriven. A nested batch comes before the outer one. */
+  readonly batches: readonly RepairedBatch[];
+  /** Set if the parent will fail again. `step` is the parent's own batch, and the cause may lie in a nested batch. */
+  readonly failsAgain?: ({ readonly step: string } & Obstacle) | undefined;
+}
+
+interface RepairedBatch {
+  readonly jobs: BatchQuery;
+  readonly failed: number;
+  readonly canceled: number;
+}
+
+/** Why a batch will fail again. The cause may be neither of these, for example if the jobs belong to another tenant. */
+interface Obstacle {
+  readonly canceled?: number;
+  /** A child whose undo has failed. Its redrive only finishes that undo. */
+  readonly undoingId?: string;
 }
 
 /** One instance serves one call, and lists each batch only once. */
 export class ChildRedrives {
   /** True if `maxExamined` has ended the search, so that a repair may have more batches than it lists. */
   isCut = false;
-  /** Says for each examined batch whether it will fail again. */
-  readonly #failsAgain = new Map<string, boolean>();
+  /** Has an entry for each examined batch. The value is undefined if the batch can succeed. */
+  readonly #obstacles = new Map<string, Obstacle | undefined>();
   #examinedCount = 0;
   /** A filter by tenant reaches no other tenant's children, as in `forTenant`. */
   #scope: Pick<JobQuery, 'tenant'> = {};
@@ -88,7 +101,7 @@ export class ChildRedrives {
   }
 
   async repairOf(parent: FailedWorkflow): Promise<Repair> {
-    const batches: Repair['batches'][number][] = [];
+    const batches: RepairedBatch[] = [];
     return { batches, failsAgain: await this.#examine(parent, planRedrive(parent.records), batches) };
   }
 
@@ -113,41 +126,44 @@ export class ChildRedrives {
   async #examine(
     parent: FailedWorkflow,
     { toRepair }: RedrivePlan<StepOutline>,
-    found: Repair['batches'][number][],
+    found: RepairedBatch[],
   ): Promise<Repair['failsAgain']> {
     let failsAgain: Repair['failsAgain'];
     for (const record of toRepair) {
       const batch = parent.batches.find(({ id }) => id === batchIdIn(record));
-      if (!batch || (await this.#willFail(batch, found)))
-        failsAgain ??= { step: record.name, canceled: batch?.canceled ?? 0 };
+      const obstacle = batch ? await this.#obstacleOf(batch, found) : {};
+      if (obstacle) failsAgain ??= { ...obstacle, step: record.name };
     }
     return failsAgain;
   }
 
-  async #willFail(
+  async #obstacleOf(
     { id: batchId, status, failed, canceled, maxFailures = Infinity }: FailedWorkflow['batches'][number],
-    found: Repair['batches'][number][],
-  ): Promise<boolean> {
-    const known = this.#failsAgain.get(batchId);
-    if (known !== undefined) return known;
+    found: RepairedBatch[],
+  ): Promise<Obstacle | undefined> {
+    if (this.#obstacles.has(batchId)) return this.#obstacles.get(batchId);
     const jobs = { ...this.#scope, batchId };
     const redriven = await this.store.count({ ...jobs, statuses: ['failed'] });
     // A child stays failed if it belongs to another tenant, only continues its undo, or has a batch that fails again.
     let lost = canceled + Math.max(0, failed - redriven);
+    let cause: Obstacle | undefined = canceled > maxFailures ? { canceled } : undefined;
     for await (const page of redriven > 0 ? this.#pages(jobs, false) : []) {
       for (const child of page) {
         this.isCut ||= (this.#examinedCount += 1) > this.maxExamined;
         if (this.isCut) break;
         const plan = planRedrive(child.records);
-        if (plan.continuesUndo || (await this.#examine(child, plan, found))) lost += 1;
+        const nested = plan.continuesUndo ? { undoingId: child.id } : await this.#examine(child, plan, found);
+        if (nested) lost += 1;
+        cause ??= nested;
       }
       if (this.isCut) break;
     }
-    if (redriven > 0) found.push({ jobs, failed: redriven });
+    if (redriven > 0) found.push({ jobs, failed: redriven, canceled });
     // Only the redrive of a child reopens a batch that has ended.
     const willFail = lost > maxFailures || (status === 'failed' && redriven === 0);
-    this.#failsAgain.set(batchId, willFail);
-    return willFail;
+    const obstacle = willFail ? (cause ?? { canceled }) : undefined;
+    this.#obstacles.set(batchId, obstacle);
+    return obstacle;
   }
 
   async #leavesOut(parents: readonly FailedWorkflow[]): Promise<boolean> {

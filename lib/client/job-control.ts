@@ -276,8 +276,12 @@ export class JobControl {
     const search = new ChildRedrives(this.store);
     for await (const { batches, failsAgain } of search.repairsOf(query)) {
       yield { matched: 0, changed: 0, failAgain: failsAgain ? 1 : 0, hasMore: true };
-      for (const { jobs } of batches) {
-        let matching = await search.countMatching(query, jobs);
+      const counts: number[] = [];
+      for (const { jobs } of batches) counts.push(await search.countMatching(query, jobs));
+      // The store itself redrives matching children before their parent, and takes many parents in one request.
+      if (batches.every(({ failed }, index) => counts[index] === failed)) continue;
+      for (const [index, { jobs }] of batches.entries()) {
+        let matching = counts[index] ?? 0;
         if (matching > 0) startedAt ??= await this.store.now();
         for await (const { changed, failure } of this.#changeAll(REDRIVE, jobs, signal)) {
           const matched = Math.min(matching, changed);

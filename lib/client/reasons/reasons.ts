@@ -145,7 +145,7 @@ function ended({ job, now, isUndone, owesUndo, redrive }: JobCase): Because | un
     fix:
       decryptionFix(id, error) ??
       (redrive?.failsAgain
-        ? `A redrive cannot repair ${parentId ? `the failed parent job ${parentId}` : 'this job'}. ${redrive.failsAgain}`
+        ? `One redrive cannot repair ${parentId ? `the failed parent job ${parentId}` : 'this job'}. ${redrive.failsAgain}`
         : `Fix the cause, then run ${command('redrive', parentId ?? id)}.${redrive?.effect ?? ''}`) +
         manualEntry(error),
     ...failure,

@@ -4,9 +4,10 @@
  */
 import { counted } from '../../errors/wording.js';
 import { batchIdOf } from '../../jobs/batches.js';
+import { command } from '../../store/findings/fixes.js';
 import { quoted } from '../../store/findings/words.js';
 import { planRedrive } from '../../store/rules/redrive-plan.js';
-import { ChildRedrives, type WorkflowStore } from '../child-redrives.js';
+import { ChildRedrives, type Repair, type WorkflowStore } from '../child-redrives.js';
 
 /** `explain` must do a bounded amount of work, so it examines about this many nested workflows at most. */
 const MAX_EXAMINED = 100;
@@ -55,29 +56,44 @@ async function describeRedrive(
   // A custom store may be unable to list workflows, and a child's parent may have started over or ended since.
   const counts =
     !workflow || batchIdOf(id) ? await store.countWorkflows?.('redrive', { ids: [id] }) : undefined;
-  const whyFailsAgain =
-    failsAgain &&
-    `The batch of step ${quoted(failsAgain.step)} will fail again, because ${
-      failsAgain.canceled > 0
-        ? `${failsAgain.canceled} of its jobs ${failsAgain.canceled === 1 ? 'was' : 'were'} canceled, and canceled jobs never run again`
-        : 'some of its jobs cannot succeed'
-    }. To finish the work, enqueue a new job instead.`;
+  const whyFailsAgain = failsAgain && describeObstacle(id, failsAgain);
+  const canceled = batches.reduce((sum, batch) => sum + batch.canceled, 0);
   const sentences = [
     counts?.leftOut &&
       !counts.superseded &&
       "The job's parent was undone and enqueues a new batch when it is redriven, so this work may be done twice.",
     count > 0 &&
       `This first redrives ${children.isCut ? 'at least ' : ''}${counted(count, 'failed child job')}.`,
+    !failsAgain &&
+      canceled > 0 &&
+      `The job then continues without ${counted(canceled, 'canceled child job')}.`,
     stopped && `The batch of step ${quoted(stopped.name)} was stopped, and will be enqueued again.`,
     restartsAt && `The workflow will start over from its first undone step, ${quoted(restartsAt.name)}.`,
     !workflow && counts?.startOver && 'The workflow will start over from its first undone step.',
     caught &&
-      `The batch of step ${quoted(caught.name)} stays failed, because the handler has caught its error. ` +
-        'A redrive repairs a batch only if the job has failed with that error, or with an error that has it as its `cause`.',
+      `The failed jobs of step ${quoted(caught.name)} stay failed, because the handler has continued after that batch. ` +
+        'A redrive repairs a batch only if the job has failed with its `BatchFailedError`, or has that error as the `cause`.',
     whyFailsAgain,
   ];
   return {
     failsAgain: whyFailsAgain,
     effect: sentences.map((sentence) => (sentence ? ` ${sentence}` : '')).join(''),
   };
+}
+
+function describeObstacle(
+  id: string,
+  { step, canceled = 0, undoingId }: NonNullable<Repair['failsAgain']>,
+): string {
+  const failsAgain = `The batch of step ${quoted(step)} will fail again, because`;
+  if (undoingId)
+    return (
+      `${failsAgain} the undo of its job ${undoingId} has failed. ` +
+      `Fix the cause, and run ${command('redrive', undoingId)} to finish that undo. Then run ${command('redrive', id)}.`
+    );
+  const cause =
+    canceled > 0
+      ? `${canceled} of its jobs ${canceled === 1 ? 'was' : 'were'} canceled, and canceled jobs never run again`
+      : 'some of its jobs cannot succeed';
+  return `${failsAgain} ${cause}. To finish the work, enqueue a new job instead.`;
 }

@@ -18,7 +18,7 @@ export interface RedrivePlan<Step> {
   readonly reopened: readonly Step[];
   /** Those of the reopened batches that made the job fail. Their failed children are redriven before the job. */
   readonly toRepair: readonly Step[];
-  /** A failed batch that stays failed, in a job whose error names no step. The handler may have replaced the batch's error. */
+  /** A batch whose failed jobs stay failed, in a job whose error names no step. The handler may have thrown because of them. */
   readonly caught?: Step | undefined;
 }
 
@@ -53,9 +53,9 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
     toRepair: reopened.filter(({ name }) => escaped.length === 0 || escaped.includes(name)),
     caught: byName.has(NOTES.escaped)
       ? undefined
-      : steps.findLast(
-          ({ kind, state, no }) =>
-            kind === 'batch' && state === 'failed' && no < Math.min(lastGoodNo, restartNo),
-        ),
+      : steps.findLast((step) => step.no <= lastGoodNo && step.no < restartNo && hasFailedJobs(step)),
   };
 }
+
+const hasFailedJobs = ({ kind, value = '{}' }: StepOutline): boolean =>
+  kind === 'batch' && Boolean((JSON.parse(value) as { failed?: number }).failed);

@@ -41,6 +41,8 @@ export class Undo {
    * the cause, so the replay stops at the last step that must be undone.
    */
   readonly #stopsReplayEarly: boolean;
+  /** The steps that the replay has reached without a compensate function. */
+  readonly #uncompensated = new Set<string>();
   #handlerEnd: HandlerEnd | undefined;
   #isBlocked = false;
   #sawTransaction = false;
@@ -92,7 +94,7 @@ export class Undo {
     const { name, compensate, surroundingTransaction } = step;
     this.#isJustPastCancel = false;
     this.#sawTransaction ||= surroundingTransaction !== undefined;
-    if (!compensate) return;
+    if (!compensate) return void this.#uncompensated.add(name);
     // A deploy may have replaced `compensateAlways` with `compensate`, which must never be called without a result.
     const record = this.replay.records.get(name);
     if (record?.state === 'failed' && !attemptNoteOf(record).earlier && !step.compensatesFailure) return;
@@ -193,8 +195,9 @@ export class Undo {
     const ownEnd = this.#handlerEnd;
     await this.#endHandler();
     // The handler threw before all compensations were found. Rethrow the error, because a later execution may get
-    // further.
-    if (this.#missing.size > 0 && ownEnd && 'error' in ownEnd) throw ownEnd.error;
+    // further. That cannot help a step that has lost its compensate function.
+    const isUnreached = [...this.#missing].some((name) => !this.#uncompensated.has(name));
+    if (isUnreached && ownEnd && 'error' in ownEnd) throw ownEnd.error;
   }
 
   /**

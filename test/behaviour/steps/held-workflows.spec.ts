@@ -128,6 +128,22 @@ describe('a workflow whose recorded step was renamed', () => {
   });
 });
 
+it('a workflow is held if its step has lost the compensation, although the handler then throws', async () => {
+  const { scheduler, done, hold, isHeld, deploy, runNow } = await boot({ policy: { maxRetries: 0 } });
+  const job = await hold(async (ctx) => {
+    await ctx.step('scan', () => 'scan');
+    await ctx.waitForSignal('approval', Answered.for(ctx.jobId));
+    throw new Error('rejected');
+  });
+  await isHeld(job);
+  expect(await scheduler.explain(job.id)).toMatchObject({ reason: 'undoing', meanwhile: 'steps_changed' });
+
+  deploy(GOOD);
+  await runNow(job);
+  await expect(job.result()).rejects.toThrow('rejected');
+  expect(done).toContain('undo');
+}, 30_000);
+
 describe('a held workflow', () => {
   it('is replayed after delays that double from a minute to an hour, and fails after a day without an undo', async () => {
     const { scheduler, jobs, done, hold, isHeld, runNow } = await boot();

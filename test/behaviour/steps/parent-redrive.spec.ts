@@ -17,6 +17,7 @@ import { bootFlow, failureOf } from './support.js';
 const apps = new HandlerApps();
 const Chapter = defineJob<string>('chapter');
 const Page = defineJob<string>('page');
+const Saga = defineJob<null>('saga');
 
 const pages =
   (names: string[], options?: BatchOptions): FlowHandler =>
@@ -27,15 +28,22 @@ const pages =
 async function boot(handler: FlowHandler, options?: Options) {
   const ran: string[] = [];
   let isBroken = true;
+  const failIfBroken = () => {
+    if (isBroken) throw new UnrecoverableError('broken');
+  };
+  const saga = async (_: null, ctx: JobContext) => {
+    await ctx.step('reserve', () => 1, { compensate: failIfBroken });
+    await ctx.step('ship', failIfBroken);
+  };
   const page = async (name: string, ctx: JobContext) => {
     ran.push(name);
     if (name === 'slow') await aborted(ctx.signal);
-    if (isBroken && name.startsWith('bad')) throw new UnrecoverableError('broken');
+    if (name.startsWith('bad')) failIfBroken();
   };
   const chapter = (name: string, ctx: JobContext) => pages([`good ${name}`, `bad ${name}`])(ctx, String);
   const flow = await bootFlow(apps, handler, {
     options,
-    more: { page: [Page, page], chapter: [Chapter, chapter] },
+    more: { page: [Page, page], chapter: [Chapter, chapter], saga: [Saga, saga] },
   });
   const { scheduler } = flow;
   const ends = ({ id }: Pick<JobHandle, 'id'>) => scheduler.handle(id).result();
@@ -91,19 +99,21 @@ describe('the redrive of a parent', () => {
   });
 
   it('redrives a child once, although the child fails again before the filter reaches the parent', async () => {
-    const { app, scheduler, start, ran } = await boot(pages(['bad']));
-    await failureOf(scheduler, await start());
+    const { app, scheduler, start, ran, failedPageId } = await boot(pages(['bad', 'bad']));
+    const job = await start();
+    await failureOf(scheduler, job);
+    const filter = { id: [job.id, await failedPageId()] };
     const { jobs } = connectionOf(app);
     const control = jobs.control.bind(jobs);
     jest.spyOn(jobs, 'control').mockImplementationOnce(async (...given) => {
       jobs.travel(1_000);
       const step = await control(...given);
-      await until(async () => (await scheduler.count({ name: Page, status: 'failed' })) === 1);
+      await until(async () => (await scheduler.count({ name: Page, status: 'failed' })) === 2);
       return step;
     });
-    expect(await scheduler.redrive({ status: 'failed' })).toEqual({ matched: 2, changed: 2, aborted: false });
-    await until(async () => (await scheduler.count({ status: 'failed' })) === 2);
-    expect(ran).toEqual(['bad', 'bad']);
+    expect(await scheduler.redrive(filter)).toEqual({ matched: 2, changed: 2, children: 1, aborted: false });
+    await until(async () => (await scheduler.count({ status: 'failed' })) === 3);
+    expect(ran).toHaveLength(4);
   });
 
   it('succeeds after the child alone was redriven', async () => {
@@ -127,7 +137,7 @@ describe('the redrive of a parent', () => {
     expect(await scheduler.explain(job.id)).toMatchObject({
       failsAgain: true,
       fix: expect.stringMatching(
-        /^A redrive cannot repair this job.*step "pages" will fail again, because 1 of its jobs was canceled/,
+        /^One redrive cannot repair this job.*step "pages" will fail again, because 1 of its jobs was canceled/,
       ),
     });
     expect(await scheduler.redrive({ id: job.id }, { preview: true })).toEqual({
@@ -143,7 +153,9 @@ describe('the redrive of a parent', () => {
   it('repairs a batch whose canceled children stay within maxFailures', async () => {
     const { scheduler, start, fix, ends } = await boot(pages(['slow', 'bad 1', 'bad 2'], { maxFailures: 1 }));
     const job = await fix(await start());
-    expect(await scheduler.explain(job.id)).not.toMatchObject({ failsAgain: true });
+    const why = await scheduler.explain(job.id);
+    expect(why).not.toMatchObject({ failsAgain: true });
+    expect(why.fix).toContain('continues without 1 canceled child job');
     await scheduler.redrive(job.id);
     expect(await ends(job)).toBe(3);
   });
@@ -191,7 +203,30 @@ describe('the redrive of a parent', () => {
       throw new UnrecoverableError('The upload has failed.');
     });
     const job = await fix(await start());
-    expect((await scheduler.explain(job.id)).fix).toContain('The batch of step "pages" stays failed');
+    expect((await scheduler.explain(job.id)).fix).toContain('The failed jobs of step "pages" stay failed');
+  });
+
+  it("says the same if the handler has thrown after a batch with onFailure: 'continue'", async () => {
+    const { scheduler, start, fix } = await boot(async (ctx) => {
+      await ctx.all('pages', Page, ['bad'], { onFailure: 'continue' });
+      throw new UnrecoverableError('The upload has failed.');
+    });
+    const job = await fix(await start());
+    expect((await scheduler.explain(job.id)).fix).toContain('The failed jobs of step "pages" stay failed');
+  });
+
+  it('names the child whose undo has failed, and the advised two redrives repair the parent', async () => {
+    const { scheduler, start, fix, ends } = await boot((ctx) =>
+      ctx.all('sagas', Saga, [null]).then(() => 'done'),
+    );
+    const job = await fix(await start());
+    const id = (await scheduler.find({ name: Saga })).jobs[0]?.id ?? '';
+    expect((await scheduler.explain(job.id)).fix).toMatch(new RegExp(`redrive ${id}.*redrive ${job.id}`));
+
+    await scheduler.redrive(id);
+    await expect(ends({ id })).rejects.toThrow('broken');
+    await scheduler.redrive(job.id);
+    expect(await ends(job)).toBe('done');
   });
 
   it('leaves the children of a batch alone whose failure the handler has caught', async () => {

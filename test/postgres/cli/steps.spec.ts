@@ -259,6 +259,14 @@ describe('the command line and a parent whose batch has failed', () => {
     expect(ran.sort()).toEqual(['bad 1', 'bad 2']);
   });
 
+  it('points to the parent if a filter matches only its children', async () => {
+    const { id } = await failedParent(['bad']);
+    const note = `The filter leaves out the parent job ${id}`;
+    expect(await out('redrive --name page')).toContain(note);
+    expect(await out('redrive --status failed')).not.toContain(note);
+    expect(await out('redrive --name page --yes')).toContain(note);
+  });
+
   it('says in the preview that a failFast batch would fail again, and the batch then does', async () => {
     const { ran, result } = await failedParent(['slow', 'bad'], { batch: { onFailure: 'failFast' } });
     expect(await out('redrive --name flow')).toMatch(
