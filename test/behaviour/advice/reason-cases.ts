@@ -4,7 +4,14 @@
  * such as a paused lane, has no command of its own.
  */
 import { expect, jest } from '@jest/globals';
-import { type CoordinatorHealth, defineJob, defineSignal, NoCoordinator, type Reason } from 'nestjs-ratchet';
+import {
+  type CoordinatorHealth,
+  defineJob,
+  defineSignal,
+  type JobContext,
+  NoCoordinator,
+  type Reason,
+} from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { jobPartsOf } from '../../../lib/testing/contract/job-store/job-parts.js';
 import { ContractNode } from '../../../lib/testing/contract/job-store/subject.js';
@@ -102,6 +109,30 @@ const FAILED: AdviceCase[] = [
       };
     },
   })),
+  {
+    of: "a parent whose child's undo has failed",
+    run: 'redrive',
+    thenRuns: 'redrive#2',
+    data: { failsAgain: true },
+    async arrange(scene) {
+      const child = async (_: null, ctx: JobContext) => {
+        await ctx.step('charge', () => 1, { compensate: scene.fail });
+        await ctx.step('ship', scene.fail);
+      };
+      const { enqueue } = await scene.worker((_, ctx) => ctx.all('pages', Child, [null]), {
+        more: { child: [Child, child] },
+      });
+      const id = await scene.reaches('failed', enqueue());
+      return {
+        id,
+        fixCause: scene.repair,
+        async afterwards(follow) {
+          await scene.reaches('failed', scene.childOf(id));
+          await follow('redrive#2');
+        },
+      };
+    },
+  },
   {
     of: 'a failed undo, which continues',
     run: 'redrive',

@@ -20,6 +20,7 @@ const BUILDERS = ['command', 'commandOn'];
 const OWNERS: Record<string, string[]> = {
   archiveFindings: ['finding archive_stalled'],
   batch: ['reason batch'],
+  describeObstacle: ['reason failed'],
   heldByLimit: ['reason limit'],
   withCycle: ['reason batch', 'reason limit'],
 };
