@@ -72,9 +72,10 @@ export function failedBatchesOf(records: Records): string[] {
   return batchesOf(records, ({ state }) => state === 'failed');
 }
 
-/** True if undoing the job compensates a step or stops a batch. */
+/** True if undoing the job compensates a step or stops a batch. The records may lack their values. */
 export function hasWorkToUndo(records: Records): boolean {
-  return firstCompensated(records) < Infinity || openBatchesOf(records).length > 0;
+  const hasOpenBatch = records.some(({ kind, state }) => kind === 'batch' && state === 'open');
+  return hasOpenBatch || firstCompensated(records) < Infinity;
 }
 
 export function hasUnfinishedUndo(records: Records): boolean {

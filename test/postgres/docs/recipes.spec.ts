@@ -33,7 +33,10 @@ describe('the recipe for tenants', () => {
   it("runs a handler as the tenant of the enqueue, and commits a service's writes with the job", async () => {
     const files = writeSnippets(snippetsOf('docs/jobs/context.md', 'ts'), 'recipes');
     const path = files.find(({ fileName }) => fileName === 'jobs.module.ts')?.path ?? 'missing';
-    const { JobsModule } = (await import(pathToFileURL(path).href)) as { JobsModule: DynamicModule };
+    const { JobsModule, ACCOUNT } = (await import(pathToFileURL(path).href)) as {
+      JobsModule: DynamicModule;
+      ACCOUNT: symbol;
+    };
     const database = await createMigratedDatabase();
     await database.query('create table note (tenant text)');
     const adapter = new TransactionalAdapterTypeOrm({ dataSourceToken: DataSource });
@@ -41,6 +44,7 @@ describe('the recipe for tenants', () => {
       imports: [
         TypeOrmModule.forRoot({ type: 'postgres', url: database.url }),
         ClsModule.forRoot({ global: true, plugins: [new ClsPluginTransactional({ adapter })] }),
+        ClsModule.forFeatureAsync({ provide: ACCOUNT, useFactory: () => ({}) }),
         JobsModule,
       ],
       providers: [NoteJobs],
