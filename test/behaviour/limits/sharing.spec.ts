@@ -110,6 +110,9 @@ it('under a shared limit, jobs of equal priority start oldest first, whichever n
   const { Bulk, Urgent, seen, bulk, urgent } = sharing({ concurrency: { limit: 1, ordered: false } });
   const { scheduler, app } = await apps.boot(bulk);
   await apps.boot(urgent);
+  // A node's jobs compete only after that node has tried to claim, so each node runs one job first.
+  for (const [no, job] of [Bulk, Urgent].entries())
+    await (await scheduler.enqueue(job, { key: 'w', no })).result();
   await app.get(RatchetLimits).pause('api');
   const labels = ['b0', 'b1', 'u2', 'b3', 'u4', 'u5', 'u6', 'b7', 'u8', 'b9'];
   for (const [no, label] of labels.entries())
@@ -117,7 +120,7 @@ it('under a shared limit, jobs of equal priority start oldest first, whichever n
   await app.get(RatchetLimits).resume('api');
   await seen.starts(...labels);
 
-  expect(seen.started).toEqual(labels);
+  expect(seen.started).toEqual(['w0', 'w1', ...labels]);
 });
 
 describe('a backlog gets the shared permits that more urgent jobs cannot use', () => {
