@@ -52,7 +52,7 @@ export async function addUp(
     return { ...total, aborted: false };
   } catch (cause) {
     if (isAborted(signal) && cause === signal?.reason) return { ...total, aborted: true };
-    // If the first request fails, there is no progress to report, so throw the original error.
+    // A failure in the first chunk has no counts to report, so the caller gets the original error.
     throw hasStarted ? new BulkInterruptedError(action, total.matched, total.changed, { cause }) : cause;
   }
 }

@@ -19,7 +19,7 @@ export type WorkflowStore = Pick<
 
 type BatchQuery = JobQuery & { readonly batchId: string };
 
-/** What the redrive of one parent does to the batches that made the parent fail. */
+/** Describes how one parent's redrive repairs the batches that made the parent fail. */
 export interface Repair {
   /** The batches whose failed jobs are redriven. A nested batch comes before the outer one. */
   readonly batches: readonly RepairedBatch[];
@@ -69,7 +69,7 @@ export class ChildRedrives {
       for (const parent of page) {
         const { businessKey } = parent;
         if (hasLeftOut && (await this.#leavesOut([parent]))) continue;
-        // Of several failed jobs with one business key, only the first is redriven.
+        // If several failed jobs share a business key, only the first one is redriven.
         if (businessKey !== undefined && keys.has(businessKey)) continue;
         keys.add(businessKey);
         if (!(await this.isKeyHeld(parent))) yield await this.repairOf(parent);

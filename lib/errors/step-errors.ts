@@ -31,8 +31,8 @@ export class InvalidStepError extends RatchetError {
 }
 
 /**
- * Says why a name is invalid that two methods of `ctx` have used. The advice renames the second call, because the job
- * has recorded the first, and would not fit the code if that call were renamed.
+ * Builds the error message for a name that two `ctx` calls have used. The message advises renaming the second call,
+ * because the job has already recorded the first call under that name.
  */
 export function usedTwice(name: string, firstMethod: string, method: string): string {
   const shown = JSON.stringify(name);
@@ -194,7 +194,7 @@ export const HELD_PREFIX = 'StepsChangedError: STEPS_CHANGED: ';
 export const heldText = (change: StepsChange): string =>
   `StepsChangedError: ${describeChange(change, 'The job then continues by itself.')}`;
 
-/** Returns the name of the step from a text of `heldText`. Returns an empty string if `limits.errorBytes` has cut it. */
+/** Extracts the step's name from a held job's error. Returns an empty string if `limits.errorBytes` has truncated the name. */
 export function heldStepIn(errorText: string): string {
   const [, step = '""'] = / the recorded step ("(?:[^"\\]|\\.)*")\. /.exec(errorText) ?? [];
   return JSON.parse(step) as string;

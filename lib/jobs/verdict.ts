@@ -87,7 +87,7 @@ export function verdictOn(cause: Cause, facts: Facts): Verdict {
     : { delayMs: undefined, usesRetry: true, reason: 'deadline', isOutage };
 }
 
-/** Each delay is as long as all earlier ones plus the first, so the delays double. The last one ends with the day. */
+/** The delay is the time already held plus one minute, so it doubles with each replay. No delay goes past the 24 hours. */
 function holdDelayMs(heldMs: number): number | undefined {
   const delayMs = Math.min(HOLD_PACE.firstMs + heldMs, HOLD_PACE.maxMs, MAX_OUTAGE_MS - heldMs);
   return delayMs > 0 ? Math.ceil(delayMs) : undefined;

@@ -19,7 +19,7 @@ export interface RedriveForecast {
   readonly failedParentId: string | undefined;
   /** Sentences about the effect of the advised redrive. Each starts with a space. */
   readonly effect: string;
-  /** The same for a redrive of the job itself. */
+  /** Sentences about the effect of redriving this job instead of its parent. Each starts with a space. */
   readonly ownEffect: string;
 }
 

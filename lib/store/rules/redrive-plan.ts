@@ -16,7 +16,7 @@ export interface RedrivePlan<Step> {
   readonly toRunAgain: readonly Step[];
   /** The failed batches that keep their child jobs. The job waits for these batches again. */
   readonly reopened: readonly Step[];
-  /** Those of the reopened batches that made the job fail. Their failed children are redriven before the job. */
+  /** The reopened batches that made the job fail. Their failed children are redriven before the job. */
   readonly toRepair: readonly Step[];
   /** A batch whose failed jobs stay failed, in a job whose error names no step. The handler may have thrown because of them. */
   readonly caught?: Step | undefined;
