@@ -106,11 +106,12 @@ const commands = {
       handled += 1;
     };
     queue = await system.open({ ...settings, handler, ...workload });
-    claims = queue.onClaim && { requests: 0, jobs: 0 };
+    claims = queue.onClaim && { requests: 0, jobs: 0, admissions: 0 };
     queue.onClaim?.((jobs) => {
       claims.requests += 1;
       claims.jobs += jobs;
     });
+    queue.onAdmission?.(() => (claims.admissions += 1));
   },
   /** Returns the executions that have ended since the last call. */
   takeExecutions: () => executions.splice(0),
@@ -123,8 +124,8 @@ const commands = {
   },
 
   /** Opens the queue without a worker, and `connections` connections for the app's own transactions. */
-  async connect({ connections: length = 0 } = {}) {
-    queue = await system.open(settings);
+  async connect({ connections: length = 0, ...workload } = {}) {
+    queue = await system.open({ ...settings, ...workload });
     connections = Array.from({ length }, () => new pg.Client({ connectionString: settings.url }));
     await Promise.all(connections.map((connection) => connection.connect()));
   },
@@ -133,11 +134,11 @@ const commands = {
     // The pause is here so that the runner sleeps meanwhile, and takes no core from the worker.
     await sleep(pauseMs);
   },
-  /** Enqueues one job at each of the times, in milliseconds from now. A slow enqueue does not delay the next one. */
-  async enqueueAt(times) {
+  /** Enqueues each job `n` at its `time`, in milliseconds from now. A slow enqueue does not delay the next one. */
+  async enqueueAt(arrivals) {
     const start = now();
     const calls = [];
-    for (const [n, time] of times.entries()) {
+    for (const { n, time } of arrivals) {
       const waitMs = Math.round(start + time - now());
       if (waitMs > 0) await sleep(waitMs);
       calls.push(queue.enqueue({ n, enqueuedAt: now(), text: TEXT }));

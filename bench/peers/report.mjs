@@ -24,6 +24,7 @@ const HEADINGS = {
   p50: 'p50 ms',
   p99: 'p99 ms',
   claims: 'claims/job',
+  admissions: 'admissions/job',
   busy: 'slots busy %',
   importMs: 'import ms',
   nestMs: '@nestjs/core ms',

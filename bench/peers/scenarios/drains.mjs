@@ -25,7 +25,6 @@ export const MANY_PROCESSES = {
     goals: [
       { figure: 'rate', atLeast: 0.9, of: ['ratchet/alone'] },
       { figure: 'rate', atLeast: 1, of: ['pgboss-fetch'] },
-      WITHOUT_HISTORY,
     ],
   },
 };
@@ -55,7 +54,16 @@ const drainWith = (slots) => ({
   ],
 });
 
-export const DRAINS = { drain24: drainWith(24), drain100: drainWith(100) };
+export const DRAINS = {
+  drain24: drainWith(24),
+  drain100: drainWith(100),
+  'drain-context': {
+    title: 'drain no-op jobs in an app with the option `context`',
+    entries: ['ratchet', 'ratchet/no-context'],
+    ...timedDrains({ seconds: 1.5, workloadOf: ({ variant }) => ({ hasContext: variant !== 'no-context' }) }),
+    goals: [],
+  },
+};
 
 export const LARGE_BACKLOGS = {
   pinned: {

@@ -24,10 +24,12 @@ import { BUSY_SLOTS } from './slots.mjs';
 import { STEADY } from './steady.mjs';
 import { STEPS } from './steps.mjs';
 import { TRANSACTIONS } from './transactions.mjs';
+import { MONGODB_TRICKLES, TRICKLES } from './trickle.mjs';
 
 const EVERYDAY = {
   ...TRANSACTIONS,
   ...STEADY,
+  ...TRICKLES,
   ...MANY_PROCESSES,
   ...BUSY_SLOTS,
   ...LIMITS,
@@ -43,6 +45,7 @@ export const SCENARIOS = {
   ...LARGE_BACKLOGS,
   ...MANY_NODES,
   ...MONGODB,
+  ...MONGODB_TRICKLES,
   ...SERVER_GROUPS,
 };
 
@@ -51,7 +54,8 @@ export const GROUPS = {
   everyday: Object.keys(EVERYDAY),
   transactions: Object.keys(TRANSACTIONS),
   steady: Object.keys(STEADY),
+  trickle: Object.keys(TRICKLES),
   'many-nodes': Object.keys(MANY_NODES),
   groups: Object.keys(SERVER_GROUPS),
-  mongodb: Object.keys(MONGODB),
+  mongodb: Object.keys({ ...MONGODB, ...MONGODB_TRICKLES }),
 };

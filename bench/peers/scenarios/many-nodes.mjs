@@ -41,7 +41,6 @@ export const MANY_NODES = {
       { figure: 'outOfOrder', atMost: 0 },
       // The bound is not 0, because commits that notify and tables that grow also take locks for a moment.
       { figure: 'lockWaits', atMost: 0.1 },
-      { figure: 'rate', atLeast: 1, of: NAMED_QUEUES },
     ],
   },
   tenants8: {

@@ -59,20 +59,27 @@ function steady({ rate, seconds, workers, peers }) {
   return {
     title: `${rate} jobs a second from another process, ${workers} workers, handlers of ${WORKLOAD.handlerMs} ms`,
     entries: ['ratchet', ...peers],
-    // The last process is the producer, so that `--profile` records a worker.
-    processes: () => workers + 1,
-    async warmUp(entry) {
-      await open(entry);
-      const { jobs } = await arrive(entry, WARM_UP, 0);
-      await close(entry, jobs);
-    },
-    round: (entry, number) => round(entry, { rate, seconds }, number),
+    ...steadyRounds({ rate, seconds, workers }),
     goals,
   };
 }
 
-async function round(entry, load, seed) {
-  await open(entry);
+/** Returns the `processes`, the `warmUp` and the `round` of a scenario. `workloadOf(entry)` adds to `WORKLOAD`. */
+export function steadyRounds({ workers, warmUp = WARM_UP, workloadOf = () => ({}), ...load }) {
+  return {
+    // The last process is the producer, so that `--profile` records a worker.
+    processes: () => workers + 1,
+    async warmUp(entry) {
+      await open(entry, workloadOf(entry));
+      const { jobs } = await arrive(entry, warmUp, 0);
+      await close(entry, jobs);
+    },
+    round: (entry, number) => round(entry, workloadOf(entry), load, number),
+  };
+}
+
+async function round(entry, workload, load, seed) {
+  await open(entry, workload);
   const leadIn = await arrive(entry, LEAD_IN, 0);
   await askAll(entry.nodes, 'takeExecutions');
   const { jobs, before, after } = await arrive(entry, load, seed);
@@ -86,11 +93,15 @@ async function round(entry, load, seed) {
   const counted = (what) => total(after, what) - total(before, what);
   // If the counted requests did not bring in every job, Ratchet has a way to claim that this benchmark does not see.
   expectCount(entry, 'jobs from the counted claims', Math.min(counted('jobs'), jobs), jobs);
-  return { ...figures, claims: counted('requests') / jobs };
+  const admissions = workload.keys && { admissions: counted('admissions') / jobs };
+  return { ...figures, claims: counted('requests') / jobs, ...admissions };
 }
 
-async function open({ nodes }) {
-  await Promise.all([askAll(nodes.slice(0, -1), 'serve', WORKLOAD), nodes.at(-1).ask('connect')]);
+async function open({ nodes }, workload) {
+  await Promise.all([
+    askAll(nodes.slice(0, -1), 'serve', { ...WORKLOAD, ...workload }),
+    nodes.at(-1).ask('connect', workload),
+  ]);
 }
 
 async function close(entry, jobs) {
@@ -104,9 +115,11 @@ async function arrive(entry, { rate, seconds }, seed) {
   const random = seededRandom(seed);
   const jobs = rate * seconds;
   const times = Array.from({ length: jobs }, () => random() * seconds * 1000).sort((a, b) => a - b);
+  // A job's number decides its key, so a random number lets a job sometimes meet a running job of its key.
+  const arrivals = times.map((time) => ({ time, n: Math.floor(random() * 1e6) }));
 
   const before = await takeSample(entry);
-  await entry.nodes.at(-1).ask('enqueueAt', times);
+  await entry.nodes.at(-1).ask('enqueueAt', arrivals);
   // The runner polls rarely, because the CPU time for the replies would count against the measured system.
   for (const start = now(); now() - start < STALL_MS;) {
     await sleep(TAIL_MS);

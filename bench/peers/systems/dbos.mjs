@@ -3,7 +3,8 @@
  *
  * - `queue`: A `DBOSClient` enqueues, and workers take the workflows from a queue. DBOS has no wakeups for queues, so
  *   the workers poll, ten times as often as by default. Transactions call the SQL function `dbos.enqueue_workflow`,
- *   because it is faster than the client's `enqueueInTransaction`.
+ *   which runs none of DBOS's code in Node.
+ * - `client`: The same, but transactions call `DBOSClient.enqueueInTransaction`, which is what compares with a library.
  * - `direct`: Each slot starts one workflow after the other in its own process. This is the fastest way to run steps,
  *   because no queue is involved.
  */
@@ -61,15 +62,17 @@ async function openWorker({ url, mode, slots, handler, steps = 0, jobs }) {
   return { run, close };
 }
 
-async function openClient({ url }) {
+async function openClient({ url, mode }) {
   const client = await DBOSClient.create({ systemDatabaseUrl: url, applicationName: APPLICATION });
   return {
     enqueue: (payload) => client.enqueue(TARGET, payload),
     enqueueInTransaction: (transaction, payload, key) =>
-      transaction.query(`select dbos.enqueue_workflow('noop', 'noop', array[$1::json], workflow_id => $2)`, [
-        JSON.stringify(payload),
-        key,
-      ]),
+      mode === 'client'
+        ? client.enqueueInTransaction(transaction, { ...TARGET, workflowID: key }, payload)
+        : transaction.query(
+            `select dbos.enqueue_workflow('noop', 'noop', array[$1::json], workflow_id => $2)`,
+            [JSON.stringify(payload), key],
+          ),
     close: () => client.destroy(),
   };
 }

@@ -26,12 +26,12 @@ const MODES = {
 const NAMED_QUEUE_POLL_MS = 50;
 const logger = new Logger(() => (level, message) => level === 'error' && console.error(message));
 
-export async function open({ url, mode = 'default', slots = 1, handler, keys }) {
+export async function open({ url, mode = 'default', slots = 1, handler, keys, mostlyIdle }) {
   const worker = {
     connectionString: url,
     concurrentJobs: slots,
     ...MODES[mode](slots),
-    ...(keys && { pollInterval: NAMED_QUEUE_POLL_MS }),
+    ...(keys && !mostlyIdle && { pollInterval: NAMED_QUEUE_POLL_MS }),
   };
   const options = { logger, preset: { worker } };
   const queue = handler
@@ -39,7 +39,7 @@ export async function open({ url, mode = 'default', slots = 1, handler, keys }) 
     : await makeWorkerUtils(options);
   const jobOf = (payload) => ({ identifier: 'noop', payload, queueName: keys && `key-${payload.n % keys}` });
   return {
-    enqueue: (payload) => queue.addJob('noop', payload),
+    enqueue: (payload) => queue.addJob('noop', payload, { queueName: jobOf(payload).queueName }),
     enqueueMany: (payloads) => queue.addJobs(payloads.map(jobOf)),
     enqueueInTransaction: (transaction, payload, key) =>
       transaction.query(`select from graphile_worker.add_job('noop', $1::json, job_key := $2)`, [

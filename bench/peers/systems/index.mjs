@@ -16,6 +16,7 @@
  * - `keys`: Job `n` has the key `n % keys`, and the jobs of one key run one at a time.
  * - `limit`: This many jobs of one key run at a time instead, in any order.
  * - `hasLimitedHandler`: The worker has a second handler, which has a limit and gets no jobs.
+ * - `hasContext`: Ratchet carries a value from each enqueue to its handler, with the option `context`.
  */
 export const SYSTEMS = {
   ratchet: { adapter: 'ratchet', server: 'postgres' },
@@ -28,6 +29,7 @@ export const SYSTEMS = {
   'pgboss-fetch': { adapter: 'pg-boss', mode: 'fetch', server: 'postgres' },
   'pgboss-worker': { adapter: 'pg-boss', mode: 'worker', server: 'postgres' },
   'dbos-queue': { adapter: 'dbos', mode: 'queue', server: 'postgres' },
+  'dbos-client': { adapter: 'dbos', mode: 'client', server: 'postgres' },
   'dbos-direct': { adapter: 'dbos', mode: 'direct', server: 'postgres' },
   bullmq: { adapter: 'bullmq', server: 'redis' },
   'bullmq-postgres': { adapter: 'bullmq-postgres', server: 'postgres' },

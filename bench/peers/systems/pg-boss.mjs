@@ -10,7 +10,7 @@ const QUEUE = 'noop';
 const BATCH_SIZE = 500;
 const LOOPS = 2;
 
-export async function open({ url, mode, slots, mostlyIdle, handler }) {
+export async function open({ url, mode, slots, mostlyIdle, handler, keys, limit }) {
   const notify = mode === 'worker';
   const boss = new PgBoss({ connectionString: url, useListenNotify: notify && Boolean(handler) });
   boss.on('error', console.error);
@@ -33,10 +33,11 @@ export async function open({ url, mode, slots, mostlyIdle, handler }) {
   if (handler && mode === 'worker') {
     // A notification makes every loop fetch, so a single loop is faster and cheaper on a queue that is mostly idle.
     const options = mostlyIdle ? { batchSize: slots } : { batchSize: BATCH_SIZE, localConcurrency: LOOPS };
-    await boss.work(QUEUE, { ...options, burstWhenBatchFull: true }, handleAll);
+    const groups = keys && { groupConcurrency: limit };
+    await boss.work(QUEUE, { ...options, ...groups, burstWhenBatchFull: true }, handleAll);
   }
   return {
-    enqueue: (data) => boss.send(QUEUE, data),
+    enqueue: (data) => boss.send(QUEUE, data, keys ? { group: { id: `key-${data.n % keys}` } } : {}),
     enqueueMany: (payloads) =>
       boss.insert(
         QUEUE,

@@ -1,9 +1,10 @@
 /**
- * Ratchet as an app has it: the packed build in a Nest application context, no option set but `concurrency`. In the mode
+ * Ratchet as an app has it: the packed build in a Nest application context, no option set but `concurrency` and the workload's. In the mode
  * `drop`, the jobs have `history: 'drop'`. `build` names the package to import. With `memberUrls`, the app has a group with
  * one instance for each URL, and only `enqueueMany` adds jobs.
  */
 import 'reflect-metadata';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { Module } from '@nestjs/common';
 import { ModulesContainer, NestFactory } from '@nestjs/core';
 import { prepare } from '../prepare.mjs';
@@ -11,6 +12,9 @@ import { sqlStorage } from '../sql-storage.mjs';
 
 export const NAME = 'bench.noop';
 const GROUP = 'servers';
+
+const request = new AsyncLocalStorage();
+const CONTEXT = { capture: () => request.getStore(), run: (saved, _ctx, next) => request.run(saved, next) };
 
 export async function open({
   build,
@@ -20,7 +24,7 @@ export async function open({
   databaseOf = (connection) => ({ connection }),
   ...workload
 }) {
-  const { slots, handler, steps, keys, limit = 1, hasLimitedHandler } = workload;
+  const { slots, handler, steps, keys, limit = 1, hasLimitedHandler, hasContext } = workload;
   const { defineJob, Job, JobScheduler, RatchetInstances, RatchetModule } = await import(build);
   const common = { ...(mode === 'drop' && { history: 'drop' }), ...(memberUrls && { instance: GROUP }) };
   const defineKeyedJob = (count) =>
@@ -34,7 +38,10 @@ export async function open({
   if (hasLimitedHandler) providers.push(providerOf(Job(defineKeyedJob(1)), handler));
 
   class App {}
-  const options = handler ? { concurrency: slots } : { worker: false };
+  const options = {
+    ...(handler ? { concurrency: slots } : { worker: false }),
+    ...(hasContext && { context: CONTEXT }),
+  };
   const instances = memberUrls?.map((member, n) => ({
     name: `server-${n}`,
     group: GROUP,
@@ -54,7 +61,10 @@ export async function open({
   }
   const scheduler = app.get(JobScheduler);
   return {
-    enqueue: (payload) => scheduler.enqueue(definition, payload),
+    enqueue: hasContext
+      ? (payload) =>
+          request.run({ userId: `user-${payload.n}` }, () => scheduler.enqueue(definition, payload))
+      : (payload) => scheduler.enqueue(definition, payload),
     enqueueMany: (payloads) =>
       scheduler.enqueueMany(
         definition,
@@ -64,7 +74,19 @@ export async function open({
       scheduler.enqueue(definition, payload, { transaction, ...(key && { idempotencyKey: key }) }),
     /** Calls `listener` with the number of claimed jobs after every request for jobs, including polls that find none. */
     onClaim: (listener) =>
-      engineEventsOf(app).on('round_trip', ({ wanted, claimed }) => wanted > 0 && listener(claimed)),
+      providerNamed(app, 'EngineEvents').on(
+        'round_trip',
+        ({ wanted, claimed }) => wanted > 0 && listener(claimed),
+      ),
+    /** Calls `listener` for every admission, which is a request for jobs with limits. */
+    onAdmission(listener) {
+      const store = providerNamed(app, 'LimitStore');
+      const admit = store.admit.bind(store);
+      store.admit = (admission) => {
+        listener();
+        return admit(admission);
+      };
+    },
     close: () => app.close(),
   };
 }
@@ -87,15 +109,15 @@ function providerOf(decorator, handler) {
   return Handlers;
 }
 
-/** The package does not export the class of its internal events, so the provider is found by its name. */
-function engineEventsOf(app) {
+/** The package does not export the classes of its internal providers, so they are found by name. */
+function providerNamed(app, wanted) {
   const providers = [...app.get(ModulesContainer).values()].flatMap((module) => [
     ...module.providers.values(),
   ]);
-  const events = providers.find(({ name }) => name === 'EngineEvents');
-  if (!events)
-    throw new Error('Claims cannot be counted, because Ratchet has no provider named EngineEvents.');
-  return events.instance;
+  const provider = providers.find(({ name }) => name === wanted);
+  if (!provider)
+    throw new Error(`Claims cannot be counted, because Ratchet has no provider named ${wanted}.`);
+  return provider.instance;
 }
 
 /** Ascending, like the ids that `enqueue` gives. */
