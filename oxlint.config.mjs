@@ -93,6 +93,14 @@ const bareLogger = {
   message: "The application's logger may throw: use loggerOf() of lib/support/logging.",
 };
 
+/** V8 creates such a function in the old generation. Everything that the function reaches then survives the young collections. */
+const functionAssignedToProperty = {
+  selector:
+    "AssignmentExpression[operator='='][left.type='MemberExpression'][right.type=/FunctionExpression$/]",
+  message:
+    'A function that is assigned directly to a property keeps finished executions in memory. Put the function into a constant first.',
+};
+
 /** The simulation replaces the time and the randomness of `lib/support`. A value from another source would make its seeds unrepeatable. */
 const unrepeatable = [
   ...[
@@ -264,6 +272,19 @@ export default {
           bareLogger,
           rawErrorInLog,
           ...unrepeatable,
+        ],
+      },
+    },
+    {
+      files: ['lib/worker/**/*.ts'],
+      rules: {
+        'eslint-js/no-restricted-syntax': [
+          'error',
+          instanceofError,
+          bareLogger,
+          rawErrorInLog,
+          ...unrepeatable,
+          functionAssignedToProperty,
         ],
       },
     },

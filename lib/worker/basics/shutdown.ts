@@ -174,6 +174,7 @@ export class DrainSignals {
   constructor(private readonly on: NodeJS.Process = process) {
     let hurry: () => void = () => {};
     this.hurried = new Promise((resolve) => (hurry = resolve));
+    // oxlint-disable-next-line eslint-js/no-restricted-syntax -- a node shuts down only once
     this.#listener = (signal) => {
       if (!othersListen(on, signal)) this.#toResend = signal;
       this.#received ??= signal;

@@ -111,12 +111,16 @@ export class Executor {
     standIn?: RegisteredHandler,
     bufferedMs = 0,
   ): RunningExecution {
-    const listener: ExecutionListener = { progressed, decided: () => {}, ended: () => {} };
+    let decide: (settlement: Settlement) => void;
+    let end: (late: LateOutcome | undefined) => void;
+    const listener: ExecutionListener = {
+      progressed,
+      decided: (_, settlement) => decide(settlement),
+      ended: (_, late) => end(late),
+    };
     const execution = Object.assign(this.prepare(job, listener, standIn), {
-      settlement: new Promise<Settlement>(
-        (resolve) => (listener.decided = (_, settlement) => resolve(settlement)),
-      ),
-      ended: new Promise<LateOutcome | undefined>((resolve) => (listener.ended = (_, late) => resolve(late))),
+      settlement: new Promise<Settlement>((resolve) => (decide = resolve)),
+      ended: new Promise<LateOutcome | undefined>((resolve) => (end = resolve)),
     });
     execution.run(bufferedMs);
     return execution;

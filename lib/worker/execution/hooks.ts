@@ -40,7 +40,8 @@ export class ExecutionHooks {
     if (!context) return invoke();
     const work = (): Promise<unknown> => {
       const resource = new AsyncResource('RatchetHandler');
-      this.inHandlersContext = (later) => resource.runInAsyncScope(() => isolated(later));
+      const inHandlersContext: InContext = (later) => resource.runInAsyncScope(() => isolated(later));
+      this.inHandlersContext = inHandlersContext;
       this.#hadTransaction = (this.ctx as HookContext).transaction !== undefined;
       return invoke();
     };

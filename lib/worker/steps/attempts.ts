@@ -345,7 +345,8 @@ export class Attempts {
     const { name, run, surroundingTransaction, contextValues } = step;
     const { context, log, node } = this.parts;
     const given = new AttemptContext(key, record.failures + 1, context);
-    scope.asFailed = () => this.#asFailed(step, record);
+    const asFailed = (): FailedStep => this.#asFailed(step, record);
+    scope.asFailed = asFailed;
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
     const work = (): unknown => runLazy(run(given), source);

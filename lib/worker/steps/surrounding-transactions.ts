@@ -154,10 +154,11 @@ function storagesReadBy(read: () => unknown): Set<AsyncLocalStorage<unknown>> {
     getStore: (this: AsyncLocalStorage<unknown>) => unknown;
   };
   const { getStore } = prototype;
-  prototype.getStore = function () {
+  function noteAndGetStore(this: AsyncLocalStorage<unknown>): unknown {
     storages.add(this);
     return getStore.call(this);
-  };
+  }
+  prototype.getStore = noteAndGetStore;
   try {
     PROBE.getStore();
     requireMember('Node.js', 'AsyncLocalStorage.prototype.getStore', storages.delete(PROBE));
