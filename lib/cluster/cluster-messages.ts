@@ -9,6 +9,7 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { chance } from '../support/randomness.js';
 import { inOwnContext } from '../support/timing/clock.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import type {
   Availability,
   ClusterCoordinator,
@@ -189,8 +190,9 @@ export class ClusterMessages {
 }
 
 /** Returns the hint for a wakeup that announces only a few jobs, so that only one node claims immediately. */
-export function forOneNode(): WakeupHint {
-  return { ticket: Math.floor(chance.random() * MAX_TICKET) };
+export function forOneNode(jobs: readonly Pick<NewJob, 'limits'>[]): WakeupHint {
+  const ticket = Math.floor(chance.random() * MAX_TICKET);
+  return jobs.some(({ limits }) => limits) ? { ticket, hasLimits: true } : { ticket };
 }
 
 function isThenable(value: unknown): value is PromiseLike<unknown> {

@@ -142,6 +142,7 @@ export const STORE_TREATMENTS = {
     keys: 'has no values',
     startableNames: 'has no values',
     fullPermits: 'has no values',
+    hasWaitingJobs: 'has no values',
     change: 'has no values',
     changeKey: 'has no values',
     within: 'has no values',

@@ -100,6 +100,7 @@ export class Traces {
       keys: 'only reads',
       startableNames: 'only reads',
       fullPermits: 'only reads',
+      hasWaitingJobs: 'only reads',
       isBreakerOpen: 'only reads',
       declarationOf: 'only reads',
       queueFronts: 'only reads',

@@ -565,7 +565,7 @@ export function wakeLanes(
   jobs: readonly NewJob[],
   sinceInsertMs = 0,
 ): void {
-  const forFew = jobs.length <= FEW_JOBS && jobs.every(isDueAtOnce) ? forOneNode() : {};
+  const forFew = jobs.length <= FEW_JOBS && jobs.every(isDueAtOnce) ? forOneNode(jobs) : {};
   const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
   for (const job of jobs) {
     const distance = job.runAt ? job.runAt.getTime() - wallClockMs() : job.delayMs - sinceInsertMs;

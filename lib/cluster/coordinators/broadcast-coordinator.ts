@@ -202,8 +202,8 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
 
   #emit(message: CoordinatorMessage): void {
     if (message.kind === 'wakeup') {
-      const { lane, priority, source, dueInMs, behind, ticket } = message;
-      this.#wakeups.emit(defined({ lane, priority, source, dueInMs, behind, ticket }));
+      const { lane, priority, source, dueInMs, behind, ticket, hasLimits } = message;
+      this.#wakeups.emit(defined({ lane, priority, source, dueInMs, behind, ticket, hasLimits }));
     } else if (message.kind === 'availability') {
       this.#availabilities.emit(message);
     } else {

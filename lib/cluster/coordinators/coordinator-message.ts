@@ -75,10 +75,10 @@ export function decode(text: string): Envelope | undefined {
  * invalid.
  */
 export function readMessage(value: unknown): CoordinatorMessage | undefined {
-  const { kind, lane, priority, source, dueInMs, behind, ticket, group, hasFreeSlots, jobId, claimSeq } =
-    fieldsOf(value);
+  const { kind, lane, source, group, hasFreeSlots, jobId, claimSeq } = fieldsOf(value);
   if (!isText(source, SOURCE_LENGTH)) return undefined;
   if (kind === 'wakeup') {
+    const { priority, dueInMs, behind, ticket, hasLimits } = fieldsOf(value);
     if (!isText(lane, JOB_LIMITS.laneLength) || !isRank(priority)) return undefined;
     return {
       kind,
@@ -88,6 +88,7 @@ export function readMessage(value: unknown): CoordinatorMessage | undefined {
       ...(typeof dueInMs === 'number' && dueInMs > 0 ? { dueInMs } : {}),
       ...(behind === true ? { behind } : {}),
       ...(isTicket(ticket) ? { ticket } : {}),
+      ...(hasLimits === true ? { hasLimits } : {}),
     };
   }
   if (kind === 'availability') {
@@ -133,6 +134,7 @@ interface PendingWakeup extends Omit<Wakeup, keyof WakeupHint> {
   readonly dueAtMs: number;
   readonly behind: boolean;
   readonly ticket: number | undefined;
+  readonly hasLimits: boolean;
 }
 
 /**
@@ -192,10 +194,10 @@ function put<Value>(into: Map<string, Value>, key: string, value: Value): void {
 }
 
 function pendingOf(
-  { lane, priority, source, dueInMs = 0, behind = false, ticket }: Wakeup,
+  { lane, priority, source, dueInMs = 0, behind = false, ticket, hasLimits = false }: Wakeup,
   nowMs: number,
 ): PendingWakeup {
-  return { lane, priority, source, behind, ticket, dueAtMs: dueInMs > 0 ? nowMs + dueInMs : 0 };
+  return { lane, priority, source, behind, ticket, hasLimits, dueAtMs: dueInMs > 0 ? nowMs + dueInMs : 0 };
 }
 
 function mergeWakeups(earlier: PendingWakeup | undefined, later: PendingWakeup): PendingWakeup {
@@ -205,12 +207,13 @@ function mergeWakeups(earlier: PendingWakeup | undefined, later: PendingWakeup):
     priority: earlier.priority > later.priority ? earlier.priority : later.priority,
     dueAtMs: Math.min(earlier.dueAtMs, later.dueAtMs),
     behind: earlier.behind || later.behind,
+    hasLimits: earlier.hasLimits || later.hasLimits,
     ticket: earlier.ticket === undefined ? undefined : later.ticket,
   };
 }
 
 function messageOf(
-  { lane, priority, source, dueAtMs, behind, ticket }: PendingWakeup,
+  { lane, priority, source, dueAtMs, behind, ticket, hasLimits }: PendingWakeup,
   nowMs: number,
 ): CoordinatorMessage {
   const dueInMs = Math.ceil(dueAtMs - nowMs);
@@ -222,5 +225,6 @@ function messageOf(
     ...(dueInMs > 0 ? { dueInMs } : {}),
     ...(behind ? { behind } : {}),
     ...(ticket === undefined ? {} : { ticket }),
+    ...(hasLimits ? { hasLimits } : {}),
   };
 }

@@ -1,6 +1,7 @@
 /** Declares the input and the result of `JobRecords.insert`. `client/` builds a `NewJob` for each enqueue. */
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import type { DebounceTimes } from '../../jobs/debounce.js';
+import { reservedFor } from '../../jobs/features.js';
 import type { PlainAttributes } from '../../jobs/job-attributes.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { JobStatus } from '../../jobs/job-status.js';
@@ -112,11 +113,12 @@ export interface NewJob extends Readonly<PlainAttributes> {
 }
 
 /**
- * True if the job can start as soon as it is committed, so that one woken node is enough. All nodes must learn about a
- * job that starts later, because it is not known which node will have a free slot then.
+ * True if the job is due as soon as it is committed, so that one woken node is enough. All nodes must learn about a job that
+ * starts later, because it is not known which node will have a free slot then. They must also learn about a reserved job,
+ * because only some of them can take it.
  */
 export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
-  return delayMs === 0 && !runAt && !limits;
+  return delayMs === 0 && !runAt && reservedFor(limits?.turns).length === 0;
 }
 
 /** Returns the string that all jobs of one `debounce` key share, or undefined if the job is not debounced. */

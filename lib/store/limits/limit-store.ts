@@ -295,6 +295,12 @@ export abstract class LimitStore {
    * time. A chunk that holds such a permit stops waiting. Without this method, a node counts only its waiting chunks.
    */
   fullPermits?(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]>;
+  /**
+   * Returns false only if no due job, in any lane, could start because one of these permits has become free. The reply must
+   * cover every job that was committed before the call. A store may return true instead of reading many jobs. Must not use
+   * the app's pool. Without this method, every permit that a node frees and does not reuse wakes all nodes.
+   */
+  hasWaitingJobs?(permits: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<boolean>;
   /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
   abstract change(name: string, change: LimitChange): Promise<boolean>;
   /**

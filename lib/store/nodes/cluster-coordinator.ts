@@ -19,11 +19,16 @@ export interface WakeupHint {
    * claims at once.
    */
   readonly ticket?: number;
+  /**
+   * True if a job that the `ticket` announces has limits. The first node then asks for jobs with limits at once, which saves a
+   * round trip.
+   */
+  readonly hasLimits?: boolean;
 }
 
 /**
  * Announces that a lane has work, or will have work soon. Several wakeups may be merged into one, which gets the
- * highest priority and the earliest due time. Its `behind` flag is set if any of the original wakeups had that flag.
+ * highest priority and the earliest due time. It has `behind` and `hasLimits` if any of the original wakeups had them.
  * It keeps a `ticket` only if all of the original wakeups had one.
  */
 export interface Wakeup extends WakeupHint {

@@ -7,7 +7,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
-import { holdKeyOf, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
+import { holdKeyOf, type JobPermits, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
 import type { AdmissionRequest, DeclaredLimit, HeldPermit, LimitNumbers } from '../limits/limit-store.js';
 
 /**
@@ -23,6 +23,8 @@ const WOKEN_HEAD_START_MS = 0.001;
 const CONFIRMATION_MS = 20;
 /** The search for the jobs of other buckets counts at most this many free slots for each kind of bucket. */
 const MAX_RIVAL_SLOTS = 1_000;
+/** `LimitStore.hasWaitingJobs` reads at most this many jobs or queues, and returns true if there may be more. */
+export const MAX_WAITING_READ = 100;
 
 /**
  * One condition that a limit sets for giving out a permit. For example, the concurrency or the rate must allow another
@@ -91,6 +93,16 @@ export function isFull(
 ): boolean {
   const quotas = quotasUnder({ name, concurrency, keyed: { concurrency: true, rateLimit: true }, jobs: [] });
   return quotas.some(({ kind, capacity }) => kind === 'concurrency' && capacity === 0);
+}
+
+/** True if a job with these limits needs one of the permits. */
+export function needsOneOf(
+  limits: Pick<JobPermits, 'turns'> | undefined,
+  permits: readonly Pick<Permit, 'limit' | 'key'>[],
+): boolean {
+  return permits.some((one) =>
+    limits?.turns.some(({ limit, key }) => limit === one.limit && key === one.key),
+  );
 }
 
 /** Returns how many starts a rate allows now. If it allows none, the result also says when to try again. */

@@ -382,10 +382,10 @@ export class WorkerBucket {
    *
    * @param stepInMs - If above 0, another node should claim first, and this bucket claims after this time.
    */
-  wake({ dueInMs = 0, behind, ticket }: WakeupHint = {}, stepInMs = 0): void {
+  wake({ dueInMs = 0, behind, ticket, hasLimits }: WakeupHint = {}, stepInMs = 0): void {
     if (behind) this.cursors.behind();
-    // A wakeup with a ticket never announces a job that waits for a permit, so no admission is needed.
-    if (dueInMs <= 0 && ticket === undefined) this.admissions.wake();
+    // A bucket that steps in usually finds nothing, so its claim only checks whether an admission is needed.
+    if (dueInMs <= 0 && stepInMs <= 0 && (ticket === undefined || hasLimits)) this.admissions.wake();
     const { clock, claimer } = this.parts;
     if (dueInMs > 0) this.poll.dueIn(clock.monotonicMs(), dueInMs);
     else if (stepInMs <= 0) this.poll.wake(ticket !== undefined);

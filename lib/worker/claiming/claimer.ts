@@ -6,7 +6,7 @@
  * jobs in the lost reply would stay claimed and never run.
  */
 import { setImmediate } from 'node:timers';
-import type { WakeupOrder } from '../../cluster/wakeup-order.js';
+import { STEP_IN_MS, type WakeupOrder } from '../../cluster/wakeup-order.js';
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { Availability, Wakeup, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
 import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
@@ -98,6 +98,8 @@ export class Claimer extends Loop {
   followHandlers(): void {
     const { served, wakeupOrder } = this.parts;
     const handlers = served.runnable.map((handler) => JSON.stringify(handler));
+    // A node whose handler has no limits does not look for the jobs that were enqueued with limits.
+    for (const [name, { definition }] of served.claimable) if (definition.limits) handlers.push(name);
     wakeupOrder.leaveAll();
     for (const { lane, buckets } of served.lanes)
       wakeupOrder.serve(lane, [JSON.stringify(buckets), ...handlers]);
@@ -399,7 +401,8 @@ export class Claimer extends Loop {
     const { admissions } = bucket;
     const uncalledIds = admissions.uncalledIds();
     const options = { alone: admissions.mayUseAllSlots, uncalledIds };
-    const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, options);
+    const admit = async (request: ExchangeRequest) =>
+      this.#postponeRepeat(bucket, request, await this.parts.limits.admit(request, options));
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
     if (!acceptFill) admissions.begin();
@@ -414,6 +417,22 @@ export class Claimer extends Loop {
       bucket.accept(fresh);
       bucket.markSlotsFilled(fresh.filter(({ begun }) => begun).length);
     });
+  }
+
+  /**
+   * An admission that has claimed jobs asks to be repeated at once, because more jobs may be able to start. That is unlikely if
+   * the admission has found the few jobs of a wakeup. The bucket then steps in like the other nodes instead.
+   */
+  #postponeRepeat<Answer extends AdmissionAnswer>(
+    { poll }: WorkerBucket,
+    { expectsFew, want }: ExchangeRequest,
+    answer: Answer,
+  ): Answer {
+    const { claimed, cutOff, nextDueInMs } = answer;
+    const hasFoundFew = claimed.length > 0 && claimed.length < Math.min(want, FEW_JOBS);
+    if (!expectsFew || !hasFoundFew || cutOff || nextDueInMs !== 0) return answer;
+    if (!poll.isPostponed) poll.postpone(this.parts.clock.monotonicMs(), STEP_IN_MS);
+    return { ...answer, nextDueInMs: undefined };
   }
 
   /** Tells the database which of the jobs that count against a rate have actually started. Claims no new jobs. */

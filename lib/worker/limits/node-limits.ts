@@ -1,8 +1,8 @@
 /**
  * Handles cluster-wide limits for one node. The database decides which jobs get permits, in a request called an
  * admission. The claimer sends admissions through this class, and finished jobs report their free permits here.
- * Whenever a permit becomes free, some node must be woken to use it. A node that has no jobs with limits sends no
- * admissions.
+ * Whenever a permit becomes free for a waiting job, some node must be woken to use it. A node that has no jobs with limits
+ * sends no admissions.
  */
 import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -21,22 +21,18 @@ import {
 } from '../../store/limits/limit-store.js';
 import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
-import { Alarm, inOwnContext } from '../../support/timing/clock.js';
+import { inOwnContext } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { DifferingNumbers } from './differing-numbers.js';
+import { FreedPermits } from './freed-permits.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 import { declaredScopes } from '../../store/rules/keys.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { TwinQueues } from './twin-queues.js';
 
-/**
- * When this node frees a permit, it has this long to reuse the permit in its next claim. If the permit is not reused,
- * the other nodes are woken to use it.
- */
-const OFFER_AFTER_MS = 3;
 /**
  * At this interval, the node declares its limits to the store. It also checks for jobs that were enqueued with limits,
  * although their handler on this node has none.
@@ -78,9 +74,7 @@ export class NodeLimits {
   #handlers: readonly RegisteredHandler[] = [];
   #declared: readonly DeclaredLimit[] = [];
   readonly #limited = new Map<string, JobDefinition>();
-  /** Counts, by limit and key, the permits that this node has freed and not taken again. */
-  readonly #freed = new Map<string, number>();
-  readonly #offer: Alarm;
+  readonly #freed: FreedPermits;
   /**
    * The claims that have ended, but whose permits must still be released in the database. A request to release the
    * first entries may already be in flight.
@@ -107,7 +101,7 @@ export class NodeLimits {
     });
     if (parts.settings.context?.tenant !== undefined && store?.queueFronts)
       this.twins = new TwinQueues(store, this.#limited);
-    this.#offer = new Alarm(clock);
+    this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
     const differing =
       store && overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
@@ -214,29 +208,19 @@ export class NodeLimits {
     options: Pick<AdmissionRequest, 'alone' | 'uncalledIds'>,
   ): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { source, logger } = this.parts;
-    if (!source.limits) throw new LimitsUnsupportedError('admission');
-    const mayRetake = this.#freed.size > 0;
-    const answer = await source.limits.admit({
-      ...request,
-      wantAhead: request.wantAhead ?? 0,
-      limits: this.#declared,
-      ...options,
-    });
-    if (this.#freed.size > 0) for (const { turns: permits } of answer.claimed) this.#count(permits, -1);
-    if (mayRetake) this.#offerFreed();
+    const { limits: store } = source;
+    if (!store) throw new LimitsUnsupportedError('admission');
+    const admission = { ...request, wantAhead: request.wantAhead ?? 0, limits: this.#declared, ...options };
+    const answer = await this.#freed.reuseIn(() => store.admit(admission));
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) logger.warn('LIMIT_LOCK_BUSY');
     if (this.twins) await this.twins.check(answer.claimed);
     return { ...answer, ...NO_OUTCOMES };
   }
 
-  /**
-   * Notes that a claim with these permits has ended. This node tries to reuse the permits before waking other nodes.
-   */
+  /** Notes that a claim with these permits has ended. */
   freed(permits: readonly Permit[]): void {
-    this.#count(permits, 1);
-    this.parts.wake();
-    if (!this.#offer.isSet) this.#offer.set(OFFER_AFTER_MS, () => this.#offerFreed());
+    this.#freed.add(permits);
   }
 
   /** Notes that a claimed job will not start. If the job is the trial of a breaker, the next trial may start at once. */
@@ -320,20 +304,5 @@ export class NodeLimits {
     };
     // The retries end only when the node stops.
     await retry(send, { clock, delayMs, signal }).catch(() => undefined);
-  }
-
-  #offerFreed(): void {
-    this.#offer.clear();
-    if (this.#freed.size > 0) this.parts.messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
-    this.#freed.clear();
-  }
-
-  #count(permits: readonly Permit[] = [], by: number): void {
-    for (const { limit, key } of permits) {
-      const permit = `${limit}\t${key}`;
-      const count = (this.#freed.get(permit) ?? 0) + by;
-      if (count > 0) this.#freed.set(permit, count);
-      else this.#freed.delete(permit);
-    }
   }
 }

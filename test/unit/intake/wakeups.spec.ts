@@ -44,6 +44,15 @@ describe('wakeLanes', () => {
     expect(sent([newJob({ delayMs: 10 })], 150)).toEqual([{ lane: 'default', priority: 2, behind: true }]);
   });
 
+  it('lets one node claim a job with limits first, unless the job is reserved', () => {
+    const needing = (limit: string) =>
+      newJob({ limits: { turns: [{ limit, key: 'a', rateKey: 'a' }], order: 'none' } });
+    expect(sent([newJob(), needing('api')])).toEqual([
+      { lane: 'default', priority: 2, ticket, hasLimits: true },
+    ]);
+    expect(sent([needing('#feature')])).toEqual([{ lane: 'default', priority: 2 }]);
+  });
+
   it('sets `behind` for a runAt in the past', () => {
     expect(sent([newJob({ runAt: new Date(0) })])).toEqual([{ lane: 'default', priority: 2, behind: true }]);
   });

@@ -44,7 +44,7 @@ function requiredMethods(full: StoreConnection): StoreConnection {
     ...requiredParts(full),
     limits: without(full.limits, {
       forgetQueues: 0, fullPermits: 0, changeKey: 0, within: 0, reportToBreakers: 0, isBreakerOpen: 0,
-      removeTenant: 0, declarationOf: 0, queueFronts: 0, successorsOf: 0,
+      removeTenant: 0, declarationOf: 0, queueFronts: 0, successorsOf: 0, hasWaitingJobs: 0,
     }),
     steps: without(full.steps, { noteCommitted: 0, isAwaitedPerTenant: 0, removeTenant: 0, removeBatches: 0 }),
     waitGraph: full.waitGraph,

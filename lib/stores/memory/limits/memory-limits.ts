@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { isInternalLimit } from '../../../jobs/limits.js';
-import type { Permit } from '../../../jobs/permits.js';
+import type { Permit, QueueRule } from '../../../jobs/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
@@ -22,9 +22,8 @@ import {
   LimitStore,
   type QueuedEntry,
 } from '../../../store/limits/limit-store.js';
-import { isFull } from '../../../store/rules/admission.js';
+import { isFull, MAX_WAITING_READ, needsOneOf } from '../../../store/rules/admission.js';
 import { breakerState } from '../../../store/rules/breaker.js';
-import type { QueueRule } from '../../../jobs/permits.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
 import { queuedEntry, rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { ageMs } from '../cluster-table.js';
@@ -123,6 +122,17 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     return this.session.run((now) =>
       permits.filter((permit) => isFull(permit, (declared) => this.#table.quotas(permit, declared, now))),
     );
+  }
+
+  override hasWaitingJobs(permits: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<boolean> {
+    return this.session.run((now) => {
+      const { byId } = this.#table.queues;
+      if (byId.size >= MAX_WAITING_READ) return true;
+      return [...byId.values()].some(
+        ({ listed }) =>
+          listed && listed.atMs <= now.getTime() && needsOneOf(listed.head.state.limits, permits),
+      );
+    });
   }
 
   override hold(name: string, key: string, forMs: number): Promise<void> {

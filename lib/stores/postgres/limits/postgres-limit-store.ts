@@ -16,6 +16,7 @@ import {
   reportToBreakers,
   waitingNames,
 } from './change-limits.js';
+import { hasWaitingJobs } from './waiting-jobs.js';
 import {
   findDeclared,
   fullPermits,
@@ -44,6 +45,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     list: (name) => listLimits(session, name),
     keys: (name, which) => limitKeys(session, name, which),
     fullPermits: (permits) => fullPermits(session, permits),
+    hasWaitingJobs: (permits) => hasWaitingJobs(session, permits),
     change: (name, change) => changeLimit(session, name, change),
     changeKey: (limit, key, numbers) => overrideNumbers(session, { limit, key, numbers }),
     within: (transaction: StoreTransaction) =>

@@ -6,7 +6,7 @@
  * each database, only one insert notifies at a time: the insert that gets an advisory lock. No insert waits for that
  * lock. The other inserts commit in parallel, and their wakeups are sent afterwards.
  */
-import { isDueAtOnce, type NewJob } from '../../../store/jobs/new-job.js';
+import { hasStatedKey, isDueAtOnce, type NewJob } from '../../../store/jobs/new-job.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { withReceiptFence } from '../insert/receipt-fence.js';
 import type { PostgresSession } from '../session.js';
@@ -40,7 +40,8 @@ export async function insertWithWakeup(
   statement: MakeStatement,
   parameters: readonly unknown[],
 ): Promise<Row[] | undefined> {
-  const wakeup = isDueAtOnce(job) ? session.wakeupOf?.(job) : undefined;
+  // A job with an `orderKey` needs a second wakeup, for the nodes that do not look for jobs with limits yet.
+  const wakeup = isDueAtOnce(job) && !hasStatedKey(job) ? session.wakeupOf?.(job) : undefined;
   if (!wakeup) return undefined;
   const given = [...parameters, ...wakeup];
   const [make, values] = job.mayBeSpooled ? withReceiptFence([job], statement, given) : [statement, given];

@@ -85,9 +85,10 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#session.wakeupOf = this.#wakeupOf;
   }
 
-  readonly #wakeupOf: PostgresSession['wakeupOf'] = ({ lane, priority }) => {
+  readonly #wakeupOf: PostgresSession['wakeupOf'] = (job) => {
+    const { lane, priority } = job;
     const source = this.#options.nodeId;
-    const text = this.encodeAlone({ kind: 'wakeup', lane, priority, source, ...forOneNode() });
+    const text = this.encodeAlone({ kind: 'wakeup', lane, priority, source, ...forOneNode([job]) });
     return text === undefined ? undefined : [this.#channel, source, text];
   };
 

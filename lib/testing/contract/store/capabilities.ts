@@ -70,6 +70,7 @@ const CHECKS = {
   changeKey: ({ limits }) => inPart(limits, 'changeKey'),
   forgetQueues: ({ limits }) => inPart(limits, 'forgetQueues'),
   fullPermits: ({ limits }) => inPart(limits, 'fullPermits'),
+  hasWaitingJobs: ({ limits }) => inPart(limits, 'hasWaitingJobs'),
   isBreakerOpen: ({ limits }) => inPart(limits, 'isBreakerOpen'),
   successorsOf: ({ limits }) => inPart(limits, 'successorsOf'),
   reportToBreakers: ({ limits }) => inPart(limits, 'reportToBreakers'),

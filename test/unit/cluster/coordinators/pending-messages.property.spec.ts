@@ -16,6 +16,7 @@ const wakeup = fc.record(
     source: fc.constant('node'),
     dueInMs: fc.integer({ min: 1, max: 10_000 }),
     behind: fc.constant(true),
+    hasLimits: fc.constant(true),
   },
   { requiredKeys: ['kind', 'lane', 'priority', 'source'] },
 );
@@ -29,7 +30,7 @@ const wakeupOf = (lane: string): CoordinatorMessage => ({
 });
 
 describe('PendingMessages', () => {
-  it('merges the wakeups of a lane into the highest priority, the earliest time and any behind flag, also after a failed send', () => {
+  it('merges the wakeups of a lane into the highest priority, the earliest time and any flag, also after a failed send', () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(wakeup, fc.boolean()), { minLength: 1, maxLength: 30 }), (given) => {
         const pending = new PendingMessages();
@@ -46,6 +47,7 @@ describe('PendingMessages', () => {
           expect(one.priority).toBe(Math.max(...merged.map(({ priority }) => priority)));
           expect(one.dueInMs ?? 0).toBe(Math.min(...merged.map(({ dueInMs = 0 }) => dueInMs)));
           expect(one.behind ?? false).toBe(merged.some(({ behind }) => behind));
+          expect(one.hasLimits ?? false).toBe(merged.some(({ hasLimits }) => hasLimits));
         }
         expect(pending.size).toBe(0);
       }),

@@ -73,6 +73,21 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(-1));
   });
 
+  itWith('hasWaitingJobs')(
+    'hasWaitingJobs finds a due job in any lane that needs the permit, also before an admission has seen the job',
+    async (scene) => {
+      const limited = await Limited.declare(scene, { name: 'all' }, { concurrency: 1, isKeyed: true });
+      const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
+      await limited.insert(1, 'a');
+      await limited.admitOne();
+      expect(await waitsFor('a')).toBe(false);
+      await limited.insert(1, 'a', { lane: 'other' });
+      expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
+      await limited.admitAll();
+      expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
+    },
+  );
+
   it('a job that is rescued or redriven waits for its limits again', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const ids = await limited.insert(1);

@@ -1,0 +1,44 @@
+/**
+ * Finds out whether a job waits for a permit that has just become free. A worker asks this after nearly every job with a limit,
+ * so the statement is prepared, takes no lock, and reads a bounded number of key queues.
+ */
+import type { Permit } from '../../../jobs/permits.js';
+import { MAX_WAITING_READ } from '../../../store/rules/admission.js';
+import { askedAt } from '../query/live-status.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
+import { positionOf, standsInLine } from './permit-sql.js';
+import { permitText } from './stored-permits.js';
+
+/**
+ * Reads the due queues of each stream, and the first job of each queue whose change no admission has applied yet. One
+ * snapshot shows every queue in at least one of the two tables. `$1` is the clock offset, and `$2` lists the permits.
+ */
+export const selectHasWaitingJobs: MakeStatement = (schema) => ({
+  name: 'ratchet-has-waiting-jobs',
+  text: `
+with recursive streams as (
+  select min(l.stream) as stream from ${schema}.line l
+  union all
+  select (select min(l.stream) from ${schema}.line l where l.stream > s.stream) from streams s where s.stream is not null
+)
+select count(*) = ${MAX_WAITING_READ} or bool_or(q.turns && $2::text[]) is true as found from (
+  select l.turns from streams s cross join lateral (
+    select l.turns from ${schema}.line l where l.stream = s.stream and l.due_at <= ${askedAt('$1')} order by l.stream, l.due_at) l
+  union all
+  (select (select j.turns from ${schema}.job j where j.line = c.line and ${standsInLine('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
+     from ${schema}.line_change c order by c.at)
+  limit ${MAX_WAITING_READ}) q`,
+});
+
+export async function hasWaitingJobs(
+  session: PostgresSession,
+  permits: readonly Pick<Permit, 'limit' | 'key'>[],
+): Promise<boolean> {
+  const parameters = [session.offsetMs, permits.map(({ limit, key }) => permitText(limit, key))];
+  // The connection for background work can be busy for seconds, and the next job may depend on this reply.
+  const [row] = await session.engine.loops.record(() => [
+    { statement: session.statement(selectHasWaitingJobs), parameters },
+  ]);
+  return row?.['found'] === true;
+}
