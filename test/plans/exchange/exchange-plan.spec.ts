@@ -112,13 +112,6 @@ function aboutClaims(held: readonly ClaimRef[]): Case[] {
   const values = [0, insertRows(jobs), bucket.id, bucket.epoch];
   return [
     exchange({ settle: outcomes(held, 'succeeded') }, ['ctid', 'job_pkey']),
-    {
-      call: exchangeCall(wholeRequest(bucket, { settle: outcomes(held, 'succeeded') }), {
-        optimistic: false,
-      }),
-      by: ['ctid', 'job_pkey'],
-      mostBlocks,
-    },
     exchange({ settle: outcomes(held, 'succeeded'), wait: true }),
     exchange({ settle: outcomes(held, 'retried') }),
     exchange({ settle: outcomes(held, 'failed') }),

@@ -9,7 +9,6 @@
  * worker waits for a reply. So a claim is a single statement where several statements cannot be sent together: behind a
  * pooler, or with `pg` before 8.23.
  */
-import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import type {
   ClaimedJob,
@@ -40,9 +39,6 @@ import {
   TO_WAIT,
 } from './settle.js';
 import { allowsSmallClaim, smallClaim } from './small-claim.js';
-
-/** With fewer successes, their row locks are a negligible part of the statement's cost. */
-const MIN_OPTIMISTIC_SUCCESSES = 50;
 
 /** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
 export class HotPath {
@@ -105,7 +101,6 @@ export class HotPath {
     // A request that waits for locked rows uses the connection for background work, so that it blocks neither claims
     // nor other outcomes.
     if (shape.wait) return service.send(alone);
-    if (shape.optimistic) return this.#recordOptimistically(request, shape);
     if (!shape.lock) return shape.check ? loops.claim(alone) : loops.record(alone);
     const lock = {
       statement: this.session.statement(lockBucket),
@@ -114,17 +109,6 @@ export class HotPath {
     return loops.claim((pipelined) =>
       pipelined ? [lock, this.#call(request, { ...shape, lock: false })] : alone(),
     );
-  }
-
-  /** Records successes without locking their rows first. After a lock timeout, sends the form that skips locked rows. */
-  async #recordOptimistically(request: ExchangeRequest, shape: ExchangeShape): Promise<Row[]> {
-    const { loops } = this.session.engine;
-    try {
-      return await loops.record(() => [this.#call(request, shape)]);
-    } catch (error) {
-      if (!isLockTimeout(error)) throw error;
-      return loops.record(() => [this.#call(request, { ...shape, optimistic: false })]);
-    }
   }
 
   #call(request: ExchangeRequest, shape: ExchangeShape): Call {
@@ -153,8 +137,6 @@ export class HotPath {
 export interface ExchangeShape {
   /** True if the statement records outcomes, and every outcome is a success. */
   readonly succeed: boolean;
-  /** True if the statement only records successes, and deletes their rows without locking them first. */
-  readonly optimistic?: boolean;
   /** True if the statement records outcomes of any kind, and progress. */
   readonly settle: boolean;
   /** True if at least one outcome is a permanent failure. */
@@ -216,7 +198,6 @@ export function shapeOf({
   const records = settle.length + progress.length > 0 || !(claim || check);
   return {
     succeed,
-    optimistic: succeed && settle.length >= MIN_OPTIMISTIC_SUCCESSES && !(claim || begin || check),
     settle: records && !succeed,
     failing: !succeed && settle.some(({ outcome }) => outcome === 'failed'),
     limits: !succeed && settle.some(({ limits }) => limits),
@@ -279,7 +260,7 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
     from ${schema}.bucket b
    where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status in ('active', 'completing') ${shape.lock ? BUCKET_LOCK : ''}
 )`,
-    shape.succeed && succeedPart(schema, NOW, shape.optimistic),
+    shape.succeed && succeedPart(schema, NOW),
     shape.settle && settlePart(schema, shape, NOW),
     shape.check && checkPart(schema),
     shape.begin && beginPart(schema, NOW),

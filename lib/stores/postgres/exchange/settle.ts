@@ -66,30 +66,17 @@ const fence = (seq: string): string =>
 /** The columns of the live job `j` that executions may have changed, and that are copied when the job ends. */
 const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
 
-/** This is far below the default `deadlock_timeout`, so the statement gives way before an app's transaction is aborted. */
-const OPTIMISTIC_LOCK_TIMEOUT = '50ms';
-
 /**
  * Returns the CTEs that record outcomes when all of them are successes (the fast path). One pass over the primary key
  * finds all job rows, without a join. Each row then looks up its position in the sorted ids (`width_bucket` is a binary
  * search), and reads the other array parameters at that position. A row that another transaction has changed since the
  * statement began is skipped, because its ctid no longer matches.
- *
- * With `optimistic`, a row that no other transaction has touched is deleted without being locked first, which saves a
- * WAL record. The `xmax` of such a row is 0, or is the committed transaction that locked and wrote the row (`xmin`).
- * Another transaction can still lock the row between that test and the delete. The statement then fails after
- * `OPTIMISTIC_LOCK_TIMEOUT`, and the caller must send the form that locks every row.
  */
-export function succeedPart(schema: string, now: string, optimistic = false): string {
+export function succeedPart(schema: string, now: string): string {
   const position = 'width_bucket(j.id, @ids::uuid[])';
   const isHeld = `j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${position}]`)}`;
-  const mayDelete = optimistic
-    ? `(select set_config('lock_timeout', '${OPTIMISTIC_LOCK_TIMEOUT}', true)) is not null and ${isHeld}
-     and case when j.xmax = j.xmin or j.xmax = '0' then true
-              else exists (select from ${schema}.job l where l.ctid = j.ctid for update skip locked) end`
-    : `j.ctid = any (array(select j.ctid from ${schema}.job j where ${isHeld} for update skip locked))`;
   return `ended as (
-  delete from ${schema}.job j where ${mayDelete}
+  delete from ${schema}.job j where j.ctid = any (array(select j.ctid from ${schema}.job j where ${isHeld} for update skip locked))
   returning ${position} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress
 ),
 succeeded as not materialized (

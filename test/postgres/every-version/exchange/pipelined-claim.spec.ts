@@ -117,7 +117,7 @@ describe('a request with many successes', () => {
     const sent = await f.wire.during(async () => {
       expect(await f.succeed(claimed)).toMatchObject({ recorded: others, skipped: [held], lost: [] });
     });
-    expect(sent).toEqual([['ratchet-exchange-succeed-optimistic']]);
+    expect(sent).toEqual([['ratchet-exchange-succeed']]);
     await other.query('rollback');
     expect(await f.succeed(claimed)).toMatchObject({ recorded: [held], skipped: [], lost: others });
   });
@@ -127,20 +127,5 @@ describe('a request with many successes', () => {
     const [taken, ...others] = claimed.map(({ id }) => id);
     await f.database.query('update ratchet.job set claim_seq = claim_seq + 2 where id = $1', [taken]);
     expect(await f.succeed(claimed)).toMatchObject({ recorded: others, lost: [taken] });
-  });
-
-  it('stops waiting for a lock before a deadlock is detected, and then records each job once', async () => {
-    const claimed = await claimMany();
-    // No test can lock a row just before its delete, so a trigger makes the delete wait instead.
-    await f.database.query(`
-      create function wait() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return old; end $$;
-      create trigger wait before delete on ratchet.job for each row
-        when (current_setting('lock_timeout')::interval between '1ms' and '500ms') execute function wait()`);
-    await (await f.database.connect()).query('select pg_advisory_lock(1)');
-    expect(await f.wire.during(() => f.succeed(claimed))).toEqual([
-      ['ratchet-exchange-succeed-optimistic'],
-      ['ratchet-exchange-succeed'],
-    ]);
-    expect(await f.database.query('select from ratchet.job_history')).toHaveLength(60);
   });
 });
