@@ -113,11 +113,8 @@ export class Executor {
   ): RunningExecution {
     let decide: (settlement: Settlement) => void;
     let end: (late: LateOutcome | undefined) => void;
-    const listener: ExecutionListener = {
-      progressed,
-      decided: (_, settlement) => decide(settlement),
-      ended: (_, late) => end(late),
-    };
+    const decided: ExecutionListener['decided'] = (_, settlement) => decide(settlement);
+    const listener: ExecutionListener = { progressed, decided, ended: (_, late) => end(late) };
     const execution = Object.assign(this.prepare(job, listener, standIn), {
       settlement: new Promise<Settlement>((resolve) => (decide = resolve)),
       ended: new Promise<LateOutcome | undefined>((resolve) => (end = resolve)),
