@@ -58,7 +58,9 @@ export class ClusterMessages {
   /** Sends a wakeup like {@link ClusterMessages.newWork}, but only to other nodes. */
   newWorkElsewhere(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
     // A coordinator that does not know tickets could merge two wakeups wrongly, so it gets none.
-    const sent = this.coordinator.announceAvailability ? hint : defined({ ...hint, ticket: undefined });
+    const sent = this.coordinator.announceAvailability
+      ? hint
+      : defined({ ...hint, ticket: undefined, hasLimits: undefined });
     inOwnContext(() => {
       this.#callCoordinator('notifyNewWork', () =>
         this.coordinator.notifyNewWork(priority, this.source, lane, sent),
