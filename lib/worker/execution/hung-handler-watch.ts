@@ -83,7 +83,8 @@ export class HungHandlerWatch {
     return () => {
       this.#all.delete(hungHandler);
       if (this.#all.size === 0) this.#alarm.clear();
-      this.#changed();
+      // The claim for the freed slot follows in this tick, and must already ask for the handler's jobs again.
+      if (this.#limit && !this.#isChangeDue) inOwnContext(this.#limit.onChange);
     };
   }
 
