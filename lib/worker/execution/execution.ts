@@ -638,10 +638,8 @@ export class Execution {
     const journal = this.#steps && this.parts.steps?.journal;
     if (journal?.awaitsServer(this.job.id)) return this.#timeOutAfterWrites(journal, timeout);
     if (this.isCanceled) this.#record(this.#settlementOf({ error: timeout }));
-    else if (this.#steps?.awaitsTransactionOnly)
-      this.#record(
-        this.#outcome.troubled("a step's transaction could not be started before the timeout", timeout),
-      );
+    else if (this.#steps?.overdueWork)
+      this.#record(this.#outcome.troubled(`${this.#steps.overdueWork} before the timeout`, timeout));
     else if (!this.#breakers || !this.#steps?.isUndoing) this.#record(this.#outcome.failed(timeout));
     else
       this.#timingOut = this.#outcome.undoTimedOut(timeout).then((settlement) => {

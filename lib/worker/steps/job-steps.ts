@@ -79,6 +79,7 @@ export class JobSteps {
    * the execution started.
    */
   #lines: RepeatedLines | undefined;
+  #isLoading = false;
   #undo: Undo | undefined;
   /** The job's number of step records: those loaded from the store, plus those that this execution has added. */
   #recordCount = 0;
@@ -140,8 +141,10 @@ export class JobSteps {
     return this.#hasGivenFailure || this.isUndoing;
   }
 
-  get awaitsTransactionOnly(): boolean {
-    return this.#attempts.awaitsTransactionOnly;
+  /** Says what the database has failed to do in time, if none of the app's code is running or could run meanwhile. */
+  get overdueWork(): string | undefined {
+    if (this.#isLoading) return "the job's steps could not be loaded";
+    return this.#attempts.awaitsTransactionOnly ? "a step's transaction could not be started" : undefined;
   }
 
   /**
@@ -354,12 +357,14 @@ export class JobSteps {
   async #resume(invokeHandler: () => void): Promise<void> {
     const replay = this.#replay;
     const loader = this.#recordLoader();
+    this.#isLoading = true;
     await replay.busy(async () => {
       replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
       if (redrive) await replay.write(redrive);
       if (replay.records.get(`${ENQUEUED}0`)) await this.children.load();
     });
+    this.#isLoading = false;
     if (replay.isEnding) return loader.close();
     const { answers, lastNo } = replay.records.recordedAnswers();
     replay.answers.expect(answers, lastNo);

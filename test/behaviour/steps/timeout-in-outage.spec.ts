@@ -115,3 +115,27 @@ describe('a job that times out while the database cannot record its finished ste
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', failures: 0, crashes: 0 });
   });
 });
+
+describe('a job that times out while a slow database loads its steps', () => {
+  const apps = new HandlerApps();
+
+  it('runs again without using a retry', async () => {
+    const handler: Handler = async (ctx, did) => {
+      await ctx.sleep('pause', 100);
+      await ctx.step('ship', () => did('ship'));
+    };
+    const { app, start, scheduler, done } = await bootFlow(apps, handler, {
+      policy: { timeout: '3s', maxRetries: 0 },
+    });
+    const steps = app.get<StoreConnection>(OPEN_STORE).steps!;
+    const realLoad = steps.load.bind(steps);
+    const job = await start();
+    jest.spyOn(steps, 'load').mockImplementationOnce(async (claims) => {
+      await until(() => apps.lines(/steps could not be loaded before the timeout/).length > 0);
+      return realLoad(claims);
+    });
+    await job.result();
+    expect(await scheduler.get(job.id)).toMatchObject({ failures: 0 });
+    expect([done, apps.lines(/steps could not be loaded/).length]).toEqual([['ship'], 1]);
+  });
+});
