@@ -394,6 +394,24 @@ it('an admission reads few documents among 10 000 keys, of which half wait for t
   expect(examined).toBeLessThan(1_000);
 }, 120_000);
 
+it('the search for waiting jobs reads few documents beside delayed jobs and the backlog of another key', async () => {
+  const { scene } = await begin();
+  const limited = await Limited.declare(scene, ORDERED);
+  await limited.insert(3_000, 'delayed', { delayMs: HOUR_MS });
+  await limited.insert(3_000, 'busy');
+  const { db } = database;
+  await db.collection('system.profile').drop();
+  await db.command({ profile: 2 });
+  const found = await scene.limits.hasWaitingJobs!([{ limit: LIMIT, key: 'idle' }]).finally(() =>
+    db.command({ profile: 0 }),
+  );
+  const commands = await db.collection<{ keysExamined?: number }>('system.profile').find().toArray();
+  const examined = commands.reduce((sum, { keysExamined = 0 }) => sum + keysExamined, 0);
+  expect(found).toBe(false);
+  expect(examined).toBeGreaterThan(0);
+  expect(examined).toBeLessThan(300);
+});
+
 describe('retention', () => {
   it('deletes a job whose flag an admission clears between the two steps of the deletion', async () => {
     const { scene } = await begin();

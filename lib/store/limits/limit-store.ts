@@ -296,9 +296,10 @@ export abstract class LimitStore {
    */
   fullPermits?(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]>;
   /**
-   * Returns false only if no due job, in any lane, could start because one of these permits has become free. The reply must
-   * cover every job that was committed before the call. A store may return true instead of reading many jobs. Must not use
-   * the app's pool. Without this method, every permit that a node frees and does not reuse wakes all nodes.
+   * True if a job in any lane needs one of these permits and is due, or waits in the ordered queue of such a permit. The first
+   * job of that queue hides the others, so their nodes may not know their due times. The reply must cover every job that was
+   * committed before the call. If 100 or more jobs wait for limits, a store may return true without reading them. Must not use the
+   * app's pool. Without this method, every permit that a node frees and does not reuse wakes all nodes.
    */
   hasWaitingJobs?(permits: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<boolean>;
   /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */

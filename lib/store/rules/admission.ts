@@ -23,8 +23,8 @@ const WOKEN_HEAD_START_MS = 0.001;
 const CONFIRMATION_MS = 20;
 /** The search for the jobs of other buckets counts at most this many free slots for each kind of bucket. */
 const MAX_RIVAL_SLOTS = 1_000;
-/** `LimitStore.hasWaitingJobs` reads at most this many jobs or queues, and returns true if there may be more. */
-export const MAX_WAITING_READ = 100;
+/** `LimitStore.hasWaitingJobs` reads at most this many queues, and returns true if there may be more. */
+export const MAX_WAITING_READ = 1_000;
 
 /**
  * One condition that a limit sets for giving out a permit. For example, the concurrency or the rate must allow another

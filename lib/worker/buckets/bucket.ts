@@ -384,7 +384,7 @@ export class WorkerBucket {
    */
   wake({ dueInMs = 0, behind, ticket, hasLimits }: WakeupHint = {}, stepInMs = 0): void {
     if (behind) this.cursors.behind();
-    // A bucket that steps in usually finds nothing, so its claim only checks whether an admission is needed.
+    // A bucket that steps in usually finds nothing, so it leaves the store to say whether an admission is needed.
     if (dueInMs <= 0 && stepInMs <= 0 && (ticket === undefined || hasLimits)) this.admissions.wake();
     const { clock, claimer } = this.parts;
     if (dueInMs > 0) this.poll.dueIn(clock.monotonicMs(), dueInMs);

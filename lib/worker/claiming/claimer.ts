@@ -98,7 +98,7 @@ export class Claimer extends Loop {
   followHandlers(): void {
     const { served, wakeupOrder } = this.parts;
     const handlers = served.runnable.map((handler) => JSON.stringify(handler));
-    // A node whose handler has no limits does not look for the jobs that were enqueued with limits.
+    // A node whose handler has no limits does not look for jobs with limits, so such nodes must form a separate group.
     for (const [name, { definition }] of served.claimable) if (definition.limits) handlers.push(name);
     wakeupOrder.leaveAll();
     for (const { lane, buckets } of served.lanes)
@@ -421,7 +421,7 @@ export class Claimer extends Loop {
 
   /**
    * An admission that has claimed jobs asks to be repeated at once, because more jobs may be able to start. That is unlikely if
-   * the admission has found the few jobs of a wakeup. The bucket then steps in like the other nodes instead.
+   * the admission has found the few jobs of a wakeup. The repeat is then postponed, and the claim after a newer wakeup replaces it.
    */
   #postponeRepeat<Answer extends AdmissionAnswer>(
     { poll }: WorkerBucket,

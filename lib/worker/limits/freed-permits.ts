@@ -1,10 +1,10 @@
 /**
  * Decides who is woken when a job of this node frees its permits. `NodeLimits` reports the freed permits and the admissions.
- * If no job waits for such a permit, nobody is woken. Otherwise this node may reuse the permit first, and offers it to the
- * other nodes if it does not.
+ * Nobody is woken unless the store says that a job waits for such a permit. This node then tries to reuse the permit, and offers
+ * the permit to the other nodes only if that fails.
  *
- * The store is asked about waiting jobs only after the permit is free. So the store either sees a job, or that job was
- * committed later, and its own wakeup leads to an admission that finds the permit free. Without a reply, all nodes are woken.
+ * The store is asked only after the permit is free. So the store either sees a job, or that job was committed later, and its own
+ * wakeup leads to an admission that finds the permit free. If the request to the store fails, all nodes are woken.
  */
 import { STEP_IN_MS } from '../../cluster/wakeup-order.js';
 import type { Permit } from '../../jobs/permits.js';
@@ -25,7 +25,7 @@ export interface FreedPermitsParts extends Pick<NodeBasics, 'clock' | 'messages'
 
 export class FreedPermits {
   /** The permits that this node has freed and not taken again, by limit and key. */
-  readonly #unused = new Map<string, { readonly permit: Permit; count: number }>();
+  readonly #unused = new Map<string, Permit[]>();
   readonly #alarm: Alarm;
   /** The number of claims that have ended since the last offer. */
   #endedCount = 0;
@@ -40,7 +40,11 @@ export class FreedPermits {
 
   /** Notes that a claim with these permits has ended. */
   add(permits: readonly Permit[]): void {
-    this.#count(permits, 1);
+    for (const permit of permits) {
+      const unused = this.#unused.get(idOf(permit));
+      if (unused) unused.push(permit);
+      else this.#unused.set(idOf(permit), [permit]);
+    }
     this.#endedCount += 1;
     if (this.#expectsWaitingJobs) {
       this.parts.wake();
@@ -58,7 +62,7 @@ export class FreedPermits {
     // If the admission is slow or fails, the other nodes step in.
     if (mayReuse) this.#alarm.set(STEP_IN_MS, this.#offer);
     const answer = await admit();
-    if (this.#unused.size > 0) for (const { turns: permits } of answer.claimed) this.#count(permits, -1);
+    if (this.#unused.size > 0) for (const { turns: permits } of answer.claimed) this.#take(permits);
     if (mayReuse) this.#offer();
     return answer;
   }
@@ -68,19 +72,18 @@ export class FreedPermits {
 
   /** Never rejects. */
   async #wakeIfJobsWait(): Promise<void> {
-    const { messages, wake } = this.parts;
-    const permits = [...this.#unused.values()].map(({ permit }) => permit);
+    const permits = [...this.#unused.values()].flat();
     const [endedCount, needsWakeup] = [this.#endedCount, this.#needsWakeup];
     this.#alarm.clear();
     this.#unused.clear();
     this.#endedCount = 0;
     this.#needsWakeup = false;
     if (permits.length === 0) return;
-    // Many jobs share the cost of one wakeup, so the question is not worth a round trip.
+    // Many jobs share the cost of one wakeup, so the store is not asked for them.
     this.#expectsWaitingJobs = endedCount > FEW_JOBS || (await this.#mayJobsWait(permits));
     if (!this.#expectsWaitingJobs) return;
-    if (needsWakeup) wake();
-    messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
+    if (needsWakeup) this.add(permits);
+    else this.parts.messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
   }
 
   async #mayJobsWait(permits: readonly Permit[]): Promise<boolean> {
@@ -92,12 +95,15 @@ export class FreedPermits {
     }
   }
 
-  #count(permits: readonly Permit[] = [], by: number): void {
-    for (const permit of permits) {
-      const id = `${permit.limit}\t${permit.key}`;
-      const count = (this.#unused.get(id)?.count ?? 0) + by;
-      if (count > 0) this.#unused.set(id, { permit, count });
-      else this.#unused.delete(id);
+  #take(permits: readonly Permit[] = []): void {
+    for (const id of permits.map(idOf)) {
+      const unused = this.#unused.get(id);
+      unused?.pop();
+      if (unused?.length === 0) this.#unused.delete(id);
     }
   }
+}
+
+function idOf({ limit, key }: Permit): string {
+  return `${limit}\t${key}`;
 }

@@ -11,7 +11,7 @@ import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { isVirtualTime, tookMs } from '../../support/time.js';
 import { eventsOf } from '../cluster/mail-nodes.js';
-import { byKey, Witness, type Work } from './support.js';
+import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
 const JOBS = 40;
@@ -50,8 +50,11 @@ describe.each([1, 2])('a steady stream of jobs with a limit of %i for each key',
     let count = 0;
     const run = async (): Promise<void> => {
       const key = `k${(count += 1)}-`;
+      const recorded = deferred();
+      const offs = nodes.map((node) => eventsOf(node).on('settled', () => recorded.resolve()));
       await scheduler.enqueue(Sync, { key, no: 0 });
-      await seen.starts(`${key}0`);
+      await recorded.promise;
+      for (const off of offs) off();
     };
     while (pairs.size < 6) await run();
     return { nodes, run, seen };
@@ -61,14 +64,10 @@ describe.each([1, 2])('a steady stream of jobs with a limit of %i for each key',
     const { nodes, run } = await cluster();
     const admits = nodes.map((node) => jest.spyOn(connectionOf(node).limits!, 'admit'));
     const sends = nodes.map((node) => jest.spyOn(messagesOf(node), 'newWorkElsewhere'));
-    const settled = deferred();
-    let ended = 0;
-    for (const node of nodes) eventsOf(node).on('settled', () => (ended += 1) === JOBS && settled.resolve());
     for (let n = 0; n < JOBS; n += 1) await run();
-    await settled.promise;
     const offers = sends.flatMap(({ mock }) => mock.calls).filter(([lane]) => lane === LIMITS_LANE);
-    // On a busy machine, several jobs can end together, and a job can take so long that a second node steps in.
-    expect(offers.length).toBeLessThanOrEqual(isVirtualTime() ? 0 : JOBS / 4);
+    expect(offers).toEqual([]);
+    // On a busy machine, a job can take so long that a second node steps in.
     if (isVirtualTime()) expect(admits.flatMap(({ mock }) => mock.calls).length / JOBS).toBeLessThan(1.5);
   });
 
@@ -143,17 +142,46 @@ describe('a job in another lane, on another node, that needs the permit of a run
     await expectAtOnce(seen.starts('a1'));
   });
 
+  it('is woken if the node that has freed the permit hangs in its own admission', async () => {
+    const { seen, store, block } = await twoNodes();
+    await block();
+    const admit = store.admit.bind(store);
+    const goOn = deferred();
+    jest.spyOn(store, 'admit').mockImplementation((request) => goOn.promise.then(() => admit(request)));
+    seen.letGo();
+    const ms = await tookMs(seen.starts('a1').finally(goOn.resolve));
+    if (isVirtualTime()) expect(ms).toBeLessThan(2 * STEP_IN_MS);
+    expect(seen.started).toEqual(['a0', 'a1']);
+  });
+
   it.each([
     ['fails', () => Promise.reject(new Error('no reply'))],
     ['is missing', undefined],
   ])('is woken if the search for waiting jobs %s', async (_, hasWaitingJobs) => {
-    const { seen, holder, store, block } = await twoNodes();
+    const { seen, store, block } = await twoNodes();
     await block();
     Object.assign(store, { hasWaitingJobs });
-    const send = jest.spyOn(messagesOf(holder), 'newWorkElsewhere');
     seen.letGo();
     await expectAtOnce(seen.starts('a1'));
-    expect(send.mock.calls.map(([lane]) => lane)).toContain(LIMITS_LANE);
+    expect(seen.started).toEqual(['a0', 'a1']);
+  });
+});
+
+describe('a delayed job behind a delayed job of the same ordered key, in another lane', () => {
+  it('starts without a poll, although its node has forgotten its due time', async () => {
+    const limits = [defineLimit<Work>('account', { concurrency: { limit: 1, key: byKey } })];
+    const First = defineJob<Work>('first', { limits });
+    const Second = defineJob<Work>('second', { limits, lane: 'other' });
+    const seen = new Witness();
+    await listeningNode({ first: [First, seen.handler()] });
+    await listeningNode({ second: [Second, seen.handler()] });
+    const { scheduler } = await apps.boot({}, { worker: false });
+    await scheduler.enqueue(First, { key: 'a', no: 0 }, { delay: 500 });
+    await scheduler.enqueue(Second, { key: 'a', no: 1 }, { delay: 2_000 });
+    // The claim for this backlog replaces the due time that the node knew.
+    await allEnded(await scheduler.enqueueMany(Second, work('b', 5)));
+    await seen.starts('a1');
+    expect(seen.of('a')).toEqual(['a0', 'a1']);
   });
 });
 
@@ -176,6 +204,6 @@ describe('an admission after a wakeup for a few jobs', () => {
     const ms = await tookMs(seen.starts('a0', 'b0'));
     seen.letGo();
     expect(seen.started).toHaveLength(3);
-    if (isVirtualTime()) expect(ms).toBeLessThan(2 * STEP_IN_MS);
+    if (isVirtualTime()) expect(Math.round(ms / STEP_IN_MS)).toBe(1);
   });
 });

@@ -126,9 +126,10 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
 
   override hasWaitingJobs(permits: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<boolean> {
     return this.session.run((now) => {
-      const { byId } = this.#table.queues;
-      if (byId.size >= MAX_WAITING_READ) return true;
-      return [...byId.values()].some(
+      const { queues } = this.#table;
+      if (queues.byId.size >= MAX_WAITING_READ) return true;
+      if (permits.some(({ limit, key }) => queues.ordered(limit, key)?.listed)) return true;
+      return [...queues.byId.values()].some(
         ({ listed }) =>
           listed && listed.atMs <= now.getTime() && needsOneOf(listed.head.state.limits, permits),
       );

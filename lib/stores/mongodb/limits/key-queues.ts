@@ -98,10 +98,10 @@ export async function readFirstJobs(
   };
 }
 
-/** Returns the pipeline for the first job of each queue. */
-export function headsOf(queueIds: readonly string[]): Document[] {
+/** Returns the pipeline for the first job of each of these queues, or of all queues. */
+export function headsOf(queueIds?: readonly string[]): Document[] {
   return [
-    { $match: { keyQueue: { $in: queueIds } } },
+    { $match: { keyQueue: queueIds ? { $in: queueIds } : { $gte: '' } } },
     { $sort: IN_QUEUE_ORDER },
     { $group: { _id: '$keyQueue', first: { $first: '$$ROOT' } } },
     { $replaceWith: '$first' },

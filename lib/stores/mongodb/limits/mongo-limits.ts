@@ -21,7 +21,7 @@ import {
   type QueuedEntry,
   type LimitsWithin,
 } from '../../../store/limits/limit-store.js';
-import { isFull, MAX_WAITING_READ, needsOneOf } from '../../../store/rules/admission.js';
+import { isFull } from '../../../store/rules/admission.js';
 import { applyReport } from '../../../store/rules/breaker.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { ONE_BATCH } from '../commands.js';
@@ -32,7 +32,6 @@ import { successorsOf } from '../jobs/superseded-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
-import { POLL_MS } from './candidate-search.js';
 import { type LimitKey, limitKeyId } from './job-fields.js';
 import { LimitStates } from './limit-states.js';
 import { declareQueues, forgetQueues } from './queue-rules.js';
@@ -49,6 +48,7 @@ import { addOverride, applyOverrides, changedFields } from './pending-overrides.
 import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';
 import { freeKeptSeats } from './seats.js';
+import { hasWaitingJobs } from './waiting-jobs.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 import { queuedEntry } from '../../../store/rules/limit-keys.js';
 import type { JobHead } from '../documents.js';
@@ -158,24 +158,8 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     });
   }
 
-  /** Reads the jobs instead of the hints of their queues, because a hint can be stale. */
   override hasWaitingJobs(permits: readonly LimitKey[]): Promise<boolean> {
-    const { database } = this;
-    return database.request('record', async () => {
-      // `database.now` is only a lower bound of the server's time, so the jobs that are due soon count too.
-      const due = {
-        queue: 'limited',
-        scheduledAt: { $lte: new Date(database.now.getTime() + POLL_MS) },
-      } as const;
-      const options = {
-        ...ONE_BATCH,
-        projection: { 'limits.turns': 1 },
-        hint: 'queue',
-        limit: MAX_WAITING_READ,
-      };
-      const jobs = await database.jobs.find(due, options).toArray();
-      return jobs.length === MAX_WAITING_READ || jobs.some(({ limits }) => needsOneOf(limits, permits));
-    });
+    return this.database.request('record', () => hasWaitingJobs(this.database, permits));
   }
 
   override hold(limit: string, key: string, forMs: number): Promise<void> {

@@ -85,6 +85,21 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
       expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
       await limited.admitAll();
       expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
+      await limited.insert(150, 'a');
+      await limited.insert(1, 'c');
+      expect(await waitsFor('c')).toBe(true);
+    },
+  );
+
+  itWith('hasWaitingJobs')(
+    'hasWaitingJobs finds the next job of an ordered key, even if that job is not due',
+    async (scene) => {
+      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
+      const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
+      for (const key of ['a', 'b']) await limited.insert(1, key);
+      await limited.insert(1, 'a', { lane: 'other', delayMs: HOUR_MS });
+      await limited.admitAll();
+      expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
     },
   );
 
