@@ -34,6 +34,15 @@ export class Observer {
     return check;
   }
 
+  /** Notes the endings of these jobs, without taking a sample. */
+  async noteEndings(ids: readonly string[]): Promise<void> {
+    const noting = this.#lastCheck.then(async () => {
+      for (const info of await this.#find({ id: [...ids] })) await this.#noteEnding(info);
+    });
+    this.#lastCheck = noting;
+    await noting;
+  }
+
   /** True if some schedule has an occurrence that it has yet to fire. */
   async hasOpenSchedule(): Promise<boolean> {
     const recurring = this.app.get(RecurringScheduler);

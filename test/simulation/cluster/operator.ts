@@ -8,7 +8,7 @@ import {
   RecurringScheduler,
 } from '../../../lib/index.js';
 import { batchIdOf } from '../../../lib/jobs/batches.js';
-import { realTime, sleep } from '../../../lib/support/timing/clock.js';
+import { realTime, sleep, within } from '../../../lib/support/timing/clock.js';
 import { type AwaitedResult, type History, type JobHistory, type Request } from '../history.js';
 import { bareKey, otherTenant, TENANTS } from '../workload/tenancy.js';
 import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
@@ -298,10 +298,20 @@ export class Operator {
             const scheduler = app.get(JobScheduler);
             return action.isByFilter ? (await scheduler.redrive({ id })).changed > 0 : scheduler.redrive(id);
           };
-          const { outcome, toMs } = await this.#send(action, redrive, { jobId: id });
+          const sending = this.#send(action, redrive, { jobId: id });
+          if (!action.sparesChildren) await this.#watchUntil(sending, children);
+          const { outcome, toMs } = await sending;
           for (const request of children) Object.assign(request, { toMs }, outcome === 'yes' && { outcome });
         }),
     );
+  }
+
+  /** A child that is also redriven by itself can fail again before the redrive of its parent, which would hide that failure. */
+  async #watchUntil(sending: Promise<unknown>, children: readonly Request[]): Promise<void> {
+    const ids = children.flatMap(({ jobId }) => jobId ?? []);
+    const everyMs = Math.max(1, this.workload.settings.latencyMs / 2);
+    while (ids.length > 0 && !(await within(realTime, everyMs, sending)))
+      await this.observer.noteEndings(ids);
   }
 
   /** Lists the failed children that the redrive of a parent must also redrive. The rules see a request for each of them. */
