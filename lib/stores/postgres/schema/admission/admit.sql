@@ -97,6 +97,13 @@ begin
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
   else
+    shortcut := claim_only_job(a);
+    if shortcut.jobs is not null then
+      jobs := shortcut.jobs;
+      clock := shortcut.clock;
+      next_at := clock;
+      return;
+    end if;
     a := apply_queue_changes(a);
     a := find_free_permits(a);
     a := find_rivals(a);
