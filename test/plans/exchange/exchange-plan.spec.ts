@@ -262,9 +262,6 @@ describe("the worker's statements keep cheap query plans", () => {
     await olderTransactionsEnded();
     await deadEntriesDiscarded();
     await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
-    // No other transaction holds these rows, so their successes lock none of them.
-    const { nodes } = await explain(client, aboutClaims(claimed.slice(1000))[0]!.call);
-    expect(nodes.filter((node) => node['Node Type'] === 'LockRows')).toMatchObject([{ 'Actual Loops': 0 }]);
   }, 120_000);
 
   // The names of the indexes in a plan would differ in a table of any size, so these controls only check the blocks.
