@@ -36,7 +36,8 @@ function transactions({ withKey = false, isFar = false }) {
     isFar,
     warmUp: (entry) => measure(entry, WARM_UP_MS),
     round: (entry) => measure(entry, ROUND_MS),
-    // graphile-worker has a goal of its own, because it is the only one of these peers whose enqueue wakes a worker.
+    // The goal is to be level with the best library. graphile-worker has a goal of its own,
+    // because it is the only one of these peers whose enqueue wakes a worker.
     goals: [
       { figure: 'rate', atLeast: 1, of: PEERS },
       { figure: 'rate', atLeast: isFar ? 1 : 2, of: ['graphile-default'] },
