@@ -1,7 +1,7 @@
 /**
  * Decides who is woken when a job of this node frees its permits. `NodeLimits` reports the freed permits and the admissions.
- * Nobody is woken unless the store says that a job waits for such a permit. This node then tries to reuse the permit, and offers
- * the permit to the other nodes only if that fails.
+ * If no job waits for such a permit, nobody is woken. If a job waits, this node tries to reuse the permit, and offers the permit
+ * to the other nodes only if that fails. In a backlog, the node assumes that jobs wait, and does not ask the store first.
  *
  * The store is asked only after the permit is free. So the store either sees a job, or that job was committed later, and its own
  * wakeup leads to an admission that finds the permit free. If the request to the store fails, all nodes are woken.
