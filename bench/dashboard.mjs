@@ -7,12 +7,11 @@
  */
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseArgs } from 'node:util';
 import pg from 'pg';
 import { serveDashboard } from '../dist/dashboard/index.js';
 import { JobScheduler, RatchetStatistics, RecurringScheduler } from '../dist/index.js';
+import { fillAgedDatabase, readNumberFlags } from './aged-database.mjs';
 import { Noop, startApp } from './app.mjs';
-import { fillDatabase } from './full-database.mjs';
 import { median } from './measures.mjs';
 import { freshDatabase, startServer } from './server.mjs';
 
@@ -24,17 +23,6 @@ const SCHEDULES = 50;
 const PAGE_SIZE = 50;
 /** What the overview polls, and every how many seconds. */
 const OVERVIEW = { 'series?window=5m': 5, lanes: 5, 'dead-letter': 5, findings: 30 };
-
-function readFlags() {
-  const options = Object.fromEntries(Object.keys(DEFAULTS).map((name) => [name, { type: 'string' }]));
-  const flags = { ...DEFAULTS };
-  for (const [name, text] of Object.entries(parseArgs({ options }).values)) {
-    flags[name] = Number(text);
-    if (!Number.isInteger(flags[name]) || flags[name] < 1)
-      throw new Error(`--${name} ${text}: give a whole number above 0`);
-  }
-  return flags;
-}
 
 /** Calls `work` with a client of a dashboard that has no shared answers yet. */
 async function withDashboard(app, work) {
@@ -162,14 +150,14 @@ async function watchOverview(ask, cpuMs, { watch, viewers }) {
   return (100 * ((await cpuMs()) - cpuBefore)) / (performance.now() - began);
 }
 
-const flags = readFlags();
+const { flags } = readNumberFlags(DEFAULTS);
 const server = await startServer();
 let node, client;
 try {
   const { url, version } = await freshDatabase(server.url, 'bench_dashboard');
   node = await startApp(url, { worker: false });
   const began = performance.now();
-  await fillDatabase(url, flags);
+  await fillAgedDatabase(url, { ...flags, days: 6 });
   for (let n = 0; n < SCHEDULES; n += 1)
     await node.app
       .get(RecurringScheduler)
