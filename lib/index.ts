@@ -174,6 +174,7 @@ export type {
   BulkPreview,
   CancelOptions,
   FindOptions,
+  JobDestination,
   JobFilter,
   MaybePreviewOptions,
   OneOrMore,

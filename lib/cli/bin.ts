@@ -40,6 +40,7 @@ const code = await run(process.argv.slice(2), {
   env: process.env,
   out,
   err,
+  isTty: process.stderr.isTTY,
   interruption: createInterruptSignal,
 });
 // Flush stdout and stderr, and then exit explicitly. The `--config` file may have left a socket or timer open, which

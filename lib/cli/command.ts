@@ -4,6 +4,7 @@
  */
 import type { Exit } from './failure.js';
 import type { Arguments, Flag, FlagName } from './flags.js';
+import type { Progress } from './progress.js';
 import type { App, Session } from './session.js';
 
 export interface Command {
@@ -66,6 +67,7 @@ export interface CommandContext {
   readonly throwUsageError: (mistake: string) => never;
   /** Returns an abort signal. After this call, Ctrl-C aborts that signal instead of ending the process. */
   readonly interruption: () => AbortSignal;
+  readonly progress: Pick<Progress, 'watch'>;
 }
 
 export interface CommandResult {

@@ -53,6 +53,11 @@ const OTHERS = {
     short: 'y',
     help: 'confirm the action; without this flag, an action on many jobs is only previewed',
   },
+  toLane: { value: 'NAME', isExact: true, help: 'the lane that the jobs get' },
+  toPriority: {
+    value: 'NAME',
+    help: 'the priority that the jobs get: lowest, low, normal, high or critical',
+  },
   tenantField: { value: 'NAME', help: 'the option context.tenant; also scans all jobs for older ones' },
   errors: { help: 'group the failed jobs by error' },
   limit: { value: 'N', help: 'the number of rows per page, 1 to 1000 (default: 50)' },

@@ -7,6 +7,7 @@ const FAMILIAR_WORDS: Readonly<Record<string, readonly string[]>> = {
   redrive: ['retry', 'requeue', 'replay', 'rerun'],
   cancel: ['kill', 'abort', 'delete', 'remove', 'purge'],
   'run-now': ['reschedule', 'promote'],
+  move: ['priority', 'prioritize', 'change-priority', 'set-priority', 'move-lane'],
   resume: ['unpause', 'undrain'],
   status: ['nodes', 'workers', 'lanes', 'queues', 'buckets', 'stats'],
   diagnose: ['doctor', 'health', 'check', 'stuck'],

@@ -16,6 +16,7 @@ import {
   cancel,
   discard,
   drain,
+  move,
   pause,
   redrive,
   resume,
@@ -37,6 +38,7 @@ import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf, incompleteFields } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
 import { runOnInstances } from './instances.js';
+import { Progress } from './progress.js';
 import { Session } from './session.js';
 import { aligned, instanceTitle, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
 
@@ -47,6 +49,8 @@ export interface Terminal {
   readonly env: NodeJS.ProcessEnv;
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
+  /** True if `err` writes to a terminal, on which long commands show their progress. */
+  readonly isTty?: boolean;
   readonly interruption: () => AbortSignal;
 }
 
@@ -68,6 +72,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     redrive,
     discard,
     'run-now': runNow,
+    move,
     pause,
     resume,
     drain,
@@ -86,11 +91,13 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
   const { env, out, err } = terminal;
   const flags = new Arguments(argv);
   const session = new Session(flags, env);
+  const progress = new Progress(terminal.isTty && !flags.has('json') ? err : undefined);
   const warn = (line: unknown, ...more: unknown[]): void => {
     // Nest passes the logger's context as the last argument. Ratchet's own log lines are already redacted, but lines
     // that the `--config` file logs are not.
     const context = more.at(-1);
     const isOurs = typeof context === 'string' && context.startsWith('Ratchet');
+    progress.erase();
     err(safeLines([`Warning: ${isOurs ? describeError(line).message : redactedMessage(line)}`]));
   };
   Logger.overrideLogger({ log: () => undefined, warn, error: warn });
@@ -101,7 +108,7 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
       hints = [],
       exit = 'done',
       afterwards,
-    } = await runCommand(flags, session, terminal, warn);
+    } = await runCommand(flags, session, terminal, warn, progress).finally(() => progress.stop());
     out(flags.has('json') ? safeJson(json) : safeLines(lines));
     const keyAdvice = lines.some((line) => line.includes(UNREADABLE)) ? session.keyAdvice : undefined;
     err(safeLines(keyAdvice ? [...hints, `Some values are encrypted. ${keyAdvice}`] : hints));
@@ -118,12 +125,13 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
   }
 }
 
-function runCommand(
+async function runCommand(
   flags: Arguments,
   session: Session,
   { env, interruption }: Terminal,
   warn: (line: string) => void,
-): CommandResult | Promise<CommandResult> {
+  progress: Progress,
+): Promise<CommandResult> {
   if (flags.hasMisplacedUrl())
     throw new Failure(
       'usage',
@@ -168,13 +176,14 @@ function runCommand(
   if (warning && !flags.has('url')) warn(warning);
   // The members of a group share one signal, so that Ctrl-C also stops a member that connects late.
   let interrupted: AbortSignal | undefined;
-  return runOnInstances(command, {
+  return await runOnInstances(command, {
     words,
     exactWords: flags.exactWords.slice(1),
     flags,
     cursor: flags.text('cursor'),
     session,
     throwUsageError,
+    progress,
     interruption: () => (interrupted ??= interruption()),
   });
 }

@@ -29,10 +29,12 @@ export async function* chunksOf(runChunk: RunChunk): AsyncGenerator<Chunk> {
   } while (cursor);
 }
 
+/** @param onChunk - Called after each chunk with the number of jobs that the chunk has changed. */
 export async function addUp(
   action: string,
   signal: AbortSignal | undefined,
   chunks: AsyncIterable<Chunk>,
+  onChunk: (changed: number) => void,
 ): Promise<BulkOutcome> {
   const total: { -readonly [Name in keyof Counts]: Counts[Name] } = { matched: 0, changed: 0 };
   if (isAborted(signal)) return { ...total, aborted: true };
@@ -43,6 +45,7 @@ export async function addUp(
       total.matched += chunk.matched;
       total.changed += chunk.changed;
       for (const name of OPTIONAL_COUNTS) if (chunk[name]) total[name] = (total[name] ?? 0) + chunk[name];
+      onChunk(chunk.changed + (chunk.children ?? 0));
       if (chunk.failure) throw chunk.failure.cause;
       if (!chunk.hasMore) break;
       // Yield to the event loop between requests, so that a large action does not block the process.

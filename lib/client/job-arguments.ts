@@ -31,7 +31,13 @@ import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readTenant } from '../jobs/tenants.js';
-import { narrowedTo, type JobQuery, type PageRequest, type TimeRange } from '../store/jobs/job-control.js';
+import {
+  narrowedTo,
+  type JobQuery,
+  type Move,
+  type PageRequest,
+  type TimeRange,
+} from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { KnownJob } from './results/lane-waits.js';
 import { transactionRule } from './transaction-option.js';
@@ -322,6 +328,15 @@ export function readWhen(call: string, when: unknown): { delayMs: number; runAt?
     if ((delay === undefined) === (runAt === undefined))
       input.refuse('an object with exactly one of delay and runAt');
     return delay === undefined ? { delayMs: 0, runAt } : { delayMs: delay };
+  });
+}
+
+/** @throws InvalidJobFilterError */
+export function readMove(destination: unknown): Move {
+  return readArgument('move', 'to', destination, (input) => {
+    const { lane, priority } = input.fields({ lane: JOB_RULES.lane, priority: JOB_RULES.priority });
+    if (!lane && !priority) input.refuse('an object with lane, priority or both');
+    return defined({ kind: 'move' as const, lane, priority: priority && rankOf(priority) });
   });
 }
 

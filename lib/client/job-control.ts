@@ -1,5 +1,5 @@
 /**
- * Runs the actions on jobs: cancel, abandon, pause, resume, redrive, reschedule and discard. `JobScheduler` calls this
+ * Runs the actions on jobs: cancel, abandon, pause, resume, redrive, reschedule, move and discard. `JobScheduler` calls this
  * file, and `Waker` calls it to cancel the jobs of a stopped batch.
  * Events and wakeups are sent only after the change is committed.
  */
@@ -11,6 +11,7 @@ import {
   JobNotFailedError,
   JobNotFoundError,
   JobRowHeldError,
+  PriorityDisabledError,
 } from '../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
@@ -23,14 +24,16 @@ import type { InstanceRoute } from '../jobs/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
 import { ACTS_ON, leavesOutWaiting, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
-import { rankOf } from '../jobs/priority.js';
+import { priorityOf, rankOf } from '../jobs/priority.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type {
-  ControlAction,
-  ControlledJob,
-  ControlStep,
-  JobQuery,
-  JobView,
+import {
+  type ControlAction,
+  type ControlledJob,
+  type ControlStep,
+  isMoved,
+  type JobQuery,
+  type JobView,
+  type Move,
 } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { LIMITS_LANE } from '../store/limits/limit-store.js';
@@ -52,6 +55,8 @@ import type { Results } from './results/result-waiter.js';
 import { changeWithin, isPassed } from './transaction-option.js';
 import { bareKey } from '../jobs/job-rules.js';
 import { keyConflictError } from '../errors/tenant-error.js';
+import type { BucketStore } from '../store/buckets/bucket-store.js';
+import { warnIfUnserved } from './ratchet-buckets.js';
 import type { KeyFilter } from './key-filter.js';
 
 export type ControlStore = Pick<
@@ -104,7 +109,23 @@ export class JobControl {
     private readonly intake?: Pick<Intake, 'warnCannotJoin'>,
     /** Absent if the app has no tenants. */
     private readonly keyFilter?: KeyFilter,
+    /** Absent if the store cannot list its lanes. */
+    private readonly buckets?: Pick<BucketStore, 'lanes'>,
   ) {}
+
+  /** Applies the action to a target, which is an id or a filter. For an id, returns true if the action took effect. */
+  async act(
+    call: string,
+    action: ControlAction,
+    target: unknown,
+    options: unknown,
+  ): Promise<boolean | BulkOutcome | BulkPreview> {
+    if (action.kind === 'move' && !this.store.features?.move)
+      throw new StoreCapabilityError('custom', 'scheduler.move', 'the feature move');
+    return isSingleJob(call, target, options)
+      ? await this.#changeOne(call, action, readJobId(call, target))
+      : await this.bulk(call, action, target, options);
+  }
 
   async cancel(id: string): Promise<boolean> {
     const canceled = await this.#withRowHeldError('cancel', id, () => this.store.cancel(id));
@@ -189,18 +210,13 @@ export class JobControl {
       this.events.logger.named('RatchetTransaction').warn('CANCEL_OUTSIDE_SNAPSHOT');
   }
 
-  async abandon(id: string): Promise<boolean> {
-    const isLive = (job: JobView): boolean => ACTS_ON.cancel.includes(job.status);
-    return (await this.#changeOne({ kind: 'cancel', abandon: true }, id, isLive)) === 'changed';
-  }
-
   async redrive(id: string): Promise<void> {
     this.intake?.warnCannotJoin('scheduler.redrive');
     const children = new ChildRedrives(this.store);
     const parent = await children.workflow(id);
     if (parent && !(await children.isKeyHeld(parent)))
       for (const { jobs } of (await children.repairOf(parent)).batches)
-        await addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs));
+        await this.#addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs));
     const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
@@ -222,24 +238,6 @@ export class JobControl {
     return new BusinessKeyHeldError(key, holder, false, undefined, id);
   }
 
-  /** Returns true if the job is paused, or will be paused after its current execution. */
-  async pause(id: string): Promise<boolean> {
-    const canPause = (job: JobView): boolean => ACTS_ON.pause.includes(job.status);
-    const left = await this.#changeOne({ kind: 'pause' }, id, (job) => !isPaused(job) && canPause(job));
-    return left === 'changed' || (left !== undefined && isPaused(left));
-  }
-
-  /** Returns true if the job was paused, or had a pending pause request. */
-  async resume(id: string): Promise<boolean> {
-    return (await this.#changeOne({ kind: 'resume' }, id, isPaused)) === 'changed';
-  }
-
-  /** Returns true if the job's due time was changed. */
-  async reschedule(id: string, when: { readonly delayMs: number; readonly runAt?: Date }): Promise<boolean> {
-    const canReschedule = (job: JobView): boolean => ACTS_ON.reschedule.includes(job.status);
-    return (await this.#changeOne({ kind: 'reschedule', ...when }, id, canReschedule)) === 'changed';
-  }
-
   /** Applies the action to all jobs that match the filter. With `preview: true`, only counts those jobs. */
   async bulk(
     call: string,
@@ -252,13 +250,40 @@ export class JobControl {
     // `cancelTarget` has its own warning, which `transaction: false` turns off.
     if (!preview && call !== 'cancel') this.intake?.warnCannotJoin(`scheduler.${call}`);
     if (this.keyFilter) query = await this.keyFilter.narrow(action.kind, query);
+    if (action.kind === 'move') await this.#checkDestination(action, query);
     // The count comes first, because a reschedule can turn pending jobs into waiting jobs.
     const waiting =
       leavesOutWaiting(query.statuses) && !isAborted(signal) && (await this.#countWaiting(query));
     if (preview) return { ...(await this.#preview(action, query)), ...waiting };
     const chunks =
       action.kind === 'redrive' ? this.#redriveAll(query, signal) : this.#changeAll(action, query, signal);
-    return { ...(await addUp(action.kind, signal, chunks)), ...waiting };
+    return { ...(await this.#addUp(action.kind, signal, chunks)), ...waiting };
+  }
+
+  /** Rejects a move that would give a job a priority which is disabled in the job's lane. */
+  async #checkDestination(move: Move, query: JobQuery): Promise<void> {
+    const lanes = (await this.buckets?.lanes()) ?? [];
+    for (const { name: lane, disabled, nodes } of lanes.filter(({ name }) => name === (move.lane ?? name))) {
+      for (const priority of disabled.filter((rank) => rank === (move.priority ?? rank))) {
+        // A job keeps the value that the move does not set, so the job must have that value already.
+        const arriving = {
+          ...query,
+          ...(move.lane === undefined && { lanes: only(query.lanes, lane) }),
+          ...(move.priority === undefined && { priorities: only(query.priorities, priority) }),
+        };
+        if ((await this.store.countControllable('move', arriving)) > 0)
+          throw new PriorityDisabledError('move', lane, priorityOf(priority), nodes);
+      }
+    }
+    if (move.lane) warnIfUnserved(this.events.logger.named('RatchetBuckets'), move.lane, lanes);
+  }
+
+  #addUp(
+    action: string,
+    signal: AbortSignal | undefined,
+    chunks: AsyncIterable<Chunk>,
+  ): Promise<BulkOutcome> {
+    return addUp(action, signal, chunks, (changed) => this.events.emit('bulk_progress', { action, changed }));
   }
 
   #changeAll(action: ControlAction, query: JobQuery, signal?: AbortSignal): AsyncGenerator<Chunk> {
@@ -329,7 +354,7 @@ export class JobControl {
     const discardChunk = this.#discarder(query, results, signal);
     if (preview) return { matched: await this.store.count(query) };
     this.intake?.warnCannotJoin('scheduler.discard');
-    return await addUp('discard', signal, chunksOf(discardChunk));
+    return await this.#addUp('discard', signal, chunksOf(discardChunk));
   }
 
   /**
@@ -358,28 +383,22 @@ export class JobControl {
     };
   }
 
-  /**
-   * Applies an action to one job, and retries while the job's row is locked.
-   *
-   * @param shouldRetry - Called with the job if the action did not change it. Returns true if the action should have
-   * applied, which means that the row was locked or the status changed in the meantime.
-   * @returns `'changed'`, the unchanged job if the action does not apply, or `undefined` if the job does not exist.
-   */
-  async #changeOne(
-    action: ControlAction,
-    id: string,
-    shouldRetry: (job: JobView) => boolean,
-  ): Promise<JobView | 'changed' | undefined> {
-    this.intake?.warnCannotJoin(`scheduler.${action.kind === 'cancel' ? 'abandon' : action.kind}`);
+  /** Applies an action to one job, and retries while the job's row is locked. */
+  async #changeOne(call: string, action: ControlAction, id: string): Promise<boolean> {
+    this.intake?.warnCannotJoin(`scheduler.${call}`);
     const query: JobQuery = { ids: [id] };
+    if (action.kind === 'move') await this.#checkDestination(action, query);
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { changed, failure } = await this.store.control(action, query);
       await this.debounceOrder?.check(action, changed);
       this.#notify(action, changed);
-      if (changed.length > 0) return 'changed';
+      if (changed.length > 0) return true;
       if (failure) throw failure.cause;
       const job = await this.store.get(id);
-      if (!job || !shouldRetry(job)) return job;
+      // A resume reports whether the job was paused. A pause and a move report the state in which the job is now.
+      if (job && !job.endedAt && needsNoChange(job, action)) return action.kind !== 'resume';
+      // If the action still applies, the row was locked, or the job's status has changed in the meantime.
+      if (!job || !ACTS_ON[action.kind].includes(job.status)) return false;
     }
     throw await this.#rowHeldError(action.kind, id);
   }
@@ -413,6 +432,7 @@ export class JobControl {
       case 'resume':
       case 'redrive':
       case 'reschedule':
+      case 'move':
         this.#wake(
           changed.filter((job) => !isClaimed(job)),
           hintOf(action),
@@ -465,8 +485,16 @@ function namesCallingJob({ ids, businessKeys, statuses, tenant }: JobQuery): boo
   return (ids?.includes(job.jobId) ?? true) && (businessKeys?.includes(job.businessKey ?? '') ?? true);
 }
 
-function isPaused(job: JobView): boolean {
-  return job.status === 'paused' || job.pauseRequested;
+/** True if the job is already as the action would leave it. */
+function needsNoChange(job: JobView, action: ControlAction): boolean {
+  const isPaused = job.status === 'paused' || job.pauseRequested;
+  if (action.kind === 'move') return isMoved(job, action);
+  return action.kind === 'pause' ? isPaused : action.kind === 'resume' && !isPaused;
+}
+
+/** Narrows a condition of a query to one value. */
+function only<T>(values: readonly T[] | undefined, value: T): T[] {
+  return values?.includes(value) === false ? [] : [value];
 }
 
 function isClaimed({ claimSeq }: ControlledJob): boolean {

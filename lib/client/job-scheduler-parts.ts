@@ -1,13 +1,15 @@
-/** Declares what `JobScheduler` needs. `nest/providers.ts` supplies these parts. */
+/** Declares what `JobScheduler` needs, and builds its `JobControl`. `nest/providers.ts` supplies these parts. */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { Intake } from './intake/intake.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
 import type { PlainJobRules } from './reasons/encryption-reasons.js';
+import type { BucketStore } from '../store/buckets/bucket-store.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
-import type { ControlStore } from './job-control.js';
+import { DebounceOrder } from './debounce-order.js';
+import { type ControlStore, JobControl } from './job-control.js';
 import type { StepParts } from './step-parts.js';
 import type { JobMaker } from './job-maker.js';
 import type { TenantRemover } from './tenant-remover.js';
@@ -26,6 +28,8 @@ export interface JobSchedulerParts {
   /** Absent if the app has no tenants, and in the scheduler of `forTenant`, whose filters all have the tenant. */
   readonly keyFilter?: KeyFilter | undefined;
   readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
+  /** Absent if the store cannot list its lanes. */
+  readonly buckets?: Pick<BucketStore, 'lanes'> | undefined;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   readonly events: EngineEvents;
   readonly results: Results;
@@ -45,4 +49,12 @@ export interface JobSchedulerParts {
   readonly steps: StepParts | null;
   /** Returns what this process knows about jobs that are meant to be plain or encrypted. */
   readonly plainJobRules?: () => PlainJobRules;
+}
+
+export function controlOf(parts: JobSchedulerParts): JobControl {
+  const { store, messages, events, steps, maker, intake, keyFilter, buckets } = parts;
+  const onCanceled = (id: string): void => steps?.waker.childEnded(id);
+  const logger = events.logger.named('RatchetDebounce');
+  const order = new DebounceOrder(store, parts.reasons, logger, parts.cancelsSuperseded);
+  return new JobControl(store, messages, events, onCanceled, maker.route, order, intake, keyFilter, buckets);
 }

@@ -28,6 +28,7 @@ import type {
   BulkPreview,
   CancelOptions,
   FindOptions,
+  JobDestination,
   JobFilter,
   MaybePreviewOptions,
   PreviewOptions,
@@ -47,15 +48,15 @@ import {
   readFilter,
   readJobId,
   readLast,
+  readMove,
   readPage,
   readWhen,
 } from './job-arguments.js';
-import { DebounceOrder } from './debounce-order.js';
-import { JobControl } from './job-control.js';
+import type { JobControl } from './job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
-import type { JobSchedulerParts } from './job-scheduler-parts.js';
+import { controlOf, type JobSchedulerParts } from './job-scheduler-parts.js';
 import type { StepParts } from './step-parts.js';
 import { enqueueMany, enqueueOne, handleTo } from './job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './job-maker.js';
@@ -71,8 +72,8 @@ export type { JobSchedulerParts };
 export type TenantScheduler = Omit<JobScheduler, 'diagnose' | 'restore' | 'forTenant' | 'removeTenant'>;
 
 /**
- * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives, reschedules
- * and discards jobs.
+ * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives, reschedules,
+ * moves and discards jobs.
  *
  * You can use this service from the time the module is initialised until the application has drained at shutdown. The
  * service also works in processes with `worker: false`. Job ids are UUIDv7 values that increase in call order.
@@ -93,25 +94,8 @@ export class JobScheduler {
   readonly #control: JobControl;
 
   constructor(parts: JobSchedulerParts) {
-    const { store, messages, events, steps, maker } = parts;
-    const onCanceled = (id: string): void => steps?.waker.childEnded(id);
-    const order = new DebounceOrder(
-      store,
-      parts.reasons,
-      parts.events.logger.named('RatchetDebounce'),
-      parts.cancelsSuperseded,
-    );
     this.#parts = parts;
-    this.#control = new JobControl(
-      store,
-      messages,
-      events,
-      onCanceled,
-      maker.route,
-      order,
-      parts.intake,
-      parts.keyFilter,
-    );
+    this.#control = controlOf(parts);
   }
 
   /**
@@ -489,9 +473,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isSingleJob('abandon', target, options)
-      ? await this.#control.abandon(readJobId('abandon', target))
-      : await this.#control.bulk('abandon', { kind: 'cancel', abandon: true }, target, options);
+    return await this.#control.act('abandon', { kind: 'cancel', abandon: true }, target, options);
   }
 
   /**
@@ -537,9 +519,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isSingleJob('pause', target, options)
-      ? await this.#control.pause(readJobId('pause', target))
-      : await this.#control.bulk('pause', { kind: 'pause' }, target, options);
+    return await this.#control.act('pause', { kind: 'pause' }, target, options);
   }
 
   /**
@@ -561,9 +541,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isSingleJob('resume', target, options)
-      ? await this.#control.resume(readJobId('resume', target))
-      : await this.#control.bulk('resume', { kind: 'resume' }, target, options);
+    return await this.#control.act('resume', { kind: 'resume' }, target, options);
   }
 
   /**
@@ -649,9 +627,37 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     const due = readWhen('reschedule', when);
-    return isSingleJob('reschedule', target, options)
-      ? await this.#control.reschedule(readJobId('reschedule', target), due)
-      : await this.#control.bulk('reschedule', { kind: 'reschedule', ...due }, target, options);
+    return await this.#control.act('reschedule', { kind: 'reschedule', ...due }, target, options);
+  }
+
+  /**
+   * Changes the lane, the priority or both of jobs that have not ended and are not running. The jobs keep their due
+   * time, their keys, and the order within an ordered key. Paused jobs stay paused.
+   *
+   * @returns For an id: true if the job now has this lane and priority, or false if it is running elsewhere, has ended
+   * or does not exist. For a filter: the same counts as {@link JobScheduler.cancel}.
+   * @throws PriorityDisabledError if a job would get a priority that every node of its lane has disabled.
+   * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot move jobs.
+   *
+   * @example
+   * await scheduler.move(id, { priority: 'critical' });
+   * await scheduler.move({ tenant: 'acme', name: BuildReport }, { lane: 'slow' });
+   */
+  move(id: string, to: JobDestination): Promise<boolean>;
+  move(filter: JobFilter, to: JobDestination, options: PreviewOptions): Promise<BulkPreview>;
+  move(filter: JobFilter, to: JobDestination, options?: BulkOptions): Promise<BulkOutcome>;
+  move(
+    filter: JobFilter,
+    to: JobDestination,
+    options?: MaybePreviewOptions,
+  ): Promise<BulkOutcome | BulkPreview>;
+  move(target: string | JobFilter, to: JobDestination): Promise<boolean | BulkOutcome>;
+  async move(
+    target: string | JobFilter,
+    to: JobDestination,
+    options?: MaybePreviewOptions,
+  ): Promise<boolean | BulkOutcome | BulkPreview> {
+    return await this.#control.act('move', readMove(to), target, options);
   }
 
   /**

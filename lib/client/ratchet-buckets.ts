@@ -327,14 +327,17 @@ export class RatchetBuckets {
     for (const lane of new Set(lanes)) this.#messages.newWork(lane, rankOf('normal'), { behind: true });
   }
 
-  /** Warns if no node serves the lane, because the name may be misspelt. The action is carried out regardless. */
   async #warnIfUnserved(lane: string): Promise<void> {
-    const lanes = await this.#store.lanes().catch(() => undefined);
-    const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name) ?? [];
-    // Without a served lane, there are no names to compare with.
-    if (served.length > 0 && !served.includes(lane))
-      this.#logger.warn('LANE_UNKNOWN', { lane, near: nearest(lane, served) });
+    warnIfUnserved(this.#logger, lane, await this.#store.lanes().catch(() => []));
   }
+}
+
+/** Warns if no node serves the lane, because the name may be misspelt. The action is carried out regardless. */
+export function warnIfUnserved(logger: EngineLogger, lane: string, lanes: readonly LaneView[]): void {
+  const served = lanes.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
+  // Without a served lane, there are no names to compare with.
+  if (served.length > 0 && !served.includes(lane))
+    logger.warn('LANE_UNKNOWN', { lane, near: nearest(lane, served) });
 }
 
 function requireLane(call: string, argument: string, lane: unknown): void {

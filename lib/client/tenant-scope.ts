@@ -14,7 +14,7 @@ import type { JobScope } from './results/result-waiter.js';
 import type { StepParts } from './step-parts.js';
 
 export function partsForTenant(parts: JobSchedulerParts, tenant: TenantId): JobSchedulerParts {
-  const { intake, messages, events, results, spooledResults, reasons, logs, steps } = parts;
+  const { intake, messages, events, results, spooledResults, reasons, logs, steps, buckets } = parts;
   const maker = parts.maker.forTenant(tenant);
   const scope = new TenantScope(parts.store, requireTenant('The id for forTenant()', tenant));
   return {
@@ -23,6 +23,7 @@ export function partsForTenant(parts: JobSchedulerParts, tenant: TenantId): JobS
     events,
     results,
     spooledResults,
+    buckets,
     maker,
     scope,
     store: scope.jobs(),
@@ -132,7 +133,7 @@ class TenantScope implements JobScope {
 const METHODS = [
   'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
   'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
-  'cancel', 'cancelByTag', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'discard',
+  'cancel', 'cancelByTag', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
 ] as const;
 
 type Method = (typeof METHODS)[number];

@@ -15,6 +15,7 @@ import {
   ANY_TAGS,
   BLANK_JOB,
   type Decision,
+  type Facts,
   GuardInquiry,
   jobFacts,
   scheduleFacts,
@@ -28,6 +29,7 @@ export interface Permit {
 }
 
 type Kind = DashboardAction['kind'];
+type Described = Facts & { readonly action: DashboardAction };
 
 /** The words for each action in a refusal, and the kind of thing that the action applies to. */
 const WORDS: Readonly<Record<Kind, readonly [verb: string, thing: string]>> = {
@@ -37,6 +39,7 @@ const WORDS: Readonly<Record<Kind, readonly [verb: string, thing: string]>> = {
   pause: ['pause', 'job'],
   resume: ['resume', 'job'],
   run_now: ['bring forward', 'job'],
+  move: ['move', 'job'],
   discard: ['discard', 'job'],
   pause_schedule: ['pause', 'schedule'],
   resume_schedule: ['resume', 'schedule'],
@@ -83,7 +86,7 @@ export class ActionPermission {
    */
   async require(action: Action): Promise<Permit | undefined> {
     const described = describe(action);
-    const decision = await this.#inquiry.decide({ action: described, job: unknownJobOf(action.kind) });
+    const decision = await this.#inquiry.decide({ ...described, job: unknownJobOf(action.kind) });
     if (decision.is !== 'undecided') return { action, actor: this.#actorOf(decision, described) };
     // The guard may have read the job before it checked the login.
     await this.gate(this.call, { access: 'read' });
@@ -92,7 +95,7 @@ export class ActionPermission {
     const job = await this.bounded(() => this.#loadJob(action));
     return {
       action,
-      actor: this.#actorOf(await this.#inquiry.decide({ action: described, job }), described, job),
+      actor: this.#actorOf(await this.#inquiry.decide({ ...described, job }), described, job),
     };
   }
 
@@ -192,7 +195,7 @@ export class ActionPermission {
     let permit: Permit | undefined;
     for (const given of [action.filter.name ?? []].flat()) {
       const job = { name: typeof given === 'string' ? given : given.name };
-      const decision = await this.#inquiry.decide({ action: described, job });
+      const decision = await this.#inquiry.decide({ ...described, job });
       if (decision.is === 'undecided') return undefined;
       permit = { action, actor: this.#actorOf(decision, described, job) };
     }
@@ -221,7 +224,7 @@ export class ActionPermission {
         );
       }
       const job = jobFacts(found);
-      actor = this.#actorOf(await this.#inquiry.decide({ action: described, job }), described, job);
+      actor = this.#actorOf(await this.#inquiry.decide({ ...described, job }), described, job);
       names.add(job.name);
     }
     if (actor === undefined) return undefined;
@@ -235,7 +238,7 @@ export class ActionPermission {
   /** Returns the user's name if the action is allowed. Otherwise throws a refusal that says what was refused. */
   #actorOf(
     decision: Decision,
-    { kind, target, key, bulk }: DashboardAction,
+    { action: { kind, target, key, bulk }, toLane }: Described,
     job?: Pick<DashboardJob, 'name'>,
   ): string {
     if (decision.is === 'allowed') return decision.actor;
@@ -250,18 +253,20 @@ export class ActionPermission {
       throw new Refusal(403, `${refused} the ${thing} ${showValue(target)}${forKey}.`);
     if (!job) throw new Refusal(403, `${refused} ${bulk ? 'these jobs' : 'this job'}.`);
     const name = showValue(job.name);
+    const where = toLane ? ` to the lane ${showValue(toLane)}` : '';
     throw new Refusal(
       403,
       bulk
-        ? `${refused} some of these jobs, such as ${name}. Nothing was changed. Select only jobs that you may ${verb}.`
-        : `${refused} this ${name} job.`,
+        ? `${refused} some of these jobs${where}, such as ${name}. Nothing was changed. Select only jobs that you may ${verb}.`
+        : `${refused} this ${name} job${where}.`,
     );
   }
 }
 
-function describe(action: Action): DashboardAction {
+function describe(action: Action): Described {
   const key = 'key' in action ? action.key : undefined;
-  return { kind: action.kind, target: targetOf(action), key, bulk: 'filter' in action };
+  const toLane = action.kind === 'move' ? action.toLane : undefined;
+  return { action: { kind: action.kind, target: targetOf(action), key, bulk: 'filter' in action }, toLane };
 }
 
 function readsMoreThanName(inquiry: GuardInquiry): boolean {

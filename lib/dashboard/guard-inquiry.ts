@@ -18,6 +18,8 @@ import { type Call, Refusal } from './http.js';
 export interface Facts {
   readonly action?: Partial<DashboardAction> | undefined;
   readonly job?: KnownJob | undefined;
+  /** The lane to which the action moves the job. */
+  readonly toLane?: string | undefined;
 }
 
 export type KnownJob = Partial<DashboardJob> & { readonly parentId?: string | undefined };
@@ -30,6 +32,11 @@ export type Decision =
 
 type Field = keyof DashboardAction | keyof DashboardJob;
 
+/** The actions whose effect an action can have. A move can hold a job back, free it from a paused lane, or start it sooner. */
+const IMPLIED: Partial<Record<string, readonly DashboardAction['kind'][]>> = {
+  abandon: ['cancel'],
+  move: ['pause', 'resume', 'run_now'],
+};
 const BLANK_ACTION: DashboardAction = { kind: 'cancel', target: '', key: '', bulk: false };
 export const BLANK_JOB: DashboardJob = { id: '', name: '', lane: '', tags: [], tenant: undefined };
 /** The tags of an imagined job that has whichever tag a guard looks for. Use them only to choose buttons, never to allow an action. */
@@ -55,14 +62,17 @@ export class GuardInquiry {
 
   /**
    * Asks the guard about the facts. The guard must also allow what the facts imply, so that a user cannot get around a
-   * rule by using another name: an `abandon` is a `cancel`, and a failure job has a copy of the failed job's values.
+   * rule by using another name: an `abandon` is a `cancel`, a moved job becomes a job of its new lane, and a failure job
+   * has a copy of the failed job's values.
    *
    * @throws GuardFailure
    */
-  async decide({ action, job }: Facts): Promise<Decision> {
+  async decide({ action, job, toLane }: Facts): Promise<Decision> {
     let decision = await this.#decideOnce({ action, job });
-    if (decision.is === 'allowed' && action?.kind === 'abandon')
-      decision = await this.decide({ action: { ...action, kind: 'cancel' }, job });
+    for (const kind of IMPLIED[action?.kind ?? ''] ?? [])
+      if (decision.is === 'allowed') decision = await this.decide({ action: { ...action, kind }, job });
+    if (decision.is === 'allowed' && toLane)
+      decision = await this.decide({ action, job: { ...job, lane: toLane } });
     if (decision.is !== 'allowed' || !job?.name?.endsWith(FAILURE_SUFFIX)) return decision;
     // The failed job is the parent of the failure job, and can have another lane and other tags.
     decision = await this.#decideOnce({ action, job: { name: job.name.slice(0, -FAILURE_SUFFIX.length) } });

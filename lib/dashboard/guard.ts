@@ -19,7 +19,10 @@ export interface DashboardRequest {
 
 /** An action that a user wants to run or to preview. */
 export interface DashboardAction {
-  /** What the action does. `abandon` is allowed only if the guard also allows `cancel`. */
+  /**
+   * What the action does. `abandon` is allowed only if the guard also allows `cancel`. `move` is allowed only if the
+   * guard also allows `pause`, `resume` and `run_now`, and allows all four for the job in its new lane too.
+   */
   readonly kind:
     | 'cancel'
     | 'abandon'
@@ -27,6 +30,7 @@ export interface DashboardAction {
     | 'pause'
     | 'resume'
     | 'run_now'
+    | 'move'
     | 'discard'
     | 'pause_schedule'
     | 'resume_schedule'

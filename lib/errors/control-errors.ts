@@ -197,7 +197,7 @@ export class PriorityDisabledError extends RatchetError {
   override readonly code = 'PRIORITY_DISABLED';
 
   constructor(
-    /** The name of the rejected job, or `moveLane` if that call was rejected. */
+    /** The name of the rejected job, or `moveLane` or `move` if that call was rejected. */
     readonly what: string,
     readonly lane: string,
     readonly priority: 'lowest' | 'low' | 'normal' | 'high' | 'critical',

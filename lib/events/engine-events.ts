@@ -245,6 +245,8 @@ export interface EngineEventMap {
   breaker_opened: BreakerOpenedEvent;
   breaker_closed: BreakerEvent;
   operator_acted: OperatorActedEvent;
+  /** An action on many jobs has finished a chunk, in which it has changed this many jobs. */
+  bulk_progress: { readonly action: string; readonly changed: number };
   /** Claims are skipping due jobs because this node has no handler for them. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };
   /**

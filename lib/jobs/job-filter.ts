@@ -169,6 +169,7 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
    * - Every action skips jobs that changed their status in the meantime.
    * - `cancel` skips jobs whose steps are being undone.
    * - `redrive` skips the jobs counted in `leftOut`, and jobs whose business key is in use by a live job.
+   * - `move` skips jobs that already have the lane and the priority.
    * - `discard` skips the jobs counted in `leftOut`.
    */
   readonly changed: number;
@@ -185,6 +186,12 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   readonly waitingLeftOut?: number;
   /** True if `signal` stopped the action before it had processed all jobs. */
   readonly aborted: boolean;
+}
+
+/** Where `JobScheduler.move` puts jobs. Pass at least one field. A job keeps the value that you leave out. */
+export interface JobDestination {
+  readonly lane?: string | undefined;
+  readonly priority?: JobPriority | undefined;
 }
 
 /**

@@ -36,7 +36,7 @@ export type ExecutionOutcome =
   | 'undone';
 
 /** The actions that you can perform on an existing job. */
-export type JobAction = 'cancel' | 'pause' | 'resume' | 'redrive' | 'reschedule';
+export type JobAction = 'cancel' | 'pause' | 'resume' | 'redrive' | 'reschedule' | 'move';
 
 /** The statuses that each action applies to. An action does not change a job in any other status. */
 export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
@@ -47,6 +47,7 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
   resume: ['paused', 'running'],
   redrive: ['failed'],
   reschedule: ['pending', 'waiting', 'paused'],
+  move: ['pending', 'waiting', 'paused'],
 };
 
 /** Returns the statuses that an action applies to. `discard` is not a `JobAction`, because custom stores get those. */

@@ -360,11 +360,13 @@ function enqueueProviders(): Provider[] {
         'encryption',
         'handlers',
         'plainInstance',
+        'buckets',
       ],
       ({ store, options, encryption, handlers, plainInstance, ...rest }) =>
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
+          buckets: unlessMissing(rest.buckets),
           cancelsSuperseded: options.engine.cancelSuperseded,
           store: new DefinitionTags(
             store.jobs,

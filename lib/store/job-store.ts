@@ -270,6 +270,8 @@ export interface JobStoreFeatures {
   readonly started?: boolean;
   /** True if the store keeps tenants apart. Otherwise the module option `context.tenant` is rejected. */
   readonly tenants?: boolean;
+  /** True if `control` supports the action `move`. Otherwise `JobScheduler.move` rejects. */
+  readonly move?: boolean;
   /**
    * True if the store tracks how long a job has been failing because a service is down. The store must save a
    * settlement's `outage` flag, and return `outageMs` when the job is claimed again. Without this feature, an error

@@ -41,6 +41,7 @@ export interface Question {
 const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   redrive: ['Redrive', 'job'],
   run_now: ['Run now', 'job'],
+  move: ['Move', 'job'],
   pause: ['Pause', 'job'],
   resume: ['Resume', 'job'],
   cancel: ['Cancel', 'job'],

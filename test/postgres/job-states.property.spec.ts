@@ -123,7 +123,7 @@ const MOVES: Readonly<Record<Exclude<Step['do'], 'bulk'>, readonly JobTransition
 
 const movesOf = (step: Step): readonly JobTransition[] => {
   if (step.do !== 'bulk') return MOVES[step.do];
-  return step.kind === 'reschedule' ? [] : [step.kind];
+  return step.kind === 'reschedule' || step.kind === 'move' ? [] : [step.kind];
 };
 
 interface Place {

@@ -111,6 +111,15 @@ describe('on PostgreSQL, a job', () => {
     expect(await scheduler.get(canceled.id)).toBeUndefined();
   });
 
+  it('can be moved to another lane and priority', async () => {
+    const { app, scheduler } = await apps.boot({ echo }, { lanes: { fast: {} } });
+    await app.get(RatchetBuckets).pauseLane('default');
+    const job = await scheduler.enqueueNamed('echo', 'moved');
+    await scheduler.move({ name: 'echo' }, { lane: 'fast', priority: 'high' });
+    expect(await job.result()).toBe('moved');
+    expect(await scheduler.get(job.id)).toMatchObject({ lane: 'fast', priority: 'high' });
+  });
+
   it('is not duplicated with an idempotency key, a business key or debouncing', async () => {
     const Index = defineJob<number>('index', { debounce: { key: () => 'all', period: '1h' } });
     const { scheduler } = await apps.boot({}, { worker: false });

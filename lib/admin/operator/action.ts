@@ -7,16 +7,18 @@ import { accept, type Input, readInput } from '../../support/input/reader.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import type { JobAction } from '../../jobs/job-status.js';
+import type { JobPriority } from '../../jobs/priority.js';
 import type { Overlap } from '../../jobs/recurrence.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
 import { wallClockMs } from '../../support/timing/clock.js';
-import { readFilterText, timeAt } from './filter-text.js';
+import { readFilterText, readPriority, timeAt } from './filter-text.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, parseLimitAction } from './limit-action.js';
 import { type SignalAction, parseSignalAction } from './signal-action.js';
 
-const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now', 'discard'] as const;
+const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now', 'move', 'discard'] as const;
+const MOVE_FIELDS = ['toLane', 'toPriority'];
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
 const ID_KINDS = [
   'drain_node',
@@ -29,8 +31,19 @@ const ID_KINDS = [
 
 export type JobActionKind = (typeof JOB_KINDS)[number];
 
+/** Where the action `move` puts its jobs. At least one field is set, and no other action has these fields. */
+export interface Destination {
+  readonly toLane?: string | undefined;
+  readonly toPriority?: JobPriority | undefined;
+}
+
+export interface SingleJobAction extends Destination {
+  readonly kind: JobActionKind;
+  readonly id: string;
+}
+
 /** An action on all jobs that match a filter. */
-export interface BulkAction {
+export interface BulkAction extends Destination {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
   /**
@@ -45,7 +58,8 @@ export type Action =
   | LimitAction
   | SignalAction
   | { readonly kind: 'run_schedule'; readonly id: string; readonly overlap: Overlap | undefined }
-  | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
+  | SingleJobAction
+  | { readonly kind: (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
 /** Who performs an action, and through which interface (the command line or the dashboard). */
@@ -88,26 +102,38 @@ export function readAction(given: unknown, asOf?: Date): Action {
 }
 
 function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
-  const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', ...LIMIT_FIELDS]);
+  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload'];
+  const given = input.object([...fields, ...MOVE_FIELDS, ...LIMIT_FIELDS]);
   const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal'])(
     input.at('kind'),
   );
   if (kind === 'signal') return parseSignalAction(input);
   if (isOneOf(LIMIT_KINDS, kind)) return parseLimitAction(kind, input);
-  const only = (key: string): Input => {
-    input.object(['kind', key]);
+  const only = (key: string, ...others: string[]): Input => {
+    input.object(['kind', key, ...others, ...(kind === 'move' ? MOVE_FIELDS : [])]);
     return input.at(key);
   };
   if (isOneOf(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
   if (isOneOf(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
-  if (given['filter'] === undefined) return { kind, id: readJobId(kind, only('id').value) };
-  input.object(['kind', 'filter', 'asOf']);
+  const action = {
+    kind,
+    ...(kind === 'move' && readDestination(input)),
+  };
+  if (given['filter'] === undefined) return { ...action, id: readJobId(kind, only('id').value) };
+  only('filter', 'asOf');
   const asOf = given['asOf'] === undefined ? defaultAsOf : timeAt(wallClockMs())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());
   // Validate the filter before the cutoff time (`asOf`) is added to it. Afterwards, an empty filter would have one
   // condition, and would wrongly be accepted.
   readActionFilter(kind, jobActionOf(kind), filter);
-  return asOf ? { kind, filter: excludeNewerJobs(kind, filter, asOf), asOf } : { kind, filter };
+  return asOf ? { ...action, filter: excludeNewerJobs(kind, filter, asOf), asOf } : { ...action, filter };
+}
+
+function readDestination(input: Input): Destination {
+  const [lane, priority] = [input.at('toLane'), input.at('toPriority')];
+  const toLane = lane.value === undefined ? undefined : JOB_RULES.lane(lane);
+  const toPriority = priority.value === undefined ? undefined : readPriority(priority);
+  return (toLane ?? toPriority) ? { toLane, toPriority } : input.refuse('needs toLane, toPriority or both.');
 }
 
 export function jobActionOf(kind: JobActionKind): JobAction | 'discard' {

@@ -19,6 +19,8 @@ const SYNONYMS = new Map([
   ['completed', 'succeeded'],
 ]);
 
+export const readPriority = wordOf(JOB_PRIORITIES);
+
 const rulesAt = (nowMs: number) => ({
   id: listOf(readTyped, splitWords),
   status: listOf(wordOf([...LIVE_STATUSES, ...TERMINAL_STATUSES]), splitWords),
@@ -27,7 +29,7 @@ const rulesAt = (nowMs: number) => ({
   ),
   name: listOf(readExact),
   lane: listOf(readExact),
-  priority: listOf(wordOf(JOB_PRIORITIES), splitWords),
+  priority: listOf(readPriority, splitWords),
   tenant: single(readExact),
   tag: listOf(readExact),
   businessKey: accept.oneOrMore(readExact),

@@ -33,8 +33,10 @@ import {
   type Action,
   type ActionOutcome,
   type BulkAction,
+  type Destination,
   type JobActionKind,
   jobActionOf,
+  type SingleJobAction,
 } from './action.js';
 import type { LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
@@ -83,6 +85,7 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     thing: 'job',
     effect: 'This sets the due time to now.',
   },
+  move: { verb: 'move', past: 'Moved', thing: 'job' },
   discard: {
     verb: 'discard',
     past: 'Discarded',
@@ -172,6 +175,7 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
 const LEFT_OUT_REASONS: Partial<Record<JobActionKind, string>> = {
   redrive: 'whose business key is held by a live job',
   cancel: 'whose status changed in the meantime or whose steps are being undone',
+  move: 'whose status changed in the meantime or whose lane and priority were already set',
 };
 
 /** Why a discard keeps a job that has ended. */
@@ -194,9 +198,14 @@ export async function previewAction(
 ): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action)) {
+    // The preview of a move throws if the priority is disabled.
+    if (action.kind === 'move')
+      await actOnFilter(services, { ...action, filter: { id: action.id } }, { preview: true });
     const { note, ...counts } = await sideEffectsOf(services, action);
     return { sentence: buildSentence(would, action) + note, ...counts };
   }
+  // Only the exact preview of a move checks for a disabled priority.
+  if (!exact && action.kind === 'move') return previewAction(services, action, true);
   const { count, estimated } = exact ? { count: 0, estimated: false } : await estimateJobs(services, action);
   if (estimated && count < MIN_ESTIMATED_JOBS && ['cancel', 'discard'].includes(jobActionOf(action.kind)))
     return previewAction(services, action, true);
@@ -214,7 +223,8 @@ export async function previewAction(
       buildSentence(estimated ? `${would} about` : would, action, jobs) +
       workflowNotes(action.kind, found) +
       waitingNote(found.waitingLeftOut) +
-      (await parentNote(services, action)),
+      (await parentNote(services, action)) +
+      (await laneNote(services, action)),
     ...found,
     estimated,
     ...(action.asOf && { asOf: action.asOf.toISOString() }),
@@ -258,6 +268,17 @@ async function countWorkflows(
 
 async function countChildren({ store }: Services, { kind, filter }: BulkAction): Promise<WorkflowCounts> {
   return kind === 'redrive' ? await new ChildRedrives(store).count(readActionFilter(kind, kind, filter)) : {};
+}
+
+/** Says if the jobs of a move will not start as usual in their new lane. */
+async function laneNote({ buckets }: Services, { toLane }: Destination): Promise<string> {
+  const lanes = toLane && (await buckets.lanes().catch(() => undefined));
+  if (!lanes) return '';
+  const lane = lanes.find(({ name }) => name === toLane);
+  if (lane?.pausedAt) return ' That lane is paused, so its jobs start only when it is resumed.';
+  return lane?.nodes.length
+    ? ''
+    : ' No node serves that lane, so its jobs wait for such a node, or for a fallback bucket.';
 }
 
 /** Points to the parent that a redrive of its children leaves failed. Only the newest matching job is checked. */
@@ -306,7 +327,8 @@ export async function performAction(
       waitingNote(waitingLeftOut) +
       startOverNote(workflows?.startOver) +
       childrenNote('Also redrove', 'will', { children, failAgain }) +
-      noteOnParent;
+      noteOnParent +
+      (await laneNote(services, action));
     return {
       sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + notes,
       matched,
@@ -331,8 +353,8 @@ export async function performAction(
  * Returns the sentence that the action log shows while a bulk action runs. The sentence stays there if the process
  * dies.
  */
-export function startedSentence({ kind, filter }: BulkAction): string {
-  return `Started to ${WORDING[kind].verb} jobs (${describeFilter(filter)}). The action is still running, or was interrupted.`;
+export function startedSentence(action: BulkAction): string {
+  return `Started to ${WORDING[action.kind].verb} jobs (${describeFilter(action.filter)})${describeAmount(action)}. The action is still running, or was interrupted.`;
 }
 
 /** Returns the sentence for a bulk action that stopped before it had processed all jobs. */
@@ -405,6 +427,7 @@ async function sideEffectsOf(
       action.kind === 'pause' ? ({ kind: 'pause' } as const) : ({ kind: 'reschedule', delayMs: 0 } as const);
     if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE[move.kind]}` };
   }
+  if (action.kind === 'move') return { note: await laneNote(services, action) };
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
   const { superseded } = (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
   if (superseded) {
@@ -452,9 +475,10 @@ async function stepsNote(
 
 function actOnFilter(
   { scheduler }: Services,
-  { kind, filter }: BulkAction,
+  { kind, filter, toLane: lane, toPriority: priority }: BulkAction,
   options: MaybePreviewOptions,
 ): Promise<BulkOutcome | BulkPreview> {
+  if (kind === 'move') return scheduler.move(filter, { lane, priority }, options);
   return kind === 'run_now' ? scheduler.reschedule(filter, NOW, options) : scheduler[kind](filter, options);
 }
 
@@ -504,7 +528,7 @@ async function actOnTarget(
       return { sentence: 'The run is queued, and gets a job when the earlier jobs have ended.' };
     }
     default:
-      return actOnJob(scheduler, action.kind, action.id);
+      return actOnJob(scheduler, action);
   }
 }
 
@@ -543,8 +567,12 @@ async function actOnLimit(limits: RatchetLimits, action: LimitAction): Promise<t
   }
 }
 
-async function actOnJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
-  const result: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
+async function actOnJob(scheduler: JobScheduler, action: SingleJobAction): Promise<true | string> {
+  const { kind, id, toLane: lane, toPriority: priority } = action;
+  const result: unknown =
+    kind === 'move'
+      ? await scheduler.move(id, { lane, priority })
+      : await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
   if (result !== false) return true;
   const job = await scheduler.get(id);
   if (!job) throw new JobNotFoundError(id);
@@ -572,6 +600,10 @@ function buildSentence(verb: string, action: Action, jobs?: number): string {
 }
 
 function describeAmount(action: Action): string {
+  if (action.kind === 'move') {
+    const values = Object.entries(defined({ lane: action.toLane, priority: action.toPriority }));
+    return ` to ${values.map(([key, value]) => `${key} ${showValue(value)}`).join(' and ')}`;
+  }
   if (action.kind === 'hold_limit') return ` for ${durationText(action.durationMs)}`;
   return action.kind === 'set_limit' ? ` to ${numbersText(action.numbers)}` : '';
 }

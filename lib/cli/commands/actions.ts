@@ -1,12 +1,14 @@
 /**
- * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `pause`, `resume`, `drain` and `trigger`, which
- * run.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
+ * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `move`, `pause`, `resume`, `drain` and `trigger`,
+ * which run.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
  * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
  */
 import { showValue } from '../../errors/wording.js';
+import { defined } from '../../support/collections/defined.js';
 import { accept } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobFilter } from '../../jobs/job-filter.js';
+import { JOB_RULES } from '../../jobs/job-rules.js';
 import { statusesFor } from '../../jobs/job-status.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import {
@@ -16,6 +18,7 @@ import {
   jobActionOf,
   readAction,
 } from '../../admin/operator/action.js';
+import { readPriority } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import { readActionFilter } from '../../client/job-arguments.js';
@@ -67,6 +70,11 @@ export const cancel = actionCommand('Cancel jobs, and abort their running handle
 export const abandon = actionCommand('Cancel jobs without undoing their steps', 'abandon');
 
 export const runNow = actionCommand('Make delayed jobs, job retries and step retries due now', 'run_now');
+
+export const move: Command = {
+  ...actionCommand('Give jobs another lane or priority, with --to-lane or --to-priority', 'move'),
+  flags: [...FILTER_FLAGS, 'toLane', 'toPriority', 'yes'],
+};
 
 export const redrive = actionCommand('Run failed jobs again, with a fresh set of retries', 'redrive');
 
@@ -142,12 +150,21 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
     misused(`To ${kind} a limit, use the command "${kind}-limit NAME".`);
   if (first !== undefined && !isUuid(first.split(/[\s,]/, 1)[0]))
     misused(`${showValue(first)} is not a valid job id.`);
+  const to = defined({
+    toLane: flags.read('toLane', (input) => JOB_RULES.lane(input.with(flags.text('toLane')))),
+    toPriority: flags.read('toPriority', readPriority),
+  });
+  if (kind === 'move' && !to.toLane && !to.toPriority)
+    misused(
+      'Specify --to-lane, --to-priority or both. The flags --lane and --priority only select the jobs.',
+    );
   if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
-    return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first }));
+    return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first, ...to }));
   }
   const filter = flags.filter(words);
   readActionFilter(kind, action, filter);
   const app = await session.app(ACTION_APP_OPTIONS);
+  call.progress.watch(app);
   const hints = [...(await laneHints(app, filter)), ...wholeLaneHints(call, { kind, filter })];
   const operator = app.get(Operator);
   const untagged = kind === 'discard' && filter.tag !== undefined && (await operator.untaggedJob(filter));
@@ -156,9 +173,9 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       `Some jobs, such as ${untagged.id} (${showValue(untagged.name)}), have no tags from their definition. If that definition ` +
         'has tags, --tag misses these jobs. Cancel and discard them in an app that has their handlers.',
     );
-  if (flags.has('yes')) return { ...(await act(call, app, { kind, filter })), hints };
+  if (flags.has('yes')) return { ...(await act(call, app, { kind, filter, ...to })), hints };
 
-  const preview = await operator.preview({ kind, filter }, { exact: true });
+  const preview = await operator.preview({ kind, filter, ...to }, { exact: true });
   const status = previewStatuses({ kind, filter });
   const { jobs } = await operator.jobs({ status, ...filter }, { limit: PREVIEW_JOB_COUNT });
   return {

@@ -11,9 +11,10 @@ export const removeTenant: Command = {
   flags: ['yes', 'tenantField'],
   ownFlags: { yes: { short: 'y', help: 'confirm; without this flag, nothing is changed' } },
   maxWords: 1,
-  async run({ exactWords: [tenant], flags, session, throwUsageError }) {
+  async run({ exactWords: [tenant], flags, session, throwUsageError, progress }) {
     if (!tenant) return throwUsageError('Specify the tenant to remove.');
     const app = await session.app(ACTION_APP_OPTIONS);
+    progress.watch(app);
     const field = flags.text('tenantField');
     const scope =
       field === undefined

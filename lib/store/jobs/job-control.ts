@@ -265,7 +265,19 @@ export type ControlAction =
   | { readonly kind: 'resume' }
   | { readonly kind: 'redrive' }
   /** Changes the due time of pending and paused jobs. `runAt` takes precedence over `delayMs`. */
-  | { readonly kind: 'reschedule'; readonly delayMs: number; readonly runAt?: Date };
+  | { readonly kind: 'reschedule'; readonly delayMs: number; readonly runAt?: Date }
+  /**
+   * Sets the lane, the priority or both. A job that already has those values is matched, but not changed. Only sent to
+   * stores with the feature `move`.
+   */
+  | { readonly kind: 'move'; readonly lane?: string; readonly priority?: PriorityRank };
+
+export type Move = Extract<ControlAction, { readonly kind: 'move' }>;
+
+/** True if the job already has the lane and the priority that the move sets. */
+export function isMoved(job: Pick<JobView, 'lane' | 'priority'>, { lane, priority }: Move): boolean {
+  return job.lane === (lane ?? job.lane) && job.priority === (priority ?? job.priority);
+}
 
 /** The cursor of a bulk action. The engine passes it from one call of {@link JobStore.control} to the next. */
 export interface ControlPlace {
@@ -289,7 +301,7 @@ export interface ControlPlace {
 /** The engine's name for the published type `ControlPlace`. */
 export type ControlCursor = ControlPlace;
 
-/** A job that a bulk action has changed. */
+/** A job that a bulk action has changed, with the lane and the priority that it has afterwards. */
 export interface ControlledJob {
   readonly id: string;
   readonly tenant?: string;

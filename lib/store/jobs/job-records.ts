@@ -45,6 +45,8 @@ export interface JobRecords<Tx = unknown> {
     readonly started?: boolean;
     /** Enables the module option `context.tenant`, and the filter `tenant`. */
     readonly tenants?: boolean;
+    /** Enables the action `move`. */
+    readonly move?: boolean;
   };
 
   /**

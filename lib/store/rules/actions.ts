@@ -1,9 +1,9 @@
 /**
- * Decides how a cancel, pause, resume, reschedule or redrive changes a job. The memory store calls these rules.
+ * Decides how a cancel, pause, resume, reschedule, move or redrive changes a job. The memory store calls these rules.
  * PostgreSQL has the same rules as SQL in `control/one-job.ts` and `control/many-jobs.ts`, so change both together.
  */
 import { ACTS_ON } from '../../jobs/job-status.js';
-import type { ControlAction } from '../jobs/job-control.js';
+import { type ControlAction, isMoved } from '../jobs/job-control.js';
 import {
   dueAt,
   ended,
@@ -55,6 +55,10 @@ export function afterAction(
       return { state: isRunning ? { ...marked, pauseRequested: false } : { ...marked, status: 'pending' } };
     case 'reschedule':
       return { state: { ...job, scheduledAt: dueAt(action, now) } };
+    case 'move': {
+      const { lane = job.lane, priority = job.priority } = action;
+      return isMoved(job, action) ? undefined : { state: { ...job, lane, priority } };
+    }
     case 'redrive': {
       const fresh = { scheduledAt: now, firstDueAt: undefined, endedAt: undefined, failures: 0, crashes: 0 };
       return { state: { ...released(job), ...fresh, pausedAt: undefined, claimSeq: job.claimSeq + 1 } };

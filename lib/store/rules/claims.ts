@@ -89,7 +89,7 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     name: job.name,
     version: job.version + state.versionMark,
     lane: state.lane,
-    priority: job.priority,
+    priority: state.priority,
     claimSeq: String(state.claimSeq),
     payload: parsed(job.payload),
     scheduledAt: new Date(state.scheduledAt),

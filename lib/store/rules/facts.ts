@@ -17,8 +17,8 @@ export const RECENTLY_MS = 3_600_000;
 export const LOST_FOR_MS = 60_000;
 
 export function workOf(
-  { name, version, priority }: Pick<Work, 'name' | 'version' | 'priority'>,
-  { lane, versionMark, limits }: Pick<JobState, 'lane' | 'versionMark' | 'limits'>,
+  { name, version }: Pick<Work, 'name' | 'version'>,
+  { lane, priority, versionMark, limits }: Pick<JobState, 'lane' | 'priority' | 'versionMark' | 'limits'>,
 ): Work {
   const hashedVersion = versionMark === HASHED_KEYS_MARK ? version + versionMark : undefined;
   const reserved = reservedFor(limits?.turns);

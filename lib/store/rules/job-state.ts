@@ -6,6 +6,7 @@
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { JobPermits } from '../../jobs/permits.js';
+import type { PriorityRank } from '../../jobs/priority.js';
 import type { ExecutionView } from '../jobs/job-control.js';
 import type { NewJob } from '../jobs/new-job.js';
 
@@ -13,6 +14,7 @@ export interface JobState {
   /** `waiting` is not stored, because a job can enter that status just by becoming due. `statusAt` derives it. */
   readonly status: Exclude<JobStatus, 'waiting'>;
   readonly lane: string;
+  readonly priority: PriorityRank;
   readonly scheduledAt: Date;
   /** When the job was first due. Only set once a retry, a snooze or a crash has moved `scheduledAt`. */
   readonly firstDueAt?: Date | undefined;
@@ -63,7 +65,7 @@ export interface JobState {
 }
 
 /** The attributes of a job that never change after the enqueue. */
-export interface EnqueuedJob extends Omit<NewJob, 'lane' | 'limits' | 'delayMs' | 'runAt'> {
+export interface EnqueuedJob extends Omit<NewJob, 'lane' | 'priority' | 'limits' | 'delayMs' | 'runAt'> {
   readonly createdAt: Date;
 }
 
@@ -81,10 +83,11 @@ export interface JobChange {
 
 export type Execution = Omit<ExecutionView, 'jobId' | 'lateOutcome' | 'lateError' | 'lateAt'>;
 
-export function newJobState({ lane, runAt, delayMs, limits }: NewJob, now: Date): JobState {
+export function newJobState({ lane, priority, runAt, delayMs, limits }: NewJob, now: Date): JobState {
   return {
     status: 'pending',
     lane,
+    priority,
     scheduledAt: dueAt({ runAt, delayMs }, now),
     claimSeq: 0,
     pauseRequested: false,

@@ -22,7 +22,7 @@ export function jobViewOf(job: EnqueuedJob, state: JobState, now: Date): JobView
     version: job.version,
     status: statusAt(state, now),
     lane: state.lane,
-    priority: job.priority,
+    priority: state.priority,
     payload: parsed(job.payload),
     result: parsed(state.result) ?? undefined,
     error: state.error,
@@ -57,15 +57,15 @@ export function endedJobOf(id: string, name: string, state: JobState): EndedJob 
 
 /** Describes a job that an action has changed. */
 export function controlledJobOf(
-  { id, name, priority, tenant }: Pick<ControlledJob, 'id' | 'name' | 'priority' | 'tenant'>,
+  { id, name, tenant }: Pick<ControlledJob, 'id' | 'name' | 'tenant'>,
   before: JobState,
   change: JobChange,
 ): ControlledJob {
   return {
     id,
     name,
-    lane: before.lane,
-    priority,
+    lane: change.state.lane,
+    priority: change.state.priority,
     ...(tenant && { tenant }),
     ...(before.status === 'running' && { claimSeq: String(before.claimSeq) }),
     ...(before.limits && { limited: true }),

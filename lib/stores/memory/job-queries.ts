@@ -51,7 +51,7 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     (query.tenant === undefined || tenantInText(job.metadata) === query.tenant) &&
     isOneOf(job.name, query.names) &&
     isOneOf(state.lane, query.lanes) &&
-    isOneOf(job.priority, query.priorities) &&
+    isOneOf(state.priority, query.priorities) &&
     (isOneOf(job.businessKey, query.businessKeys) ||
       (!!(query.hasScopedKeys ?? query.tenant) && isOneOf(bareKey(job.businessKey), query.businessKeys))) &&
     (query.untagged

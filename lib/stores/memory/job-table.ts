@@ -272,10 +272,10 @@ function kindOf(state: JobState): Stream['kind'] {
 }
 
 function streamKeyOf({ job, state }: MemoryJob): string {
-  return `${kindOf(state)} ${job.priority} ${job.version} ${job.name}`;
+  return `${kindOf(state)} ${state.priority} ${job.version} ${job.name}`;
 }
 
-function newStream({ job: { name, version, priority }, state }: MemoryJob): Stream {
+function newStream({ job: { name, version }, priority, state }: MemoryJob): Stream {
   return { kind: kindOf(state), name, version, priority, jobs: new SortedList<MemoryJob>(compareDue) };
 }
 

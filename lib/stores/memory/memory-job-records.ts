@@ -50,7 +50,14 @@ const MAX_CHUNK_JOBS = 500;
 export class MemoryJobRecords implements Required<
   Omit<JobRecords, 'holderOf' | 'cancelWithin' | 'holdersWithin'>
 > {
-  readonly features = { errorGroups: true, limits: true, steps: true, started: true, tenants: true };
+  readonly features = {
+    errorGroups: true,
+    limits: true,
+    steps: true,
+    started: true,
+    tenants: true,
+    move: true,
+  };
   readonly #jobs: JobTable;
 
   constructor(private readonly session: MemorySession) {
@@ -145,9 +152,9 @@ export class MemoryJobRecords implements Required<
       const job = this.#jobs.get(id);
       if (!job) return { outcome: 'not_found' };
       if (job.state.status !== 'failed') return { outcome: 'not_failed', status: job.statusAt(now) };
-      const { businessKey = '', priority } = job.job;
+      const { businessKey = '' } = job.job;
       return actOn(this.session.data, job, { kind: 'redrive' }, now)
-        ? { outcome: 'redriven', lane: job.state.lane, priority }
+        ? { outcome: 'redriven', lane: job.state.lane, priority: job.priority }
         : { outcome: 'held', holder: this.#jobs.holderOf(businessKey, job)?.id, businessKey };
     });
   }

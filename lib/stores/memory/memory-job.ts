@@ -33,7 +33,6 @@ export class MemoryJob {
   readonly id: string;
   readonly name: string;
   readonly tenant: string | undefined;
-  readonly priority: PriorityRank;
   readonly job: EnqueuedJob;
   /** Only `JobTable` may replace the state, because the table's indexes depend on it. */
   state: JobState;
@@ -56,7 +55,6 @@ export class MemoryJob {
     this.name = job.name;
     this.tenant = tenantInText(job.metadata);
     this.calledAtMs = job.calledAtMs ?? realTime.monotonicMs();
-    this.priority = job.priority;
     const copies = {
       ...plainAttributesOf(job),
       tags: [...job.tags],
@@ -68,6 +66,10 @@ export class MemoryJob {
 
   get createdAt(): Date {
     return this.job.createdAt;
+  }
+
+  get priority(): PriorityRank {
+    return this.state.priority;
   }
 
   get scheduledAt(): Date {

@@ -69,7 +69,6 @@ interface JobInput extends Pick<
   EnqueuedJob,
   | 'name'
   | 'version'
-  | 'priority'
   | 'payload'
   | 'createdAt'
   | keyof PlainAttributes

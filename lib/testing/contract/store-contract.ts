@@ -19,6 +19,7 @@ import { describeBreakers } from './store/limits/breakers.js';
 import { describeInternalLimits } from './store/limits/internal-limits.js';
 import { describeKeyNumbers } from './store/limits/key-numbers.js';
 import { describeDebounce } from './store/limits/debounce.js';
+import { describeMove } from './store/move.js';
 import { describeNodeUpdates } from './store/node-updates.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
@@ -79,6 +80,7 @@ export function describeStoreContract(
     describeCases(suite, 'attributes', [], describeAttributes);
     describeCases(suite, 'schedules: runs', ['schedules'], describeScheduleRuns);
     describeCases(suite, 'discard', ['discard'], describeDiscard);
+    describeCases(suite, 'move', ['move'], describeMove);
     describeCases(suite, 'spool', ['restore'], describeSpool);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
     describeCases(suite, 'support for a worker', [], describeWorkerSupport);

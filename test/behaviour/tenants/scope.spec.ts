@@ -68,6 +68,12 @@ const CALLS: Record<string, readonly [Target, ...Call[]]> = {
   pause: ['pending', (s, id) => s.pause(id), (s, id) => s.pause({ id })],
   resume: ['paused', (s, id) => s.resume(id), (s, id) => s.resume({ id })],
   reschedule: ['pending', (s, id) => s.reschedule(id, LATER), (s, id) => s.reschedule({ id }, LATER)],
+  move: [
+    'pending',
+    (s, id) => s.move(id, { lane: 'slow' }),
+    (s, id) => s.move({ id }, { priority: 'low' }),
+    (s, id) => s.move({ id, tenant: 'ab' }, { lane: 'night' }),
+  ],
   cancel: [
     'pending',
     (s, id) => s.cancel(id),

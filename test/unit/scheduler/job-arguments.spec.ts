@@ -18,6 +18,7 @@ function asked() {
   const pages: PageRequest[] = [];
   const { scheduler } = listScheduler({
     store: {
+      features: { move: true },
       find: async (query, page) => (queries.push(query), pages.push(page), { jobs: [], more: false }),
       count: async (query) => (queries.push(query), 7),
       countControllable: async (_, query) => (queries.push(query), 8),
@@ -214,11 +215,12 @@ describe('the page options of find', () => {
   });
 });
 
-const ACTIONS = ['cancel', 'pause', 'resume', 'redrive', 'reschedule'] as const;
+const ACTIONS = ['cancel', 'pause', 'resume', 'redrive', 'reschedule', 'move'] as const;
 
 describe.each(ACTIONS)('%s by a filter', (action) => {
   const act = (filter: unknown, options?: unknown): Promise<unknown> => {
     const { scheduler } = asked();
+    if (action === 'move') return scheduler.move(filter as JobFilter, { lane: 'slow' }, options as never);
     return action === 'reschedule'
       ? scheduler.reschedule(filter as JobFilter, { delay: 0 }, options as never)
       : scheduler[action](filter as JobFilter, options as never);
@@ -229,6 +231,7 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
     resume: "'paused', 'running'",
     redrive: "'failed'",
     reschedule: "'pending', 'waiting', 'paused'",
+    move: "'pending', 'waiting', 'paused'",
   };
 
   it('rejects an empty filter, and says how to select every job', async () => {

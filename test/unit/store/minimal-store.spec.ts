@@ -85,6 +85,8 @@ describe.each([
     for (const call of [
       () => scheduler.discard(job.id),
       () => scheduler.discard({ name: Double }, { preview: true }),
+      () => scheduler.move(job.id, { lane: 'slow' }),
+      () => scheduler.move({ name: Double }, { priority: 'low' }, { preview: true }),
       () => scheduler.restore('not even an entry'),
       () => scheduler.enqueue(Double, 1, { transaction: {} as never }),
     ])

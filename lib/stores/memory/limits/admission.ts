@@ -360,9 +360,9 @@ function isServed({ bucket, handlers }: AdmissionRequest, work: QueueStream['wor
 }
 
 function canRunJob(data: MemoryData, request: AdmissionRequest, job: MemoryJob): boolean {
-  const { name, version, priority } = job.job;
+  const { name, version } = job.job;
   return (
-    isServed(request, { name, version, priority, lane: job.state.lane }) &&
+    isServed(request, { name, version, priority: job.priority, lane: job.state.lane }) &&
     !isReservedForOthers(data, request, job)
   );
 }

@@ -166,8 +166,8 @@ export class KeyQueues {
   }
 
   #createListing({ job: head, queue, atMs: positionMs }: Entry, served: Position | undefined): ListedQueue {
-    const { name, version, priority } = head.job;
-    const { lane, limits, scheduledAt } = head.state;
+    const { name, version } = head.job;
+    const { lane, priority, limits, scheduledAt } = head.state;
     const key = JSON.stringify([name, version, lane, priority, isResumed(head)]);
     const stream = this.streams.get(key) ?? new QueueStream(key, { name, version, lane, priority });
     this.streams.set(key, stream);

@@ -44,6 +44,7 @@ const SMALL_BYTES = 2_000;
 const STATE_FIELDS = Object.keys({
   status: 0,
   lane: 0,
+  priority: 0,
   scheduledAt: 0,
   firstDueAt: 0,
   claimSeq: 0,
@@ -86,7 +87,7 @@ export function newJobDocument(
   now: Date,
   createdAt = now,
 ): JobDocument {
-  const { id, name, version, priority, payload, metadata, businessKey, batch } = job;
+  const { id, name, version, payload, metadata, businessKey, batch } = job;
   const state = newJobState(job, now);
   const tenant = tenantInText(metadata);
   const bytes = payload.length + (metadata?.length ?? 0);
@@ -98,11 +99,10 @@ export function newJobDocument(
     revision: newRevision(),
     name,
     version,
-    priority,
     createdAt,
     ...state,
     ...derivedFields({ businessKey, scheduleId }, state),
-    ...(job.limits && limitFields({ ...state, name, version, priority, createdAt }, state, newRevision())),
+    ...(job.limits && limitFields({ ...state, name, version, createdAt }, state, newRevision())),
     ...(job.limits && debounceFields({ _id: id, name, createdAt, scheduleId, tenant }, state)),
     ...(job.mayRunLate && { mayRunLate: true }),
     ...plainAttributesOf(job),

@@ -52,7 +52,14 @@ import { findIds, inSnapshot } from './scan-jobs.js';
 import { declareScopes, withScopes } from '../insert/job-scopes.js';
 
 export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
-  readonly features = { errorGroups: true, limits: true, steps: true, started: true, tenants: true };
+  readonly features = {
+    errorGroups: true,
+    limits: true,
+    steps: true,
+    started: true,
+    tenants: true,
+    move: true,
+  };
 
   constructor(private readonly database: Database) {}
 

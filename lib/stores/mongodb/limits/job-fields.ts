@@ -38,7 +38,6 @@ export interface Seat {
 interface Job extends LimitFields, Pick<JobState, 'status' | 'limits'> {
   readonly name: string;
   readonly version: number;
-  readonly priority: number;
   readonly createdAt: Date;
   readonly hasWaited?: true | undefined;
 }
@@ -80,7 +79,7 @@ export function keptSeats({ seats }: LimitFields, forMs: number | undefined, now
 }
 
 function positionOf(job: Job, state: JobState): { keyQueue: string; keyQueueMs: number } | undefined {
-  const { status, limits, lane, undo, executions, scheduledAt } = state;
+  const { status, limits, lane, priority, undo, executions, scheduledAt } = state;
   const first = limits?.turns[0];
   const wasUnblocked = job.status === 'failed' && job.keyQueue === undefined;
   const blocks = limits?.order === 'held' && (status === 'paused' || (status === 'failed' && !wasUnblocked));
@@ -90,6 +89,6 @@ function positionOf(job: Job, state: JobState): { keyQueue: string; keyQueueMs: 
     return { keyQueue: limitKeyId(first), keyQueueMs: status === 'failed' ? -Infinity : positionMs };
   }
   const permits = limits.turns.map(({ limit, key, rateKey }) => [limit, key, rateKey]);
-  const kind = [job.name, job.version, lane, job.priority, isResumed({ hasWaited: job.hasWaited, undo })];
+  const kind = [job.name, job.version, lane, priority, isResumed({ hasWaited: job.hasWaited, undo })];
   return { keyQueue: JSON.stringify([...kind, permits]), keyQueueMs: scheduledAt.getTime() };
 }

@@ -209,7 +209,7 @@ export function withinBytes<Job extends { readonly bytes?: number | null | undef
 function claimOperations(
   jobs: readonly Entry[],
   starting: ReadonlySet<Entry>,
-  { lane }: BucketRef,
+  { lane, priority }: BucketRef,
   attempt: ClaimAttempt,
   now: Date,
 ): AnyBulkWriteOperation<JobDocument>[] {
@@ -224,6 +224,7 @@ function claimOperations(
       _id: { $in: ids },
       queue,
       lane,
+      ...(priority !== undefined && { priority }),
       scheduledAt: { $lte: now },
       ...(!starts && { executions: 0 }),
     };

@@ -1,5 +1,5 @@
 /**
- * Cancels, pauses, resumes, reschedules or redrives all jobs that match a query, one chunk at a time.
+ * Cancels, pauses, resumes, reschedules, moves or redrives all jobs that match a query, one chunk at a time.
  * `JobRecords.control` runs one `BulkStep` for each chunk, and `controlStatement` builds its SQL. A step must not
  * wait for a locked row while it holds locks on other rows, because that could cause a deadlock.
  */
@@ -29,6 +29,8 @@ import {
   tablesOf,
   tableOf,
 } from '../query/find-jobs.js';
+import { notedLines } from '../insert/insert-jobs.js';
+import { unorderedLineOf } from '../limits/stored-permits.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
 import { canceling, flagsOf, redriving } from './one-job.js';
@@ -259,14 +261,25 @@ retries as (
    where t.waits is not null and w.job_id = any (array[t.id]) and starts_with(w.step, '${RETRY_WAIT}')
 )`;
     }
+    case 'move': {
+      const lane = action.lane === undefined ? 'j.lane' : parameters.add(action.lane, 'text');
+      const priority =
+        action.priority === undefined ? 'j.priority' : parameters.add(action.priority, 'smallint');
+      // An ordered job stays in the queue of its key. Any other queue holds jobs of only one lane and priority. The
+      // trigger line_changed notes only the queue that a job joins, so this statement notes the queue that it leaves.
+      const line = `case when j.line_order = 0 then ${unorderedLineOf(lane, priority)} else j.line end`;
+      const isElsewhere = `(j.lane, j.priority) <> (${lane}, ${priority})`;
+      return `${changing(schema, `lane = ${lane}, priority = ${priority}, line = ${line}`, isElsewhere)},
+${notedLines(schema, 'taken')}`;
+    }
   }
 }
 
-function changing(schema: string, assignments: string): string {
+function changing(schema: string, assignments: string, condition = 'true'): string {
   return `
 changed as (
   update ${schema}.job j set ${assignments}
-    from taken t where j.id = any (array[t.id])
+    from taken t where j.id = any (array[t.id]) and ${condition}
   returning j.id, j.name, j.lane, j.priority, case when j.status = ${STATUS.running} then j.claim_seq end as claim_seq, j.line, false as is_undoing
 )`;
 }

@@ -37,6 +37,22 @@ export const orderedLine = (limit: string, key: string): string => idOf(permitTe
 export const orderedLineOf = (permit: string): string =>
   `left(encode(sha256(convert_to(${permit}, 'UTF8')), 'hex'), 32)::uuid`;
 
+/** Returns SQL for the id that `permitFields` gives to the queue of the unordered job `j`, in this lane and priority. */
+export function unorderedLineOf(lane: string, priority: string): string {
+  const parts = [
+    'j.name',
+    'j.version',
+    lane,
+    priority,
+    'to_json(j.turns)',
+    `coalesce(to_json(j.rate_turns), 'null')`,
+  ];
+  const bytes = parts
+    .map((part) => `convert_to((${part})::text, 'UTF8')`)
+    .join(` || decode('00', 'hex') || `);
+  return `left(encode(sha256(${bytes}), 'hex'), 32)::uuid`;
+}
+
 /**
  * Returns the limit columns of a waiting job as the fields of a JSON object, without the braces. The column `line`
  * identifies the queue in which the job waits. Unordered jobs share a queue only if they have the same name, version,

@@ -63,6 +63,7 @@ const CHECKS = {
   'testing.rewindSchedules': ({ testing }) => testing?.rewindSchedules !== undefined,
   tenants: ({ jobs }) => jobs.features?.tenants,
   started: ({ jobs }) => jobs.features?.started,
+  move: ({ jobs }) => jobs.features?.move,
   addTags: ({ jobs }) => jobs.addTags !== undefined,
   updateNode: ({ nodes }) => nodes.updateNode !== undefined,
   cancelWithin: ({ jobs, transactions }) => !transactions || jobs.cancelWithin !== undefined,

@@ -106,6 +106,7 @@ const actions = fc.oneof<fc.Arbitrary<ControlAction>[]>(
   fc.record({ kind: fc.constant('cancel'), abandon: fc.boolean() }),
   fc.record({ kind: fc.constantFrom('pause', 'resume') }),
   fc.record({ kind: fc.constant('reschedule'), delayMs }),
+  fc.record({ kind: fc.constant('move'), priority: fc.constantFrom(...PRIORITY_RANKS) }),
 );
 
 const someJobs = fc.subarray([0, 1, 2, 3, 4], { minLength: 1 });
@@ -184,7 +185,9 @@ class Run {
     if (replaced) replaced.state = afterReplacement(replaced.state, job.id, this.#now);
     this.#jobs.push({
       id: job.id,
-      priority: job.priority,
+      get priority() {
+        return this.state.priority;
+      },
       job: { ...job, createdAt: this.#now },
       state: newJobState(job, this.#now),
       executions: [],
