@@ -42,6 +42,17 @@ async function runJob(client: MongoClient, url: string): Promise<void> {
   expect(apps.lines(/wakeup|heartbeat/)).toEqual([]);
 }
 
+it('gives every read a time limit on the server', async () => {
+  const { client, url, commands } = await connect({});
+  await runJob(client, url);
+  const reads = commands.filter(
+    ({ commandName, command }) =>
+      ['find', 'aggregate', 'distinct'].includes(commandName) && !command['tailable'],
+  );
+  expect(reads.length).toBeGreaterThan(20);
+  expect(reads.filter(({ command }) => !command['maxTimeMS']).map(({ command }) => command)).toEqual([]);
+});
+
 // The newest drivers ignore the option. The fixture with Mongoose checks it with an older driver.
 describe('a client with timeoutMS', () => {
   it('claims the other jobs at once while an open transaction holds the first job', async () => {

@@ -142,6 +142,18 @@ describe('behind PgBouncer in transaction mode', () => {
     expect(warnings).toEqual([expect.stringMatching(/pooler.*direct URL/)]);
   });
 
+  it('limits a query by filter on the server, and leaves no setting in the session', async () => {
+    const url = await pooler({ pool_mode: 'transaction', default_pool_size: 1 });
+    const scheduler = (await boot(url, { worker: false })).get(JobScheduler);
+    await database.query(`
+      alter table ratchet.dead_letter rename to probed;
+      create view ratchet.dead_letter as select * from ratchet.probed
+        union all select d.* from (select) one left join ratchet.probed d on false where current_setting('statement_timeout') = '25s'`);
+    expect(await scheduler.count({ status: 'failed' })).toBe(1);
+    await apps.closeAll();
+    expect(await leftIn(url, 1)).toEqual([]);
+  });
+
   it('enforces limits and their order across nodes, and leaves no lock in the sessions', async () => {
     const Limited = defineJob<Work>('limited', {
       concurrency: { limit: 1, key: byKey },

@@ -9,6 +9,7 @@ import type {
   Db,
   DbOptions,
   Document,
+  FindOptions,
   MongoClient,
   ObjectId,
   ReadConcern,
@@ -62,6 +63,10 @@ const TIMEOUTS_MS: Record<RequestUse, number> = {
   service: 60_000,
   app: 60_000,
 };
+/** The server ends a read when its request has timed out. Otherwise each retry of the caller would add a scan. */
+export const MAX_READ_MS = TIMEOUTS_MS.app;
+/** The methods of a collection that read, each with the position of its options. */
+const READS = Object.entries({ find: 1, findOne: 1, aggregate: 1, countDocuments: 1, distinct: 2 });
 /** A transaction does not wait for a document that another one holds, so it is repeated for this long after its first conflict. */
 export const CONFLICT_RETRY_MS = 5_000;
 const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
@@ -143,7 +148,7 @@ export class Database {
   }
 
   collection<Shape extends Document>(name: CollectionName): Collection<Shape> {
-    return this.db.collection<Shape>(this.nameOf(name));
+    return limitReads(this.db.collection<Shape>(this.nameOf(name)));
   }
 
   /** The store's time, with the offset of `travel`. Only read it inside `request`, which keeps the clock current. */
@@ -279,4 +284,16 @@ export class Database {
   close(): void {
     this.#isClosed = true;
   }
+}
+
+/** Gives each read of a collection `MAX_READ_MS` as its `maxTimeMS`, unless the read has its own or follows a capped collection. */
+function limitReads<Shape extends Document>(collection: Collection<Shape>): Collection<Shape> {
+  const driver = Object.getPrototypeOf(collection) as Record<string, (...given: unknown[]) => unknown>;
+  for (const [method, position] of READS) {
+    Reflect.set(collection, method, (...given: (FindOptions | undefined)[]) => {
+      if (!given[position]?.tailable) given[position] = { maxTimeMS: MAX_READ_MS, ...given[position] };
+      return driver[method]?.apply(collection, given);
+    });
+  }
+  return collection;
 }

@@ -1,5 +1,5 @@
 /**
- * Explains PostgreSQL's errors about missing privileges and read-only connections to users of the command line.
+ * Explains PostgreSQL's errors about missing privileges, read-only connections and timeouts to users of the command line.
  * cli/failure.ts prints the result.
  */
 import { describeError } from '../../errors/describe-error.js';
@@ -16,12 +16,14 @@ const REFUSALS = new Map([
     '25006',
     'This connection is read-only. To make changes, connect to the primary server with a role that may write.',
   ],
+  [
+    '57014',
+    'The database has canceled a query, probably because the query took too long. If the command has a filter, narrow it ' +
+      'with --status, --tenant or --ended-from.',
+  ],
 ]);
 
-/**
- * Returns the lines to print for a missing privilege or a read-only connection. Returns `undefined` for any other
- * error.
- */
+/** Returns the lines to print for an error in `REFUSALS`, and `undefined` for any other error. */
 export function explainRefusal(error: unknown): string[] | undefined {
   const refusal = error instanceof StoreError && REFUSALS.get(error.sourceCode ?? '');
   return refusal ? [refusal, `PostgreSQL reported: ${describeError(error.cause).message}`] : undefined;

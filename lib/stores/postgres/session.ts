@@ -14,7 +14,7 @@ import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/faults/sto
 import { realTime } from '../../support/timing/clock.js';
 import { listedDelayMs, retry } from '../../support/timing/retry.js';
 import { toStoreError } from './connections/classify-fault.js';
-import { withPlainNames } from './connections/driver.js';
+import { timeLimitSql, withPlainNames } from './connections/driver.js';
 import { EngineConnections } from './connections/engine-connections.js';
 import { forGeneration } from './failover/generation.js';
 import { type AcknowledgedBeat, RecentWrites } from './failover/recent-writes.js';
@@ -184,16 +184,24 @@ export class PostgresSession {
   }
 
   /**
-   * Sends a query that reads the history, on the app's connections. The query is retried once if retention drops a
-   * partition at the same moment.
+   * Sends a query that looks up a few rows by an index, on the app's connections. The query is retried once if retention
+   * drops a partition at the same moment.
    */
-  async read(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
-    try {
-      return await this.app(make, parameters);
-    } catch (error) {
-      if (!isStalePlan(error)) throw error;
-      return this.app(make, parameters);
-    }
+  read(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
+    return retryStalePlan(() => this.app(make, parameters));
+  }
+
+  /**
+   * Like `read`, for a query whose work grows with a table. The server ends such a query when nobody waits for it any
+   * more. That needs a transaction, because a pooler or the app may use the session next.
+   */
+  scan(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
+    return retryStalePlan(() =>
+      this.transaction(async (inside) => {
+        await this.app(limitTime, [], inside);
+        return this.app(make, parameters, inside);
+      }),
+    );
   }
 
   /**
@@ -261,6 +269,16 @@ export function isStalePlan(error: unknown): boolean {
   return sourceCode === '42P01' || (sourceCode === 'XX000' && cause?.routine === 'relation_open');
 }
 
+/** Runs `work`, and repeats it once after the error that `isStalePlan` describes. */
+export async function retryStalePlan<T>(work: () => Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    if (!isStalePlan(error)) throw error;
+    return work();
+  }
+}
+
 /** The delays between attempts, before jitter is added. */
 const RETRY_DELAYS_MS = [5, 20, 80, 200];
 
@@ -276,14 +294,16 @@ export function retryOnRollback<T>(work: () => Promise<T>): Promise<T> {
   });
 }
 
+const limitTime: MakeStatement = () => ({ text: `select ${timeLimitSql()}` });
+
 /**
- * Sets `lock_timeout` to `$1`, and forces index scans for the current transaction. The app's connections do not force
+ * Sets `lock_timeout` to `$1`, limits the time of statements, and forces index scans for the current transaction. The app's connections do not force
  * index scans by default. On a table without statistics, PostgreSQL might then sort all rows just to return the next
  * few.
  */
 export const setForStep: MakeStatement = () => ({
   text: `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
-                set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`,
+                set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true), ${timeLimitSql()}`,
 });
 
 const readCommitted: MakeStatement = () => ({ text: 'set transaction isolation level read committed' });

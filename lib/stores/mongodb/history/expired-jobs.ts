@@ -51,6 +51,7 @@ export async function expiredBeforeMs(
     projection: { _id: 0, endedAt: 1 },
     sort: { endedAt: -1 },
     skip: fittingJobs,
+    maxTimeMS: EXPIRY_TIMEOUT_MS,
     hint: 'endedAt',
   });
   if (!firstTooMany) return byAgeMs;

@@ -25,13 +25,8 @@ const WINDOW_JOBS = 10_000;
 const FEW_JOBS = 5_000;
 /** The statuses of the index `unusual`, which sorts their jobs by id. */
 const UNUSUAL_STATUSES: readonly JobStatus[] = ['failed', 'canceled', 'paused'];
-/** The server stops a long read when its request has timed out. Otherwise each retry of the caller would add a scan. */
-export const SCAN_TIMEOUT = { maxTimeMS: 60_000 } as const;
 /** A job that moves from one index to another is seen exactly once in a snapshot. */
-export const inSnapshot = (database: Database): AggregateOptions => ({
-  readConcern: database.snapshot,
-  ...SCAN_TIMEOUT,
-});
+export const inSnapshot = (database: Database): AggregateOptions => ({ readConcern: database.snapshot });
 
 export interface Scan {
   /** Chooses the index. Every job that matches `filter` must match this query. */
@@ -185,7 +180,6 @@ async function readIds(database: Database, scan: Scan, hint: string, range?: Job
     sort: { _id: order },
     limit: limit + 1,
     batchSize: limit + 2,
-    ...SCAN_TIMEOUT,
     hint,
   };
   const found = await database.jobs.find(allOf(range, beyond(cursor, order), filter), options).toArray();

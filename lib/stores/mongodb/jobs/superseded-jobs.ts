@@ -10,7 +10,6 @@ import { noteSuccesses } from '../schedules/last-success.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
 import { HEAD, SCHEDULED_KEY_PREFIX } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
-import { SCAN_TIMEOUT } from './scan-jobs.js';
 
 const DEBOUNCED: JobFilter = { debounceKey: { $exists: true } };
 /** A job's call and its commit are assumed to be at most this far apart. By default, MongoDB ends a transaction after a minute. */
@@ -32,7 +31,7 @@ const projection = {
 export async function supersededIds(database: Database, filter: JobFilter): Promise<Set<string>> {
   const ids = new Set<string>();
   let mayMissMarks = false;
-  for await (const job of database.jobs.find(allOf(filter, DEBOUNCED), { projection, ...SCAN_TIMEOUT })) {
+  for await (const job of database.jobs.find(allOf(filter, DEBOUNCED), { projection })) {
     if (job.isSuperseded ?? (await laterJobOf(database, job, job.supersedableFrom ?? job.endedAt)))
       ids.add(job._id);
     else mayMissMarks = true;
@@ -40,7 +39,7 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
   if (!mayMissMarks) return ids;
   // The marks are read again, because a later job that was deleted before its search has left only a mark.
   const marked = allOf(filter, DEBOUNCED, { isSuperseded: true });
-  for await (const { _id } of database.jobs.find(marked, { projection, ...SCAN_TIMEOUT })) ids.add(_id);
+  for await (const { _id } of database.jobs.find(marked, { projection })) ids.add(_id);
   return ids;
 }
 

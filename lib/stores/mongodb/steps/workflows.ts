@@ -30,7 +30,7 @@ import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js'
 import { defined } from '../../../support/collections/defined.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { findByIds } from '../commands.js';
-import type { Database } from '../database.js';
+import { type Database, MAX_READ_MS } from '../database.js';
 import type { JobHead } from '../documents.js';
 import {
   type ChangedJob,
@@ -41,7 +41,7 @@ import {
 } from '../jobs/change-jobs.js';
 import { newRevision, updateOf } from '../jobs/job-document.js';
 import { allOf, filterOf, type JobFilter } from '../jobs/job-filter.js';
-import { SCAN_TIMEOUT, scanJobs } from '../jobs/scan-jobs.js';
+import { scanJobs } from '../jobs/scan-jobs.js';
 import { supersededIds } from '../jobs/superseded-jobs.js';
 import { LIVE, progressOfBatches } from './batches.js';
 import { firstTimerOf } from './job-changes.js';
@@ -193,7 +193,7 @@ export async function countWorkflows(
     // Undoing a parent cancels its live children, which are then undone too.
     const seen = new Set<string>();
     const filters = [filter];
-    const giveUpAtMs = realTime.monotonicMs() + SCAN_TIMEOUT.maxTimeMS;
+    const giveUpAtMs = realTime.monotonicMs() + MAX_READ_MS;
     for (const next of filters)
       for await (const [{ _id }, records] of eachWithRecords(
         database,
@@ -266,9 +266,9 @@ function supersededTest(database: Database): (jobId: string) => Promise<boolean>
 async function* eachWithRecords(
   database: Database,
   filter: JobFilter,
-  giveUpAtMs = realTime.monotonicMs() + SCAN_TIMEOUT.maxTimeMS,
+  giveUpAtMs = realTime.monotonicMs() + MAX_READ_MS,
 ): AsyncGenerator<[{ readonly _id: string }, StepRecord[]]> {
-  for await (const job of database.jobs.find(filter, { projection: LOGGED_JOB, ...SCAN_TIMEOUT })) {
+  for await (const job of database.jobs.find(filter, { projection: LOGGED_JOB })) {
     if (realTime.monotonicMs() > giveUpAtMs) {
       const message =
         'The filter matches too many jobs with steps to read them in time. Use a narrower filter.';

@@ -130,15 +130,26 @@ export const PLAN_SETTINGS: Readonly<Record<string, string>> = {
 };
 
 /**
- * All server settings of the engine's own connections. `statement_timeout` is shorter than the client's
- * `STATEMENT_GUARD_MS`, so the server cancels a slow statement first, and Ratchet knows that the statement was rolled
- * back.
+ * This is shorter than the client's `STATEMENT_GUARD_MS`, so the server cancels a slow statement first, and Ratchet knows
+ * that the statement was rolled back.
  */
+const STATEMENT_TIMEOUT = '25s';
+
+/**
+ * Returns select items that make the server end each statement of this transaction after `timeout`, or when the client is
+ * gone. A shorter timeout of the app stays. Other platforms than those named reject the check of the connection.
+ */
+export const timeLimitSql = (timeout = STATEMENT_TIMEOUT): string => `
+  case when current_setting('statement_timeout')::interval not between '1ms' and '${timeout}'
+       then set_config('statement_timeout', '${timeout}', true) end as timeout,
+  case when version() ~ 'linux|darwin|freebsd' then set_config('client_connection_check_interval', '500', true) end as checks`;
+
+/** All server settings of the engine's own connections. */
 export const PINNED: Readonly<Record<string, string>> = {
   ...PLAN_SETTINGS,
   max_parallel_workers_per_gather: '0',
   lock_timeout: '5s',
-  statement_timeout: '25s',
+  statement_timeout: STATEMENT_TIMEOUT,
   idle_in_transaction_session_timeout: '30s',
   // A frozen process does not read its replies. Without this timeout, the server would block while sending a reply, and
   // would keep the locks of the claim forever.

@@ -15,7 +15,7 @@ import { realTime, sleep } from '../../../support/timing/clock.js';
 import { eraseLeftovers } from '../history/leftovers.js';
 import { batchOf, discardedKey } from '../derived-ids.js';
 import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
-import { isStalePlan, ownTransaction, type PostgresSession } from '../session.js';
+import { ownTransaction, type PostgresSession, retryStalePlan } from '../session.js';
 import { idsTagged, type MakeStatement, parseRows, type Row, storeClock } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
 import { matching, MAX_LOCK_WAIT_MS, sourceOf } from './many-jobs.js';
@@ -96,18 +96,14 @@ export async function discardStep(
 }
 
 /** Runs `work` in a transaction. The transaction is repeated once if retention drops a partition at the same moment. */
-async function inTransaction<T>(
+function inTransaction<T>(
   session: PostgresSession,
   query: JobQuery,
   work: (transaction: DiscardTransaction) => Promise<T>,
 ): Promise<T> {
-  const run = () => ownTransaction(session, (inside) => work(new DiscardTransaction(session, inside, query)));
-  try {
-    return await run();
-  } catch (error) {
-    if (!isStalePlan(error)) throw error;
-    return run();
-  }
+  return retryStalePlan(() =>
+    ownTransaction(session, (inside) => work(new DiscardTransaction(session, inside, query))),
+  );
 }
 
 function endedTablesOf(query: JobQuery): JobTable[] {

@@ -26,6 +26,7 @@ import {
   conditionOn,
   type JobTable,
   Parameters,
+  readMatches,
   tablesOf,
   tableOf,
 } from '../query/find-jobs.js';
@@ -115,7 +116,7 @@ export async function countControllable(
   const table = controlTableOf({ kind });
   const text = `select count(*)::text as count from ${tableOf(session.schema, table)}
             where ${actedOn(kind)} and ${conditionOn(table, query, parameters)}`;
-  const [row] = await session.read({ text }, parameters.values);
+  const [row] = await readMatches(session, query, { text, parameters: parameters.values });
   return Number(row?.['count']);
 }
 

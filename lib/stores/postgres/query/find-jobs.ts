@@ -14,7 +14,7 @@ import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { bareKeyIn, SHOWN, tenantIn } from '../job-columns.js';
 import { permitText } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, estimatedBytes } from '../sql.js';
+import { columnsOf, estimatedBytes, type Row } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
@@ -326,7 +326,7 @@ export async function findPage(
 ): Promise<FoundJobs> {
   const composed = findJobs(session.schema, query, page, 'whole', session.offsetMs);
   if (!composed) return { jobs: [], more: false };
-  const rows = await session.read({ text: composed.text }, composed.parameters);
+  const rows = await readMatches(session, query, composed);
   const jobs = await withWaitingFor(session, rows.map(decodeJob));
   return { jobs, more: Number(rows[0]?.['found'] ?? 0) > rows.length };
 }
@@ -341,6 +341,17 @@ export async function countJobs(session: PostgresSession, query: JobQuery): Prom
       `(select count(*) from ${tableOf(session.schema, table)} where ${conditionOn(table, query, parameters)})`,
   );
   const text = `select (${counts.join(' + ')})::text as count`;
-  const [row] = await session.read({ text }, parameters.values);
+  const [row] = await readMatches(session, query, { text, parameters: parameters.values });
   return Number(row?.['count']);
+}
+
+/** Sends the SQL of a filter. Only ids and business keys are certain to be found without a scan. */
+export function readMatches(
+  session: PostgresSession,
+  query: JobQuery,
+  { text, parameters }: ComposedQuery,
+): Promise<Row[]> {
+  return (query.ids ?? query.businessKeys)
+    ? session.read({ text }, parameters)
+    : session.scan({ text }, parameters);
 }

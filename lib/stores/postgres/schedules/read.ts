@@ -113,7 +113,10 @@ export async function listSchedules(
     search,
     request.tenant ?? null,
   ];
-  return (await session.app(selectPage, parameters, transaction)).map(decodeSchedule);
+  const rows = await (transaction
+    ? session.app(selectPage, parameters, transaction)
+    : session.scan(selectPage, parameters));
+  return rows.map(decodeSchedule);
 }
 
 function decodeSchedule(row: Row): ScheduleRow {

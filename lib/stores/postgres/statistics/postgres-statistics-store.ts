@@ -18,7 +18,8 @@ import {
   StatisticsStore,
   type TallyStore,
 } from '../../../store/operations/statistics-store.js';
-import { type RunQuery, isStalePlan, type PostgresSession } from '../session.js';
+import { timeLimitSql } from '../connections/driver.js';
+import { type PostgresSession, retryStalePlan, type RunQuery } from '../session.js';
 import {
   KEY_LOCK_TIMEOUT,
   type MakeStatement,
@@ -43,13 +44,12 @@ const SETTINGS = {
   jit: 'off',
   max_parallel_workers_per_gather: '0',
   lock_timeout: KEY_LOCK_TIMEOUT,
-  statement_timeout: '10s',
 };
 
 const setBounds: MakeStatement = () => ({
   text: `select ${Object.entries(SETTINGS)
     .map(([name, value]) => `set_config('${name}', '${value}', true)`)
-    .join(', ')}`,
+    .join(', ')}, ${timeLimitSql('10s')}`,
 });
 
 /** Returns a row if this connection may write to the table `tally`. A standby or a read-only role gets no row. */
@@ -165,14 +165,11 @@ export class PostgresStatisticsStore
   }
 
   #bounded<T>(work: (runQuery: RunQuery) => Promise<T>): Promise<T> {
-    const attempt = (): Promise<T> =>
+    return retryStalePlan(() =>
       this.session.transaction(async (inside) => {
         await this.session.app(setBounds, [], inside);
         return work(this.session.byApp(inside));
-      });
-    return attempt().catch((error: unknown) => {
-      if (!isStalePlan(error)) throw error;
-      return attempt();
-    });
+      }),
+    );
   }
 }
