@@ -108,6 +108,8 @@ export abstract class HandlerRegistry {
   abstract find(name: string): RegisteredHandler | undefined;
   /** Returns the last handler of a job that was unregistered. That handler cannot run jobs. */
   findRemoved?(name: string): RegisteredHandler | undefined;
+  /** Returns the oldest of the handlers that use a limit. */
+  firstUserOf?(limit: string): RegisteredHandler | undefined;
   /** Returns the handlers that run stored jobs. The methods of schedules with scope `node` are not included. */
   abstract all(): readonly RegisteredHandler[];
   /** Returns the definition of a job whose handler is in this process, but belongs to another instance. */

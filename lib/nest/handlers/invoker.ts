@@ -94,6 +94,10 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     return this.#removed.get(name);
   }
 
+  override firstUserOf(limit: string): RegisteredHandler | undefined {
+    return this.#limitUsers.get(limit)?.values().next().value;
+  }
+
   override findElsewhere(name: string): JobDefinition | undefined {
     return this.#current().elsewhere.get(name);
   }
@@ -109,6 +113,7 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
 
   /** Includes the lanes that `overrides` has replaced, because older jobs still wait there. */
   override lanes(): readonly string[] {
+    if (!this.replacedLanes?.size) return this.currentLanes();
     const replaced = (job?: JobDefinition) => [...((job && this.replacedLanes?.get(job.name)) ?? [])];
     const jobs = this.all().flatMap(({ definition, failureOf }) => [definition, failureOf]);
     return [...this.currentLanes(), ...jobs.flatMap(replaced)];
@@ -158,7 +163,7 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     const { name, limits = [] } = handler.definition;
     const earlier = this.#handlers.get(name);
     if (earlier) throw duplicateHandlerError(earlier, handler);
-    const others = limits.flatMap((limit) => this.#limitUsers.get(limit.name)?.values().next().value ?? []);
+    const others = limits.flatMap((limit) => this.firstUserOf(limit.name) ?? []);
     // This call is only a check. `declaredLimits` throws if two limits have the same name but different settings.
     declaredLimits([...others, handler]);
     for (const checker of checkers) checker.check?.(handler);

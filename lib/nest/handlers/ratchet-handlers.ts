@@ -116,6 +116,7 @@ export class RatchetHandlers {
   /**
    * Makes a function the handler of a job. On a running worker, the promise resolves when the node serves the job. In
    * an outage, the call waits at most 5 s, and then continues in the background. A call that rejects has changed nothing.
+   * Among more than 100 handlers, the jobs of a call that closely follows another call may start a moment later.
    *
    * @param job - The result of `defineJob`, or a name. A name defines a job of this instance.
    * @param options - The options of `@Job`. With a name, they include the options of `defineJob`.

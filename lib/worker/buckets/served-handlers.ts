@@ -15,11 +15,10 @@ export class ServedHandlers {
   lanes: readonly ServedLane[] = [];
   /** The handlers whose jobs the node claims, by job name. */
   claimable = new Map<string, RegisteredHandler>();
-  /** The names and versions of `claimable`. */
-  runnable: readonly HandlerFilter[] = [];
   /** The names that have a handler but are missing from `claimable`, because too many of their handlers hang. */
   stopped: readonly string[] = [];
   chunkHandlers: ReadonlyMap<string, HandlerWithChunk> = new Map();
+  #runnable: readonly HandlerFilter[] | undefined;
 
   constructor(
     private readonly registry: Pick<HandlerRegistry, 'all' | 'lanes'>,
@@ -28,6 +27,14 @@ export class ServedHandlers {
     // A node with `worker: 'drain'` only rescues the jobs of stopped nodes, so it announces no handlers.
     if (settings.worker === true) this.readRegistry();
     this.claimFor(this.all);
+  }
+
+  /** The names and versions of `claimable`. */
+  get runnable(): readonly HandlerFilter[] {
+    return (this.#runnable ??= Array.from(this.claimable, ([name, { definition }]) => ({
+      name,
+      version: definition.version,
+    })));
   }
 
   readRegistry(): void {
@@ -41,6 +48,10 @@ export class ServedHandlers {
 
   claimFor(handlers: readonly RegisteredHandler[]): void {
     this.claimable = new Map(handlers.map((handler) => [handler.definition.name, handler]));
-    this.runnable = handlers.map(({ definition: { name, version } }) => ({ name, version }));
+    this.#runnable = undefined;
+  }
+
+  stopClaiming(name: string): void {
+    if (this.claimable.delete(name)) this.#runnable = undefined;
   }
 }

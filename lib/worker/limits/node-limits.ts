@@ -175,10 +175,10 @@ export class NodeLimits {
   }
 
   /** Declares the limits and scopes of the given handlers. */
-  async declare(handlers = this.#handlers): Promise<void> {
+  async declare(handlers = this.#handlers, declared = this.#declared): Promise<void> {
     const { store, jobs, settings } = this.parts;
     const names = new Set(handlers.map(({ definition }) => definition.name));
-    const limits = this.#declared.filter((limit) => limit.jobs.some(({ name }) => names.has(name)));
+    const limits = declared.filter((limit) => limit.jobs.some(({ name }) => names.has(name)));
     if (settings.context?.tenant) await jobs.declareScopes?.(declaredScopes(handlers));
     if (limits.length > 0) await store?.declare(limits);
     const unscopedNames = settings.context?.tenant ? [] : [...names];

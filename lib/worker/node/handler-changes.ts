@@ -5,6 +5,9 @@
  * A removal stops claims at once. An addition is first declared to the store, because a job that fails before the store
  * knows its failure handler never gets that handler's call.
  *
+ * A declaration lists all handlers, so its cost grows with their number. A node with many handlers therefore pauses after
+ * each declaration. During the pause, a call waits only for the limits of its own handler, and the rest follows afterwards.
+ *
  * Hung handlers stop the claims of their name in the same way. That is not declared, because the node still has the handler.
  */
 import { setImmediate } from 'node:timers';
@@ -13,6 +16,7 @@ import { counted } from '../../errors/wording.js';
 import { currentJob } from '../../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
+import { declaredLimits } from '../../store/limits/limit-store.js';
 import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
 import type { StoreConnection } from '../../store/store.js';
 import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timing/clock.js';
@@ -33,9 +37,12 @@ const MAX_WAIT_MS = 5_000;
 const REPEAT_AFTER_FAULT_MS = 60_000;
 /** A removal polls the node's memory for the end of its jobs, so that other jobs pay nothing for this wait. */
 const END_POLL_MS = 10;
+const MAX_HANDLERS_WITHOUT_PAUSE = 100;
+/** The pause is about ten times as long as a declaration, so declarations take a fixed part of the node's time. */
+const PAUSE_MS_PER_HANDLER = 0.1;
 
 export interface HandlerChangesParts extends Pick<NodeBasics, 'clock' | 'logger'> {
-  readonly registry: Pick<HandlerRegistry, 'find'>;
+  readonly registry: Pick<HandlerRegistry, 'find' | 'firstUserOf'>;
   readonly store: Pick<StoreConnection, 'name' | 'nodes'>;
   readonly drainTimeoutMs: number;
   readonly served: ServedHandlers;
@@ -51,12 +58,18 @@ export interface HandlerChangesParts extends Pick<NodeBasics, 'clock' | 'logger'
 
 export class HandlerChanges implements HandlerWatcher {
   readonly #repeat: Alarm;
+  readonly #pause: Alarm;
   /** The handlers that the store is known to have. */
   #declared: ReadonlySet<RegisteredHandler>;
   /** The calls that wait for the next declaration. */
   #waiters = new Waiters();
+  readonly #added: RegisteredHandler[] = [];
+  /** The number of handlers that the claimer last followed. */
+  #followed: number;
   #isDeclaring = false;
-  #updatingClaims: Promise<void> | undefined;
+  #isPostponed = false;
+  /** True if the next declaration must not wait for the end of the pause. */
+  #isUrgent = false;
   #hasEverChanged = false;
   #isOutdated = false;
   #isOverdue = false;
@@ -64,7 +77,9 @@ export class HandlerChanges implements HandlerWatcher {
 
   constructor(private readonly parts: HandlerChangesParts) {
     this.#declared = new Set(parts.served.all);
+    this.#followed = parts.served.claimable.size;
     this.#repeat = new Alarm(parts.clock, { background: true });
+    this.#pause = new Alarm(parts.clock, { background: true });
   }
 
   check(handler: RegisteredHandler): void {
@@ -75,8 +90,14 @@ export class HandlerChanges implements HandlerWatcher {
     throw new StoreCapabilityError(store.name, feature, 'the method updateNode');
   }
 
-  added({ owner }: RegisteredHandler): Promise<void> {
-    if (this.#state === 'closed') this.parts.logger.warn('HANDLER_ADDED_LATE', { handler: owner });
+  added(handler: RegisteredHandler): Promise<void> {
+    const { served, logger } = this.parts;
+    const { owner, definition, failureOf } = handler;
+    if (this.#state === 'closed') logger.warn('HANDLER_ADDED_LATE', { handler: owner });
+    else this.#added.push(handler);
+    if (failureOf && this.#state === 'open') served.stopClaiming(failureOf.name);
+    // A job on another node may fail at any time, and the caller may expect the new lane to be open.
+    if (failureOf || !served.lanes.some(({ lane }) => lane === definition.lane)) this.#isUrgent = true;
     return this.#changed();
   }
 
@@ -96,12 +117,14 @@ export class HandlerChanges implements HandlerWatcher {
 
   /** Declares the handlers again, because the store may have lost a change. */
   restore(): void {
+    this.#isUrgent = true;
     if (this.#hasEverChanged) void this.#changed();
   }
 
   close(): void {
     this.#state = 'closed';
     this.#repeat.clear();
+    this.#pause.clear();
     this.#waiters.notify();
   }
 
@@ -109,21 +132,24 @@ export class HandlerChanges implements HandlerWatcher {
   #changed(): Promise<void> {
     this.#isOutdated = this.#hasEverChanged = true;
     if (this.#state !== 'open') return Promise.resolve();
-    inOwnContext(() => {
-      this.#updatingClaims ??= Promise.resolve().then(() => this.updateClaims());
-      if (!this.#isDeclaring) void this.#updatingClaims.then(() => this.#declareUntilCurrent());
-      this.#isDeclaring = true;
-    });
+    if (!this.#isDeclaring)
+      inOwnContext(() => void Promise.resolve().then(() => this.#declareUntilCurrent()));
+    this.#isDeclaring = true;
     return this.#waiters.wait(this.#isOverdue);
   }
 
   async #declareUntilCurrent(): Promise<void> {
-    const { clock, retries, logger } = this.parts;
+    const { clock, retries, logger, served } = this.parts;
     while (this.#isOutdated && this.#state === 'open') {
       const waiters = this.#waiters;
       this.#waiters = new Waiters();
-      this.#isOutdated = false;
-      const declaration = retries.logFailure(DECLARATION, this.#declare());
+      this.#isPostponed = this.#pause.isSet && !this.#isUrgent;
+      this.#isOutdated = this.#isUrgent = false;
+      const added = this.#added.splice(0);
+      const declaration = retries.logFailure(
+        DECLARATION,
+        this.#isPostponed ? this.#declareLimits(added) : this.#declare(),
+      );
       this.#isOverdue = !(await within(clock, MAX_WAIT_MS, declaration));
       waiters.notify();
       if (this.#isOverdue) {
@@ -134,8 +160,11 @@ export class HandlerChanges implements HandlerWatcher {
       this.#isOverdue = false;
       // The caller continues before the first claim, because its next line may register the job's failure handler.
       await new Promise(setImmediate);
-      this.#declared = new Set(this.parts.served.all);
+      if (this.#isPostponed) continue;
+      this.#declared = new Set(served.all);
       this.updateClaims();
+      if (served.all.length > MAX_HANDLERS_WITHOUT_PAUSE)
+        this.#pause.set(served.all.length * PAUSE_MS_PER_HANDLER, () => this.#isPostponed && this.restore());
     }
     this.#isDeclaring = false;
   }
@@ -158,15 +187,25 @@ export class HandlerChanges implements HandlerWatcher {
     await buckets.followLanes();
   }
 
+  async #declareLimits(added: readonly RegisteredHandler[]): Promise<void> {
+    const { registry, limits, retries } = this.parts;
+    const handlers = added.filter((handler) => registry.find(handler.definition.name) === handler);
+    // An earlier user of a shared limit has declared that limit, whose cost grows with the number of its users.
+    const names = new Set(handlers.map(({ definition }) => definition.name));
+    const own = declaredLimits(handlers).filter(({ name }) =>
+      names.has(registry.firstUserOf?.(name)?.definition.name ?? ''),
+    );
+    if (names.size > 0) await retries.until(DECLARATION, () => limits.declare(handlers, own));
+  }
+
   #withdraw(name: string): void {
-    this.parts.served.claimable.delete(name);
+    this.parts.served.stopClaiming(name);
     for (const bucket of this.parts.buckets.all) inOwnContext(() => bucket.withdraw(name));
   }
 
   /** Makes the node claim for its declared handlers, except for the names that hung handlers have stopped. */
   updateClaims(): void {
     const { served, registry, claimer, limits, hungHandlers } = this.parts;
-    this.#updatingClaims = undefined;
     served.stopped = hungHandlers.stoppedNames();
     for (const name of served.stopped) if (served.claimable.has(name)) this.#withdraw(name);
     const handlers = [...this.#declared].filter((handler) => {
@@ -177,7 +216,8 @@ export class HandlerChanges implements HandlerWatcher {
       );
     });
     const hasNew = handlers.some(({ definition }) => !served.claimable.has(definition.name));
-    if (this.#state !== 'open' || (!hasNew && handlers.length === served.runnable.length)) return;
+    if (this.#state !== 'open' || (!hasNew && handlers.length === this.#followed)) return;
+    this.#followed = handlers.length;
     served.claimFor(handlers);
     claimer.followHandlers();
     if (hasNew) limits.checkNow();

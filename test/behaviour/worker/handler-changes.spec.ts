@@ -1,13 +1,16 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
+  defineLimit,
   RatchetBuckets,
   RatchetHandlers,
   RatchetLimits,
   RatchetMonitor,
   RatchetRuntime,
+  SystemClock,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { Waiters } from '../../../lib/support/timing/clock.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
@@ -124,6 +127,82 @@ describe('a handler that is registered on a running node', () => {
     await Promise.all(numbers(50).map(({ payload }) => handlers.register(`queue-${payload}`, () => 1)));
     expect(update).toHaveBeenCalledTimes(1);
     expect((await app.get(RatchetMonitor).nodes())[0]?.handlers).toHaveLength(51);
+  });
+});
+
+describe('a node with many handlers', () => {
+  const COUNT = 212;
+  /** Lets the pause after a declaration, which is 0.1 ms for each handler, last until the test ends it. */
+  const clock = new (class extends SystemClock {
+    endPause = () => {};
+    override timer(ms: number, callback: () => void, background?: boolean): () => void {
+      if (ms !== (COUNT + 1) * 0.1) return super.timer(ms, callback, background);
+      this.endPause = callback;
+      return () => {};
+    }
+  })();
+  const Shared = defineLimit('shared', { concurrency: 5 });
+
+  async function bootWith(count: number, policy = {}) {
+    const booted = await boot({ clock: { useValue: clock } });
+    const register = (name: string) => booted.handlers.register(name, () => name, policy);
+    await Promise.all(numbers(count).map(({ payload }) => register(`queue-${payload}`)));
+    const listed = async () => (await booted.app.get(RatchetMonitor).nodes())[0]!.handlers;
+    return { ...booted, register, listed };
+  }
+
+  it.each([
+    ['no limit', {}],
+    ['their own limits', { concurrency: 2 }],
+    ['one shared limit', { limits: [Shared] }],
+  ])('sends the store none of its other names while a loop changes handlers with %s', async (_, policy) => {
+    const { app, scheduler, handlers, register, listed } = await bootWith(COUNT, policy);
+    const { nodes, limits } = connectionOf(app);
+    const spies = [jest.spyOn(nodes, 'updateNode'), jest.spyOn(limits!, 'declare')];
+    const passes = jest.spyOn(app.get(HandlerRegistry), 'all');
+    for (const { payload } of numbers(20)) {
+      await register(`late-${payload}`);
+      await handlers.unregister(`queue-${payload}`);
+    }
+    expect(JSON.stringify(spies.map(({ mock }) => mock.calls))).not.toContain('queue-');
+    expect(passes).not.toHaveBeenCalled();
+
+    const job = await scheduler.enqueueNamed('late-19', null);
+    clock.endPause();
+    expect(await job.result()).toBe('late-19');
+    expect(await listed()).toHaveLength(COUNT + 1);
+    expect(await listed()).not.toContain('queue-19');
+    expect(spies[0]).toHaveBeenCalledTimes(1);
+  });
+
+  it('has declared the limit of a handler when the call resolves, also during a pause', async () => {
+    const { app, handlers } = await bootWith(COUNT);
+    await handlers.register('own', () => 1, { concurrency: 3 });
+    await handlers.register('first', () => 1, { limits: [Shared] });
+    await handlers.register('second', () => 1, { limits: [Shared] });
+    const limits = app.get(RatchetLimits);
+    expect(await Promise.all([limits.get('own'), limits.get('shared')])).toMatchObject([
+      { name: 'own' },
+      { name: 'shared' },
+    ]);
+    clock.endPause();
+    await until(async () => (await limits.get('shared')).jobs.join() === 'first,second');
+  });
+
+  it('declares a failure handler and a new lane at once, also during a pause', async () => {
+    const { handlers, lanes, listed } = await bootWith(COUNT);
+    await handlers.registerFailureHandler('queue-1', () => {});
+    expect(await listed()).toHaveLength(COUNT + 2);
+    await handlers.register(Late, () => 1);
+    expect(await lanes()).toEqual(['default', 'late']);
+  });
+
+  it('starts no job of a handler that was unregistered during a pause', async () => {
+    const { scheduler, handlers } = await bootWith(COUNT);
+    await handlers.unregister('queue-1');
+    const job = await scheduler.enqueueNamed('queue-1', null);
+    await (await scheduler.enqueueNamed('queue-2', null, { delay: 1 })).result();
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
   });
 });
 

@@ -85,9 +85,11 @@ select g.name, g.declared, c.now from given g cross join clock c
  order by g.name
 on conflict (name) do update
    set seen_at = excluded.seen_at, declared = excluded.declared || jsonb_build_object('jobs', (
-         select jsonb_agg(distinct j.name order by j.name)
-           from jsonb_array_elements_text((r.declared -> 'jobs') || (excluded.declared -> 'jobs')) as j (name)
-          where excluded.declared -> 'jobs' ? j.name or exists (select from ${schema}.node n where j.name = any (n.handlers))))`,
+         select jsonb_agg(j.name order by j.name) from (
+           select name, bool_or(is_given) from (
+             select jsonb_array_elements_text(r.declared -> 'jobs'), false
+             union all select jsonb_array_elements_text(excluded.declared -> 'jobs'), true) u (name, is_given) group by name) j (name, is_given)
+          where j.is_given or exists (select from ${schema}.node n where j.name = any (n.handlers))))`,
 });
 
 /** The JSON in the column `limit_rule.declared`. */
