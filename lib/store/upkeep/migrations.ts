@@ -1,4 +1,6 @@
 /** Declares the optional part of a store that the command line uses to inspect and migrate the schema. */
+import { showValue } from '../../errors/wording.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
 
 /**
  * Serves the commands `migrate` and `status`. The methods must work before `open`, and on a database that has none of
@@ -34,4 +36,13 @@ export function describeApplied(applied: Migrations['all'], schema: string): str
       ? `migration ${String(first?.version)} (${String(first?.name)})`
       : `migrations ${String(first?.version)} to ${String(last?.version)}`;
   return `Ratchet applied ${what} to the schema "${schema}".`;
+}
+
+/** Names the database sessions that a migration may be waiting for, in the warning `MIGRATION_WAITING`. */
+export function describeSessions(sessions: readonly { session: unknown; application: unknown }[]): string {
+  const names = sessions.map(({ session, application }) => {
+    const owner = application ? ` of ${showValue(redactSecrets(application as string))}` : '';
+    return `session ${String(session)}${owner}`;
+  });
+  return names.join(' or ') || 'a session that this process cannot see';
 }

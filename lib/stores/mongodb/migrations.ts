@@ -3,7 +3,7 @@
  * call this class. Any number of nodes may migrate at the same time without a lock: every migration can be repeated,
  * and its number is only recorded after it has finished.
  */
-import type { IndexDescription } from 'mongodb';
+import type { Document, IndexDescription } from 'mongodb';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import {
   DatabaseVersionError,
@@ -13,10 +13,15 @@ import {
 } from '../../errors/store-errors.js';
 import { withFullStop } from '../../errors/wording.js';
 import { command } from '../../store/findings/fixes.js';
-import { describeApplied, type Login, type Migrations } from '../../store/upkeep/migrations.js';
+import {
+  describeApplied,
+  describeSessions,
+  type Login,
+  type Migrations,
+} from '../../store/upkeep/migrations.js';
 import { StoreError } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
-import { realTime, within } from '../../support/timing/clock.js';
+import { realTime, sleep, within } from '../../support/timing/clock.js';
 import { type CollectionPlan, FIRST_COLLECTIONS } from './0001-collections.js';
 import { TENANT_INDEXES } from './0002-tenants.js';
 import { type CollectionName, COLLECTIONS } from './collections.js';
@@ -27,6 +32,9 @@ import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 
 /** With `migrations: 'off'`, a worker waits at most this long for the check of its server. */
 const CHECK_MS = 2_000;
+/** How long the first check for open transactions waits for a collection's lock. Each further check waits this much longer. */
+const LOCK_WAIT_STEP_MS = 200;
+const PAUSE_FACTOR = 3;
 const NOT_INITIATED = `The server has not joined a replica set yet. If the set is new, ${INITIATE}.`;
 
 type Plans = Partial<Record<CollectionName, CollectionPlan>>;
@@ -107,7 +115,7 @@ export class MongoMigrations implements Required<Migrations> {
       });
     const missing = MIGRATIONS.slice(found);
     for (const migration of missing) {
-      const hasRecorded = await this.#connected('migrate', () => this.#apply(migration));
+      const hasRecorded = await this.#connected('migrate', () => this.#apply(migration, found > 0));
       // Nodes that start together all migrate. Only the node that records the last migration logs the line.
       if (hasRecorded && migration === missing.at(-1))
         this.database.logger.log(describeApplied(missing, schema));
@@ -140,13 +148,13 @@ export class MongoMigrations implements Required<Migrations> {
       throw new StoreError('fatal', `${problem} ${fix}`, undefined, { refused: 'set_up' });
     }
     this.database.logger.warn('INDEXES_RECREATED', { problem });
-    await this.#connected('migrate', () => createCollections(this.database, COLLECTIONS));
+    await this.#connected('migrate', () => createCollections(this.database, COLLECTIONS, true));
   }
 
   /** Returns false if another node has recorded the migration first. */
-  async #apply(migration: Migration): Promise<boolean> {
+  async #apply(migration: Migration, isInUse: boolean): Promise<boolean> {
     const { version, name, compatibleFrom } = migration;
-    await createCollections(this.database, migration.creates);
+    await createCollections(this.database, migration.creates, isInUse);
     const record = { $setOnInsert: { name, compatibleFrom, appliedAt: this.database.now } };
     const { upsertedCount } = await this.#records.updateOne({ _id: version }, record, { upsert: true });
     return upsertedCount > 0;
@@ -232,7 +240,8 @@ function adviceFor(error: unknown): string | undefined {
   return types.includes('RSGhost') ? NOT_INITIATED : undefined;
 }
 
-async function createCollections(database: Database, plans: Plans): Promise<void> {
+/** @param isInUse - True if other nodes may be working on the collections. */
+async function createCollections(database: Database, plans: Plans, isInUse: boolean): Promise<void> {
   await Promise.all(
     entriesOf(plans).map(async ([name, { options, indexes = [] }]) => {
       await database.db.createCollection(database.nameOf(name), options).catch(async (error: unknown) => {
@@ -241,7 +250,46 @@ async function createCollections(database: Database, plans: Plans): Promise<void
         if (!options?.capped || (await database.collection(name).isCapped())) return;
         await database.db.command({ convertToCapped: database.nameOf(name), size: options.size });
       });
-      if (indexes.length > 0) await database.collection(name).createIndexes([...indexes]);
+      if (indexes.length === 0) return;
+      if (isInUse) await awaitOpenTransactions(database, name, indexes);
+      await database.collection(name).createIndexes([...indexes]);
     }),
   );
+}
+
+/**
+ * Waits until no old transaction uses the collection, if one of the indexes is missing. A build needs the collection's
+ * exclusive lock for a moment, and all reads and writes queue up while the build waits for that lock. The build cannot
+ * have a time limit, because it may take long. So a command that needs the same lock and changes nothing goes first.
+ */
+async function awaitOpenTransactions(
+  database: Database,
+  name: CollectionName,
+  indexes: readonly IndexDescription[],
+): Promise<void> {
+  const stored = await database.collection(name).indexes();
+  if (indexes.every((index) => stored.some((one) => one.name === index.name))) return;
+  const probe = { dropIndexes: database.nameOf(name), index: 'no such index', writeConcern: { w: 1 } };
+  for (let maxTimeMS = LOCK_WAIT_STEP_MS; ; maxTimeMS += LOCK_WAIT_STEP_MS) {
+    const code = await database.db.command({ ...probe, maxTimeMS }).catch(codeOf);
+    if (code !== CODE.timeLimit) return;
+    // The server does not say which collections a transaction uses, and may show only those of the same user.
+    const sinceMs = realTime.monotonicMs() - maxTimeMS;
+    const findOlder = (): Promise<Document[]> =>
+      database.abandoned
+        .find({ 'transaction.timeOpenMicros': { $gte: (realTime.monotonicMs() - sinceMs) * 1_000 } })
+        .catch(() => []);
+    let older = await findOlder();
+    do {
+      database.logger.warn('MIGRATION_WAITING', {
+        schema: database.context.schema,
+        holders: describeSessions(
+          older.map((one) => ({ session: at(one, 'lsid', 'id'), application: at(one, 'appName') })),
+        ),
+        fix: 'To end a session yourself, pass its id to the command killSessions.',
+      });
+      await sleep(realTime, PAUSE_FACTOR * maxTimeMS);
+      older = await findOlder();
+    } while (older.length > 0);
+  }
 }

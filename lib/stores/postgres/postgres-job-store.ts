@@ -51,7 +51,7 @@ export function postgresJobStore(options: PostgresJobStoreOptions): PostgresJobS
   const session = new PostgresSession(options);
   const failovers = new FailoverCheck(session);
   const retention = new Retention(session);
-  const migrator = new Migrator(options.client, options.schema, options.migrations, session.logger);
+  const migrator = new Migrator(session, options.migrations);
   const startUp = new StartUp(migrator, options.startup, session.logger);
   const { features: jobFeatures, ...jobs } = postgresJobRecords(session, retention);
   const { features: queueFeatures, ...queue } = postgresQueue(session, failovers);

@@ -89,7 +89,7 @@ export function workerSupportOf(
 function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection<StoreTransaction> {
   const { session } = jobStore;
   const { nodeId, worker } = context;
-  const migrator = new Migrator(session.client, session.schemaName, 'auto', session.logger);
+  const migrator = new Migrator(session, 'auto');
   const statistics = new PostgresStatisticsStore(session, context.declaredLimits);
   return {
     name: 'PostgreSQL',

@@ -88,9 +88,13 @@ export const OPERATION_WARNINGS = {
     sure that the node may update executions and failed jobs (on PostgreSQL, the tables "execution" and
     "dead_letter").`,
 
-  MIGRATION_WAITING: `The migration of the schema "<schema>" is waiting for another transaction that uses its tables,
-    such as a report or a backup. Running nodes keep working, and this node will start when that transaction ends. Query
-    pg_locks to find the transaction.`,
+  /** A migration waits for the open transaction of a session, such as a backup. It continues when that transaction ends. */
+  MIGRATION_WAITING: `[every 1m for each <holders>] The migration of the schema "<schema>" is waiting for another
+    transaction, such as a report, a backup or another node's migration: <holders>. This process continues when that
+    transaction ends. <fix>`,
+  MIGRATION_BLOCKS: `[until resolved] Migration 20 of the schema "<schema>" will read <megabytes> MB of tables while it
+    blocks enqueues and jobs. To shorten that wait, stop this process, and first run the script in
+    ${DOCS}/upgrading.md#the-indexes-for-tenants`,
   MIGRATION_TABLE_EMPTIED: `The schema "<schema>" is at migration <found>, but its table "migration" was emptied.
     Ratchet is restoring the rows. Skip that table when you clean the database.`,
   HISTORY_TOO_LARGE: `The job history was larger than retention.historyBytes (<historyBytes>), so retention <removed>

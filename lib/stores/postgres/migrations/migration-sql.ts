@@ -18,10 +18,18 @@ export function migrationTableSql(schema: string): string {
 
 /** Returns the SQL of one migration, followed by the insert that records the migration as applied. */
 export function stepSql(schema: string, migration: Migration): string {
+  return stepParts(schema, migration).join('\n');
+}
+
+/**
+ * Like `stepSql`, but in parts that are sent one after the other. A new part begins where the migration takes its locks,
+ * so a process that has died during the work before that point never asks for them.
+ */
+export function stepParts(schema: string, migration: Migration): string[] {
   const quoted = quoteSchema(schema);
+  const parts = migration.sql.trim().split(/\n(?=select \$schema\$\.lock_for_migration\(\);)/);
   // Pass a function, because `replaceAll` would interpret patterns such as `$&` in the schema name.
-  const body = migration.sql.replaceAll('$schema$', () => quoted).trim();
-  return `${body}\n${recordSql(schema, migration)}`;
+  return [...parts.map((part) => part.replaceAll('$schema$', () => quoted)), recordSql(schema, migration)];
 }
 
 /** Returns the SQL that records a migration as applied. */

@@ -9,23 +9,26 @@ import {
   SchemaOlderError,
   SchemaPrivilegeError,
 } from '../../../errors/store-errors.js';
-import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
-import { describeApplied } from '../../../store/upkeep/migrations.js';
+import { describeApplied, describeSessions } from '../../../store/upkeep/migrations.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { NO_TRANSACTION_TIMEOUT } from '../connections/driver.js';
+import { PoolSqlClient } from '../connections/pool-sql-client.js';
+import type { PostgresSession } from '../session.js';
 import { quoteSchema, type SqlClient } from '../sql.js';
+import { type Blocker, isAnyOpen, watchBlockers } from './blockers.js';
 import { type Migration, MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {
   dropLeftoversSql,
   LANDMARKS,
   migrationTableSql,
   recordSql,
-  stepSql,
+  stepParts,
   versionShownBy,
 } from './migration-sql.js';
+import { indexPastDay, lockedMegabytes, TENANT_MIGRATION } from './tenant-indexes.js';
 
 export type MigrationMode = 'auto' | 'check' | 'off';
 
@@ -36,12 +39,22 @@ const MIN_SERVER_VERSION = 150_000;
  * `deadlock_timeout`.
  *
  * The wait must be brief, because the queries and heartbeats of running nodes queue up behind the migration. If the
- * lock is not granted, the migration pauses for `PAUSE_FACTOR` times the length of the wait, and then tries again.
+ * lock is not granted, the migration pauses for `PAUSE_FACTOR` times the length of the wait, and until its blockers have
+ * ended. So the wait only grows if one slow transaction follows another.
  */
 const FIRST_LOCK_WAIT_MS = 200;
 const MAX_LOCK_WAIT_MS = 2_000;
 const PAUSE_FACTOR = 3;
-const TRIES_BEFORE_WARNING = 3;
+/** A wait that blocks nobody, such as the wait for another node's migration, is logged after this time. */
+const QUIET_WAIT_MS = 3_000;
+const LARGE_MEGABYTES = 100;
+
+/**
+ * Ends the transaction of a process that has died or is frozen. Otherwise the server would go on to take the locks, or
+ * keep them. Some platforms reject the check of the connection, and the migration then runs without it.
+ */
+const END_WITH_CLIENT = `set local idle_in_transaction_session_timeout = '5s';
+do 'begin set local client_connection_check_interval = 100; exception when others then null; end'`;
 
 /**
  * The version of a schema, determined in two ways. The two numbers differ if tables were emptied or dropped. 0 means
@@ -54,21 +67,35 @@ interface Versions {
   readonly recorded: number;
 }
 
+const isCurrent = ({ found, recorded }: Versions): boolean => found >= SCHEMA_VERSION && found === recorded;
+
+/** What one call of `migrate` knows so far. */
+interface Run {
+  /** The connection that finds the blockers. It is not taken from the app's pool, which may have only one. */
+  readonly observer: SqlClient;
+  readonly isUpgrade: boolean;
+  /** The last blockers that the latest try has met. */
+  blockers: readonly Blocker[];
+  lockWaitMs: number;
+}
+
 /**
  * Migrates the schema to this version, or throws an error that explains why it cannot.
  *
- * All migrations run in one transaction, so a failed migration leaves nothing behind. The transaction holds an advisory
- * lock, so nodes that start together wait for the first node. The lock is transaction-level, which also works behind a
- * pooler.
+ * A new schema is created in one transaction, so a failure leaves nothing behind. An upgrade commits after each release,
+ * so a try that fails keeps its finished work, and no migration waits while it holds the locks of an earlier one. Each
+ * transaction holds an advisory lock, so nodes that start together wait for each other. The lock is transaction-level,
+ * which also works behind a pooler.
  */
 export class Migrator {
+  private readonly client: SqlClient;
+  private readonly schema: string;
+
   constructor(
-    private readonly client: SqlClient,
-    private readonly schema: string,
+    private readonly session: Pick<PostgresSession, 'client' | 'schemaName' | 'engineConfig' | 'logger'>,
     private readonly mode: MigrationMode,
-    private readonly logger: EngineLogger,
   ) {
-    quoteSchema(schema);
+    ({ client: this.client, schemaName: this.schema } = session);
   }
 
   /**
@@ -82,13 +109,17 @@ export class Migrator {
     if (this.mode === 'off') return;
     // On most starts the schema is already up to date, so check that first without taking a lock.
     const { found, recorded } = await this.#readVersions();
-    if (found >= SCHEMA_VERSION && (found === recorded || this.mode === 'check')) return;
+    if (isCurrent({ found, recorded }) || (found >= SCHEMA_VERSION && this.mode === 'check')) return;
     if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
-    for (let tries = 1; ; tries += 1) {
-      const lockWaitMs = Math.min(tries * FIRST_LOCK_WAIT_MS, MAX_LOCK_WAIT_MS);
-      if (await this.#tryMigrate(lockWaitMs)) return;
-      if (tries === TRIES_BEFORE_WARNING) this.logger.warn('MIGRATION_WAITING', { schema: this.schema });
-      await sleep(realTime, PAUSE_FACTOR * lockWaitMs);
+    const observer = new PoolSqlClient(this.session.engineConfig, 1);
+    const run: Run = { observer, isUpgrade: found > 0, blockers: [], lockWaitMs: FIRST_LOCK_WAIT_MS };
+    const applied: Migration[] = [];
+    try {
+      do applied.push(...(await this.#withSchemaErrors('migrate', () => this.#try(run))));
+      while (!isCurrent(await this.#readVersions()));
+    } finally {
+      if (applied.length > 0) this.session.logger.log(describeApplied(applied, this.schema));
+      await observer.close();
     }
   }
 
@@ -106,38 +137,57 @@ export class Migrator {
     );
   }
 
-  /**
-   * Tries to apply the missing migrations. Returns false, with nothing changed, if another transaction is using the
-   * tables.
-   */
-  async #tryMigrate(lockWaitMs: number): Promise<boolean> {
+  /** Runs the next transaction, and returns what it has applied. If the tables are in use, this waits instead. */
+  async #try(run: Run): Promise<Migration[]> {
+    const ended = new AbortController();
     try {
-      const applied = await this.#withSchemaErrors('migrate', () =>
-        this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
-      );
-      if (applied.length > 0) this.logger.log(describeApplied(applied, this.schema));
-      return true;
+      const apply = (transaction: StoreTransaction) => this.#apply(transaction, run, ended.signal);
+      const applied = await this.client.transaction(apply, { patient: true }).finally(() => ended.abort());
+      run.lockWaitMs = FIRST_LOCK_WAIT_MS;
+      return applied;
     } catch (error) {
-      if (isLockTimeout(error) || faultKindOf(error) === 'rolled_back') return false;
-      throw error;
+      const fault = toStoreError(error);
+      if (!isLockTimeout(fault) && faultKindOf(fault) !== 'rolled_back') throw error;
     }
+    const blockers = run.blockers.filter(({ vacuumedTable }) => !vacuumedTable);
+    // Another try would only hold up the enqueues again, for as long as these transactions are open.
+    do {
+      if (blockers.length > 0 || run.blockers.length === 0) this.#logWait(blockers);
+      await sleep(realTime, PAUSE_FACTOR * run.lockWaitMs);
+    } while (await isAnyOpen(this.client, blockers));
+    run.lockWaitMs = Math.min(run.lockWaitMs + FIRST_LOCK_WAIT_MS, MAX_LOCK_WAIT_MS);
+    return [];
   }
 
-  async #apply(transaction: StoreTransaction, lockWaitMs: number): Promise<readonly Migration[]> {
+  #logWait(blockers: readonly Blocker[]): void {
+    const holders = describeSessions(blockers);
+    const fix = 'To end a session yourself, pass its number to pg_terminate_backend.';
+    this.session.logger.warn('MIGRATION_WAITING', { schema: this.schema, holders, fix });
+  }
+
+  async #apply(transaction: StoreTransaction, run: Run, ended: AbortSignal): Promise<Migration[]> {
+    const { logger } = this.session;
+    const vacuumedTables = run.blockers.flatMap(({ vacuumedTable }) => vacuumedTable ?? []);
+    run.blockers = [];
     // Set the isolation level before the first query. Under REPEATABLE READ, a node that waited for the lock would not
     // see the migrations that another node applied in the meantime.
     await transaction.query('set transaction isolation level read committed', []);
     await transaction.query(NO_TRANSACTION_TIMEOUT, [true]);
     await transaction.query('set local lock_timeout = 0', []);
     await transaction.query('set local statement_timeout = 0', []);
+    // No node works on a new schema, so its migration can block nobody.
+    if (run.isUpgrade) await this.#watch(transaction, run, ended);
     await transaction.query('select pg_advisory_xact_lock(hashtextextended($1, 0))::text', [
       `ratchet-migration:${this.schema}`,
     ]);
     const { found, recorded } = await this.#versionOf((text, parameters) =>
       transaction.query(text, parameters),
     );
-    if (found >= SCHEMA_VERSION && found === recorded) return [];
-    await transaction.query(`set local lock_timeout = ${lockWaitMs}`, []);
+    if (isCurrent({ found, recorded })) return [];
+    // Autovacuum only gives way after `deadlock_timeout`. The wait for this lock can be that long, because it blocks no write.
+    for (const table of vacuumedTables)
+      await transaction.query(`lock table only ${table} in share update exclusive mode`, []);
+    await transaction.query(`set local lock_timeout = ${run.lockWaitMs}`, []);
     if (!(await this.#hasSchema(transaction))) {
       await transaction.query(`create schema ${quoteSchema(this.schema)}`, []);
     }
@@ -146,11 +196,29 @@ export class Migrator {
     for (const step of MIGRATIONS.slice(recorded, found)) {
       await transaction.query(recordSql(this.schema, step), []);
     }
-    if (found === 0 && recorded !== 0) this.logger.warn('TABLES_RECREATED', { schema: this.schema });
-    else if (found !== recorded) this.logger.warn('MIGRATION_TABLE_EMPTIED', { schema: this.schema, found });
-    const missing = MIGRATIONS.filter(({ version }) => version > found);
-    for (const step of missing) await transaction.query(stepSql(this.schema, step), []);
-    return missing;
+    if (found === 0 && recorded !== 0) logger.warn('TABLES_RECREATED', { schema: this.schema });
+    else if (found !== recorded) logger.warn('MIGRATION_TABLE_EMPTIED', { schema: this.schema, found });
+    if (found === TENANT_MIGRATION - 1) {
+      const megabytes = await lockedMegabytes(transaction, this.schema);
+      if (megabytes >= LARGE_MEGABYTES) logger.warn('MIGRATION_BLOCKS', { schema: this.schema, megabytes });
+      if (await indexPastDay(transaction, this.schema)) return [];
+    }
+    // From migration 19 on, each migration belongs to one release.
+    const last = found === 0 ? SCHEMA_VERSION : Math.max(found + 1, TENANT_MIGRATION - 1);
+    const applied = MIGRATIONS.slice(found, last);
+    for (const text of applied.flatMap((step) => stepParts(this.schema, step)))
+      await transaction.query(text, []);
+    return applied;
+  }
+
+  /** Lets the server watch this process, and records the transaction's blockers in `run` until `ended` is aborted. */
+  async #watch(transaction: StoreTransaction, run: Run, ended: AbortSignal): Promise<void> {
+    await transaction.query(END_WITH_CLIENT, []);
+    const [row] = await transaction.query('select pg_backend_pid()::text as pid', []);
+    void watchBlockers(run.observer, row?.['pid'] as string, ended, (blockers) => {
+      run.blockers = blockers;
+      if (blockers.some(({ waitedMs }) => waitedMs > QUIET_WAIT_MS)) this.#logWait(blockers);
+    });
   }
 
   /**

@@ -101,15 +101,13 @@ export class PostgresReasonStore extends ReasonStore implements Required<ReasonS
 
   async schema(): Promise<FindingDraft[]> {
     const { schemaName: schema } = this.session;
-    const found = await new Migrator(this.session.client, schema, 'check', this.session.logger)
-      .migrate()
-      .then(
-        () => SCHEMA_VERSION,
-        (error: unknown) => {
-          if (error instanceof SchemaOlderError) return error.found;
-          throw error;
-        },
-      );
+    const found = await new Migrator(this.session, 'check').migrate().then(
+      () => SCHEMA_VERSION,
+      (error: unknown) => {
+        if (error instanceof SchemaOlderError) return error.found;
+        throw error;
+      },
+    );
     return [...schemaFindings({ schema, found, needed: SCHEMA_VERSION })];
   }
 
