@@ -18,7 +18,7 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
-import { isAbortSignal, isUuid } from '../support/input/values.js';
+import { idTime, isAbortSignal, isUuid } from '../support/input/values.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { isErrorGroup } from '../jobs/error-group.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
@@ -396,6 +396,12 @@ const CURSOR_LENGTH = 17;
 /** Returns the cursor for the page that follows this job. The cursor is an opaque string that is safe in a URL. */
 export function cursorAfter(id: string): string {
   return Buffer.from([CURSOR_VERSION, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
+}
+
+/** Says how far back a list has come: the time at which the job at its cursor was enqueued. */
+export function timeOfCursor(cursor: string | undefined): Date | undefined {
+  const ms = idTime(idOfCursor(cursor) ?? '');
+  return ms === undefined ? undefined : new Date(ms);
 }
 
 /** Returns the job id that a cursor contains, or `undefined` if the value is not a valid cursor. */

@@ -597,6 +597,7 @@ function operatorProvider(): Provider {
         steps: store.steps,
         reasons: store.reasons,
         log: store.actions,
+        searcher: store.statistics,
         instance: options.engine.instance,
         archiving: { archive: store.archive, examination: store.reasons?.examination },
       }),

@@ -41,9 +41,10 @@ import { newId } from '../../support/randomness.js';
 import type { SearchPage } from '../statistics/ratchet-statistics.js';
 import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
 import type { JobLogLine } from '../../store/jobs/job-logs.js';
-import { type ExecutionView, narrowedTo } from '../../store/jobs/job-control.js';
+import { type ExecutionView, narrowedTo, type PageRequest } from '../../store/jobs/job-control.js';
 import type { LimitInfo, LimitKeyInfo } from '../../store/limits/limit-store.js';
-import type { DeadLetterSummary } from '../../store/operations/statistics-store.js';
+import type { DeadLetterSummary, StatisticsStore } from '../../store/operations/statistics-store.js';
+import { realTime } from '../../support/timing/clock.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
 import {
@@ -64,6 +65,7 @@ export interface OperatorParts extends Services {
   readonly events: EngineEvents;
   readonly remover: TenantRemover;
   readonly redact: Redact;
+  readonly searcher: Pick<StatisticsStore, 'search'> | undefined;
   /** The stored list of actions. If the store has none, actions are only logged and emitted as events. */
   readonly log: ActionLog | undefined;
   readonly encryption: RatchetEncryption;
@@ -117,6 +119,7 @@ interface NamedJob {
 
 const MAX_ACTOR_BYTES = 200;
 const MAX_EXECUTIONS = 100;
+const HINT_SEARCH_MS = 2_000;
 const DEFAULT_MAX_STEPS = 200;
 
 export class Operator {
@@ -334,10 +337,20 @@ export class Operator {
     return this.#redaction.of(await this.#parts.statistics.search(filter, options));
   }
 
-  /** Returns a job that matches the filter apart from its tags, and that no node may have given its definition's tags yet. */
+  /**
+   * Returns a job that matches the filter apart from its tags, and that no node may have given its definition's tags yet.
+   * The result is only for a hint, so this searches the newest jobs for `HINT_SEARCH_MS`, and ignores a failure.
+   */
   async untaggedJob(filter: JobFilter): Promise<Pick<JobInfo, 'id' | 'name'> | undefined> {
     const query = narrowedTo(['pending', 'waiting', 'paused', 'canceled'], readFilter('find', filter));
-    return (await this.#parts.store.find({ ...query, tags: [], untagged: {} }, { limit: 1 })).jobs[0];
+    const endMs = realTime.monotonicMs() + HINT_SEARCH_MS;
+    for (let request: PageRequest = { limit: 1 }; ;) {
+      const page = await this.#parts.searcher
+        ?.search({ ...query, tags: [], untagged: {} }, request)
+        .catch(() => undefined);
+      if (!page?.before || page.jobs.length > 0 || realTime.monotonicMs() > endMs) return page?.jobs[0];
+      request = { limit: 1, before: page.before };
+    }
   }
 
   /** Works like `jobs`, and adds a short preview of each job's redacted payload. */

@@ -223,7 +223,7 @@ export async function previewAction(
       buildSentence(estimated ? `${would} about` : would, action, jobs) +
       workflowNotes(action.kind, found) +
       waitingNote(found.waitingLeftOut) +
-      (await parentNote(services, action)) +
+      (await parentNote(services, action).catch(() => '')) +
       (await laneNote(services, action)),
     ...found,
     estimated,
@@ -308,7 +308,7 @@ export async function performAction(
   if ('filter' in action) {
     // The count must come first, because a redrive takes the workflows out of the dead letter.
     const workflows = action.kind === 'redrive' ? await countWorkflows(services, action) : undefined;
-    const noteOnParent = await parentNote(services, action);
+    const noteOnParent = await parentNote(services, action).catch(() => '');
     const {
       matched,
       changed,

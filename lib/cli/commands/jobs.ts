@@ -9,7 +9,7 @@ import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { CAUSE_LABELS, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
-import { cursorAfter, readPage } from '../../client/job-arguments.js';
+import { cursorAfter, readPage, timeOfCursor } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
@@ -45,15 +45,15 @@ const JOB_LIST: List<JobInfo> = {
   cursorAfter,
   show: ({ rows, cursor, partial }) => ({
     json: { jobs: rows, cursor, partial },
-    lines: rows.length > 0 ? jobTable(rows) : ['No jobs found.'],
-    hints: [
-      ...(partial
-        ? [`The search stopped after ${MAX_SEARCH_MS / 1_000} s. There may be older jobs that also match.`]
-        : []),
-      ...nextPage(cursor),
-    ],
+    lines: rows.length > 0 ? jobTable(rows) : [partial ? 'No match so far.' : 'No jobs found.'],
+    hints: [...(partial ? [stoppedHint(timeOfCursor(cursor))] : []), ...nextPage(cursor)],
   }),
 };
+
+function stoppedHint(reached: Date | undefined): string {
+  const where = reached ? `, at the jobs that were enqueued at ${reached.toISOString()}` : '';
+  return `The search stopped after ${MAX_SEARCH_MS / 1_000} s${where}. There may be older jobs that match.`;
+}
 
 async function listJobs({
   flags,
@@ -247,11 +247,16 @@ export function deadLetterLine({ total, estimated }: { total: number; estimated:
 
 /**
  * Returns a "did you mean" hint for each lane in the filter that looks misspelled. An unknown lane is not an error,
- * because a lane that is no longer used may still have finished jobs.
+ * because a lane that is no longer used may still have finished jobs. Never rejects, because a hint must not fail a command.
  */
 export async function laneHints(app: App, { lane }: JobFilter): Promise<string[]> {
   if (lane === undefined) return [];
-  const known = (await app.get(RatchetBuckets).lanes()).map(({ name }) => name);
+  const known = (
+    await app
+      .get(RatchetBuckets)
+      .lanes()
+      .catch(() => [])
+  ).map(({ name }) => name);
   return [lane].flat().flatMap((name) => {
     const near = known.includes(name) ? undefined : nearest(name, known);
     return near

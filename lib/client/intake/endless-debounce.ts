@@ -1,6 +1,7 @@
 /** Warns when steady calls keep a debounced job from ever running. `Intake` calls this file after a commit. */
 import { roundedDuration } from '../../store/findings/words.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import { idTime } from '../../support/input/values.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 const MIN_WAIT_MS = 3_600_000;
@@ -14,15 +15,11 @@ export function warnOfEndlessDebounce(
   jobs.forEach(({ id, name, debounce }, index) => {
     const result = inserted[index];
     if (!debounce || debounce.maxWaitMs !== undefined || !result || !('mergedDueInMs' in result)) return;
-    const waitedMs = timeOfId(id) - timeOfId(result.id);
+    // The age of a job is in its id, and needs no query.
+    const waitedMs = (idTime(id) ?? 0) - (idTime(result.id) ?? Infinity);
     if (waitedMs < Math.max(MIN_WAIT_MS, MIN_PERIODS * debounce.periodMs)) return;
     logger
       .named('RatchetDebounce')
       .warn('DEBOUNCE_ENDLESS', { jobName: name, id: result.id, waited: roundedDuration(waitedMs) });
   });
-}
-
-/** A UUID of version 7 starts with its time in milliseconds, so the age of a job needs no query. */
-function timeOfId(id: string): number {
-  return Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16);
 }

@@ -140,6 +140,14 @@ export function isUuid(id: unknown): id is string {
   return typeof id === 'string' && UUID.test(id);
 }
 
+/**
+ * Returns the time in a UUIDv7, in milliseconds since 1970 by the clock of the node that created the id. Returns
+ * `undefined` for any other kind of id.
+ */
+export function idTime(id: string): number | undefined {
+  return id[14] === '7' ? Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16) : undefined;
+}
+
 /** The maximum length of a node id, which the node table imposes. */
 export const NODE_ID_LENGTH = 64;
 

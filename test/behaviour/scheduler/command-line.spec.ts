@@ -61,6 +61,22 @@ async function boot(options: Options = {}, definition: JobDefinition = Report) {
   return { app, scheduler, jobOf, resultOf };
 }
 
+describe('the command discard', () => {
+  // The command line needs the URL of a database.
+  if (TEST_STORE === 'memory') return;
+
+  it.each(['pending', 'canceled'])(
+    'warns that --tag may miss a %s job that no node has seen',
+    async (status) => {
+      const { scheduler } = await apps.boot({}, { worker: false });
+      const { id } = await scheduler.enqueueNamed('import');
+      if (status === 'canceled') await scheduler.cancel(id);
+      expect((await done('discard --tag user:7 --yes')).err).toContain(`such as ${id}`);
+      expect((await done('discard --tag user:7 --name export --yes')).err).toBe('');
+    },
+  );
+});
+
 describe('the command enqueue', () => {
   it.each([
     ['enqueue', 'Specify the name'],

@@ -3,7 +3,7 @@
  * run on the app's connections. The queries return JSON strings, so that the app's own `pg` type parsers cannot change
  * the values.
  */
-import { isUuid } from '../../../support/input/values.js';
+import { idTime, isUuid } from '../../../support/input/values.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -41,14 +41,6 @@ export async function findById<T>(
   const bound = notEndedBefore(id, offsetMs);
   const answer = await lookUp(bound);
   return bound === EVER || found(answer) ? answer : lookUp(EVER);
-}
-
-/**
- * Returns the time in a UUIDv7, in milliseconds since 1970 by the clock of the node that created the id. Returns
- * `undefined` for any other kind of id.
- */
-function idTime(id: string): number | undefined {
-  return id[14] === '7' ? Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16) : undefined;
 }
 
 function notEndedBefore(id: string, offsetMs: number): string {
