@@ -11,6 +11,7 @@ import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { Action } from '../admin/operator/action.js';
 import { readFilterText } from '../admin/operator/filter-text.js';
 import { Operator } from '../admin/operator/operator.js';
+import { timeOfCursor } from '../client/job-arguments.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
@@ -131,12 +132,13 @@ function readsOf({
       operator.limit(name, { key, tenant, limit: limitOf(limit) }),
     ),
     'dead-letter': routeWithParams([], () => operator.deadLetter()),
-    jobs: (query: URLSearchParams) => {
+    jobs: async (query: URLSearchParams) => {
       const { limit, cursor, ...filter } = listsOf(query);
-      return operator.jobsWithPreviews(readFilterText(filter), {
+      const page = await operator.jobsWithPreviews(readFilterText(filter), {
         limit: limitOf(limit?.join()),
         cursor: cursor?.join(),
       });
+      return { ...page, searchedBackTo: page.partial ? timeOfCursor(page.cursor) : undefined };
     },
     count: (query: URLSearchParams) => statistics.count(readFilterText(listsOf(query))),
     'status-counts': (query: URLSearchParams) => statusCounts.of(listsOf(query)),

@@ -1,43 +1,36 @@
 /**
  * Continues a search of the Jobs view that has found nothing yet. One request scans only a few thousand jobs, so this
- * component keeps requesting older jobs. It pauses after a few seconds to limit the load on the database.
+ * component keeps requesting older jobs, one page at a time. It stops when the user says so, or leaves the list.
  */
-import { useEffect, useRef, useState } from 'preact/hooks';
-import { type Fault, get } from '../api.js';
+import { useLayoutEffect, useState } from 'preact/hooks';
+import { type Answer, type Fault, get } from '../api.js';
 import { Empty } from '../parts/layout.js';
+import { Time } from '../parts/values.js';
 import { linkTo, type Query } from '../route.js';
 
-const SEARCH_DURATION_MS = 5_000;
-
-/**
- * @param from - The cursor from the last search request, which found nothing. It is `undefined` if all jobs have been
- * scanned.
- */
-export function ContinueSearch({ filter, from }: { filter: Query; from: string | undefined }) {
-  const cursor = useRef(from);
+/** @param from - The answer to the first search request, which found nothing. */
+export function ContinueSearch({ filter, from }: { filter: Query; from: Answer<'jobs'> }) {
+  const [{ cursor, searchedBackTo }, setLastPage] = useState(from);
   const [halt, setHalt] = useState<string>();
-  useEffect(() => {
+  // An ordinary effect would wait for the next frame after each page.
+  useLayoutEffect(() => {
+    if (halt || !cursor) return undefined;
     let isGone = false;
-    const search = async (untilMs: number): Promise<void> => {
-      while (cursor.current && performance.now() < untilMs) {
-        const query = { ...filter, cursor: cursor.current };
-        const page = await get('jobs', query);
+    const query = { ...filter, cursor };
+    get('jobs', query).then(
+      (page) => {
         if (isGone) return;
-        if (page.jobs.length > 0) return location.replace(linkTo('jobs', query));
-        cursor.current = page.cursor;
-      }
-      setHalt('The search was paused to limit database load.');
-    };
-    if (!halt)
-      search(performance.now() + SEARCH_DURATION_MS).catch((fault: unknown) =>
-        setHalt((fault as Fault).message),
-      );
+        if (page.jobs.length > 0) location.replace(linkTo('jobs', query));
+        else setLastPage(page);
+      },
+      (fault: unknown) => isGone || setHalt((fault as Fault).message),
+    );
     return () => {
       isGone = true;
     };
-  }, [halt]);
+  }, [cursor, halt]);
 
-  if (!cursor.current)
+  if (!cursor)
     return (
       <Empty icon="list" title={filter['cursor'] ? 'No older matching jobs' : 'No matching jobs'}>
         Names, lanes, tags and keys must match exactly.
@@ -47,12 +40,19 @@ export function ContinueSearch({ filter, from }: { filter: Query; from: string |
     <>
       <Empty icon="clock" title="No match so far">
         {halt ?? 'Searching older jobs…'}
+        {searchedBackTo && (
+          <>
+            <br />
+            Searched back to <Time at={searchedBackTo} exact /> (<Time at={searchedBackTo} />
+            ).
+          </>
+        )}
       </Empty>
-      {halt && (
-        <footer class="row">
-          <button onClick={() => setHalt(undefined)}>Search older jobs</button>
-        </footer>
-      )}
+      <footer class="row">
+        <button onClick={() => setHalt(halt ? undefined : 'The search is stopped.')}>
+          {halt ? 'Search older jobs' : 'Stop searching'}
+        </button>
+      </footer>
     </>
   );
 }

@@ -153,7 +153,7 @@ function List({
   };
   if (page.jobs.length === 0) {
     return isFiltered ? (
-      <ContinueSearch filter={{ ...filter, cursor }} from={page.cursor} />
+      <ContinueSearch filter={{ ...filter, cursor }} from={page} />
     ) : (
       <Empty icon="list" title="No jobs yet">
         A job appears here as soon as it is enqueued.

@@ -29,10 +29,13 @@ export class StatusCounts {
     const key = JSON.stringify({ ...text, status: undefined });
     const counts: Partial<Record<JobStatus, JobCount>> = {};
     // The queries run one after the other, so that they use only one of the app's connections.
-    for (const status of [...LIVE_STATUSES, ...TERMINAL_STATUSES])
-      counts[status] = await this.#cache.get(status + key, () =>
-        this.statistics.count({ ...filter, status }),
-      );
+    for (const status of [...LIVE_STATUSES, ...TERMINAL_STATUSES]) {
+      // The history does not store limits, so a filter by limit matches none of its jobs, and `count` rejects it.
+      const isNone = filter.limit !== undefined && (status === 'succeeded' || status === 'canceled');
+      counts[status] = isNone
+        ? { count: 0, estimated: false }
+        : await this.#cache.get(status + key, () => this.statistics.count({ ...filter, status }));
+    }
     return counts as Record<JobStatus, JobCount>;
   }
 

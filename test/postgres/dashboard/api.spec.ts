@@ -152,6 +152,11 @@ describe('a dashboard on its own server', () => {
     expect(await counts()).toMatchObject({ pending: exactly(1), canceled: exactly(0) });
   });
 
+  it('counts each status under a filter by limit, which the history does not store', async () => {
+    const none = { count: 0, estimated: false };
+    expect((await api('status-counts?under=stripe')).json).toMatchObject({ waiting: none, succeeded: none });
+  });
+
   it('lists the names of jobs for which no node has a handler', async () => {
     await app.get(JobScheduler).enqueueNamed('retired');
     expect((await api('names')).json).toContain('retired');
