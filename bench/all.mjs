@@ -29,6 +29,7 @@ const PARTS = {
   instances: ['instances.mjs'],
   metrics: ['metrics.mjs'],
   dashboard: ['dashboard.mjs'],
+  operators: ['operators.mjs'],
   'dashboard-stall': ['dashboard-stall.mjs'],
 };
 
