@@ -20,6 +20,7 @@ const folder = resolve(positionals[0]);
 const PARTS = {
   peers: ['peers/start.mjs', '--json', join(folder, 'peers.json')],
   limits: ['limits.mjs', '--only', 'turn,busy', '--runs', '1', '--turns', '200'],
+  'old-snapshot': ['old-snapshot.mjs'],
   steps: ['steps.mjs'],
   chunks: ['chunks.mjs'],
   encryption: ['encryption.mjs'],

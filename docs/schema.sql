@@ -1120,6 +1120,32 @@ create table "ratchet".line_change (
 alter table "ratchet".line_change replica identity full;
 create index line_change_at on "ratchet".line_change (at);
 
+-- Where admissions find the live rows while an old snapshot keeps dead ones. The function place_cursors explains the
+-- rules. The table has one row. Without cursors, only no and renew_at are set.
+create table "ratchet".admission_cursor (
+  -- Rises with each update, so that the live version of the row is the last entry of the index.
+  no bigint not null,
+  -- From this time on, an admission may read the indexes from their start, and place or drop the cursors.
+  renew_at timestamptz not null,
+  -- The streams of the table line that have rows. due_times has the first due_at of each.
+  streams bigint[],
+  due_times timestamptz[],
+  -- The older rows of line_change are applied, except for those of open_transactions.
+  changes_from timestamptz,
+  -- For the id of each open transaction, a time before which it has written nothing.
+  open_transactions jsonb,
+  -- Together with new_holders, the ids of all running jobs with limits, and of some that have ended.
+  holders uuid[],
+  new_holders uuid[],
+  -- The ctids of the recent rows of limit_start that have a bucket.
+  unconfirmed_starts tid[],
+  constraint admission_cursor_pkey primary key (no)
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+
 -- The permits of a job whose claim has ended, but whose handler may still be running. The node deletes the row when the
 -- handler ends.
 create table "ratchet".kept_permit (
@@ -1546,10 +1572,13 @@ create type "ratchet".admission_state as (
   -- From lock_free_keys: the rows of "line" that may be claimed from. Null under the exclusive lock.
   locked_rows tid[],
   -- If set, searches of "line" start at this due time. That skips the index entries of the rows that claims have moved,
-  -- which PostgreSQL cannot discard while overlapping admissions may still see them. Null under the exclusive lock.
+  -- which PostgreSQL cannot discard while overlapping admissions may still see them. With cursors, it is infinity, and applies
+  -- to the streams that have no cursor.
   first_due_at timestamptz,
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
-  has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
+  has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz,
+  -- From read_cursors, with the snapshot in which they were read. "holders" is null if there are no cursors.
+  cursor_streams bigint[], cursor_times timestamptz[], changes_from timestamptz, holders uuid[], cursor_snapshot pg_snapshot
 );
 
 -- The buckets that share a limit with this bucket, can run different jobs, and are claiming.
@@ -1606,6 +1635,10 @@ declare
   more boolean := false;
   -- True if any search has left a permit to a rival.
   has_left boolean := false;
+  dead_before constant bigint := dead_entries_read();
+  has_cursors boolean;
+  moved_queues uuid[];
+  start_rows tid[];
 begin
   -- The call is made here, so that nodes of older releases also get claim numbers from the current generation of the database.
   a.claim_base := enter_generation(0);
@@ -1621,8 +1654,9 @@ begin
 
   -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
   select b.lane, case when b.status = 'active' and exists (select from lane l where l.name = b.lane and l.paused_at is not null)
-                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch)
-    into a.lane, bucket_status, a.features
+                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch),
+         (select c.holders from current_cursors() c) is not null
+    into a.lane, bucket_status, a.features, has_cursors
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
   perform confirm_starts(a, limits -> 'uncalled');
   if bucket_status is distinct from 'active' then return; end if;
@@ -1633,9 +1667,12 @@ begin
     return;
   end if;
   -- Read both tables in one snapshot, so that every change is visible either in "line_change" or in "line".
-  select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
-    from first_key_queues(a, 'all') l;
-  if next_at is null or next_at > clock then return; end if;
+  -- With cursors, this check is left out, because another admission could move the cursors before the tables are read.
+  if not has_cursors then
+    select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
+      from first_key_queues(a, 'all') l;
+    if next_at is null or next_at > clock then return; end if;
+  end if;
 
   a.pending_at := pending_at;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
@@ -1657,9 +1694,12 @@ begin
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
   else
+    -- A check that has met many dead entries is the first sign of an old snapshot.
+    a := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
     shortcut := claim_only_job(a);
     if shortcut.jobs is not null then
       jobs := shortcut.jobs;
+      if a.holders is not null then perform save_cursors(a, jobs, null, null); end if;
       clock := shortcut.clock;
       next_at := clock;
       return;
@@ -1685,7 +1725,9 @@ begin
     jobs := search.jobs;
     large_payloads := search.large_payloads;
     cut_off := search.cut_off;
+    start_rows := search.start_rows;
     counted := search.counted;
+    moved_queues := moved_queues || search.moved_queues;
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
@@ -1703,12 +1745,14 @@ begin
     end if;
   end loop;
 
-  -- Only a few expired starts are deleted at a time, because other admissions wait for the lock.
-  if counted then
+  -- Only a few expired starts are deleted at a time, because other admissions wait for the lock. With cursors, the search begins
+  -- with the starts that have expired since the last admission, and reads the older ones only after a renewal.
+  if counted or a.holders is not null then
     delete from limit_start s where s.ctid = any (array(
-      select o.ctid from limit_start o where o.keep_until < least(clock, clock_timestamp()) order by o.keep_until limit 2 * want + 100
-             for update skip locked));
+      select o.ctid from limit_start o where o.keep_until >= coalesce(a.changes_from, '-infinity') and o.keep_until < least(clock, now())
+       order by o.keep_until limit case when a.changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
   end if;
+  if a.holders is not null then a := save_cursors(a, jobs, moved_queues, start_rows); end if;
   if a.has_rivals or a.reported_slots = 0 or a.offered_at is not null then
     a := update_contender(a, jobs, more, has_left);
     pending_at := a.pending_at;
@@ -1831,7 +1875,8 @@ declare
   limit_changed boolean;
 begin
   with noted as (
-    delete from line_change c where c.ctid = any (array(select o.ctid from line_change o order by o.at limit 50000))
+    delete from line_change c where c.ctid = any (array(
+      select o.ctid from line_change o where o.at >= coalesce(a.changes_from, '-infinity') order by o.at limit 50000))
     returning c.line
   )
   select array_agg(distinct n.line) filter (where n.line is not null), bool_or(n.line is null), count(*) = 50000
@@ -1843,6 +1888,7 @@ begin
     lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > a.clock));
   end if;
   if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
+  if cardinality(lines) > 0 and a.holders is not null then a := move_cursors(a, lines); end if;
 end
 $ratchet$;
 
@@ -1936,6 +1982,7 @@ begin
     into r.clock, r.is_fair_round, r.more_changes, r.lane, r.priorities, r.handlers, r.versions, r.features, r.boost_ms,
          r.limits, r.knows_hashed_keys, r.breakers,
          r.streams, r.want, r.free, r.suspect, r.alone, r.has_rivals, r.has_open_breakers, r.spent_rates;
+  select a.cursor_streams, a.cursor_times, a.first_due_at, a.holders into r.cursor_streams, r.cursor_times, r.first_due_at, r.holders;
   select min(l.due_at) into first_due_at from first_key_queues(r, 'all') l;
   if first_due_at is null then return null; end if;
   if first_due_at <= r.clock then r := find_free_permits(read_limits(r)); end if;
@@ -2046,9 +2093,9 @@ begin
             (select j.ctid as place, j.* from job j
               where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns) and (j.id = f.head or a.among is not null)
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
-                -- head_row points to that job, unless the queue has changed.
+                -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
                 and j.ctid = case
-                      when a.among is null and not a.more_changes
+                      when a.among is null and not a.more_changes and a.holders is null
                        and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                       then f.head_row
                       else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
@@ -2176,11 +2223,11 @@ $ratchet$;
 
 -- One search for jobs under any limits: claims what choose_in_fair_order has chosen and locked, and counts the starts
 -- against the rates. "more" is true if another admission may find jobs at once. left_permits, left_rates and left_trials
--- list what the search has left to rivals.
+-- list what the search has left to rivals. moved_queues and start_rows list what the search has written in "line" and "limit_start".
 create or replace function "ratchet".claim_in_fair_order(
   a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
   out cut_off boolean, out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb,
-  out left_rates jsonb, out left_trials text[]
+  out left_rates jsonb, out left_trials text[], out moved_queues uuid[], out start_rows tid[]
 )
 returns record language plpgsql as $ratchet$
 declare
@@ -2192,7 +2239,8 @@ begin
   left_permits := choice.left_permits;
   left_rates := choice.left_rates;
   left_trials := choice.left_trials;
-  has_moved_queues := choice.lines is not null;
+  moved_queues := choice.lines;
+  has_moved_queues := moved_queues is not null;
 
   if choice.places is not null then
     with claimed as (
@@ -2212,11 +2260,11 @@ begin
                      + interval '5 seconds', a.bucket_id
         from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where a.has_rates) c group by turn) t
        where permit_rate(a, t.turn) is not null
-      returning 1
+      returning ctid as start_row
     )
     select array_agg(c.job), jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) filter (where c.is_large),
-           exists (select from started)
-      into jobs, large_payloads, counted from claimed c;
+           exists (select from started), array(select s.start_row from started s)
+      into jobs, large_payloads, counted, start_rows from claimed c;
   end if;
 
   if choice.winning_buckets <> '{}' then update contender c set offered_at = a.clock where c.bucket = any (choice.winning_buckets); end if;
@@ -2281,7 +2329,7 @@ begin
            where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns)
              and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
              and (j.id = f.head or a.among is not null) and j.ctid = case
-                   when a.among is null and not a.more_changes
+                   when a.among is null and not a.more_changes and a.holders is null
                     and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                    then f.head_row
                    else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
@@ -2347,7 +2395,8 @@ declare
   lines uuid[];
 begin
   if a.free = 0 or a.among is not null or a.breakers is not null then return; end if;
-  select array_agg(c.ctid), array_agg(c.line) into change_rows, lines from (select c.ctid, c.line from line_change c order by c.at limit 2) c;
+  select array_agg(c.ctid), array_agg(c.line) into change_rows, lines
+    from (select c.ctid, c.line from line_change c where c.at >= coalesce(a.changes_from, '-infinity') order by c.at limit 2) c;
   a.clock := clock_timestamp() + a.offset_ms * interval '1 millisecond';
   clock := a.clock;
   if cardinality(lines) is distinct from 1 or a.pending_at <= a.clock then return; end if;
@@ -2382,7 +2431,10 @@ returns void language plpgsql as $ratchet$
 declare
   -- The rows of limit_start that count the uncalled jobs, each as the text of its key and time.
   uncalled_starts text[] := '{}';
+  start_rows constant tid[] := coalesce((select c.unconfirmed_starts from current_cursors() c),
+                                        array(select u.ctid from limit_start u where u.bucket = a.bucket_id));
 begin
+  if start_rows = '{}' then return; end if;
   if uncalled is not null then
     -- A job that was canceled can still be called, but no longer shows its start. Its entry is null, so nothing is confirmed.
     uncalled_starts := array(
@@ -2395,8 +2447,9 @@ begin
      set bucket = null, at = least(a.clock, s.at + interval '5 seconds'),
          keep_until = s.keep_until - interval '5 seconds' + least(a.clock - s.at, interval '5 seconds')
    where s.ctid = any (array(
-     select u.ctid from limit_start u where u.bucket = a.bucket_id and (u.turn, u.at)::text <> all (uncalled_starts)
-            for update skip locked));
+     select u.ctid from limit_start u
+      where u.ctid = any (start_rows) and u.bucket is not distinct from a.bucket_id and (u.turn, u.at)::text <> all (uncalled_starts)
+        for update skip locked));
 end
 $ratchet$;
 
@@ -2423,8 +2476,29 @@ begin
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
          coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
     into a.running, a.full_permits
-    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (select h.turn collate "C" from held_permits(a) h) h group by 1 offset 0) t;
+    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (select h.turn collate "C" from held_permits(a.holders, a.clock) h) h group by 1 offset 0) t;
 end
+$ratchet$;
+
+-- The cursors of admissions, as they apply in the snapshot of the statement. See place_cursors. Without cursors, there is either
+-- no row, or a row in which only "no" and may_renew are set. This function names its schema, because the store also calls it.
+create or replace function "ratchet".current_cursors()
+returns table(no bigint, may_renew boolean, streams bigint[], due_times timestamptz[], changes_from timestamptz, holders uuid[], unconfirmed_starts tid[]) language sql stable as $ratchet$
+  select c.no, clock_timestamp() not between coalesce(c.changes_from, '-infinity') and c.renew_at, c.streams, c.due_times,
+         least(c.changes_from, (select min(t.value::timestamptz) from jsonb_each_text(c.open_transactions) t
+                                 where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
+         c.holders || c.new_holders, c.unconfirmed_starts
+    from (select * from "ratchet".admission_cursor c order by c.no desc limit 1) c
+$ratchet$;
+
+-- A counter of the index entries that this session has read in vain, because their rows are dead. Only a difference within one
+-- transaction has a meaning. PostgreSQL reads such an entry only once, unless a snapshot may still need its row.
+-- The result is null if an index is missing.
+create or replace function "ratchet".dead_entries_read()
+returns bigint language sql stable as $ratchet$
+  select pg_stat_get_xact_tuples_returned(to_regclass('line_due')) - pg_stat_get_xact_tuples_fetched(to_regclass('line_due'))
+       + pg_stat_get_xact_tuples_returned(to_regclass('line_change_at')) - pg_stat_get_xact_tuples_fetched(to_regclass('line_change_at'))
+       + pg_stat_get_xact_tuples_returned(to_regclass('job_turns')) - pg_stat_get_xact_tuples_fetched(to_regclass('job_turns'))
 $ratchet$;
 
 -- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
@@ -2713,6 +2787,23 @@ begin
 end
 $ratchet$;
 
+-- The first key queue of each stream that has one. The arguments are those columns of the cursors, or null without cursors.
+-- This function names its schema, because the store also calls it.
+create or replace function "ratchet".first_queue_of_each_stream(streams bigint[], due_times timestamptz[])
+returns table(stream bigint, due_at timestamptz, name text, lane text, priority smallint) language sql stable as $ratchet$
+  with recursive firsts as (
+    (select l.stream, l.due_at, l.name, l.lane, l.priority from "ratchet".line l where streams is null order by l.stream, l.due_at limit 1)
+    union all
+    select l.* from firsts f cross join lateral (
+      select l.stream, l.due_at, l.name, l.lane, l.priority from "ratchet".line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
+  )
+  select * from firsts
+  union all
+  select l.* from unnest(streams, due_times) as c (stream, due_at) cross join lateral (
+    select l.stream, l.due_at, l.name, l.lane, l.priority from "ratchet".line l
+     where l.stream = c.stream and l.due_at >= c.due_at order by l.stream, l.due_at limit 1) l
+$ratchet$;
+
 -- True if the handler can run the job. A job with steps has 2100000000 added to its version, or 2050000000 if the keys of
 -- its steps are hashed. For a node that does not know hashed keys, such a job counts as too new.
 create or replace function "ratchet".fits_version(
@@ -2745,11 +2836,12 @@ create or replace function "ratchet".has_migration_21("ratchet".job)
 returns boolean language sql immutable return true;
 
 -- True if every stream with due jobs starts with an ordered key that needs no other permit. Null if no job is due.
--- False if the bucket has rivals, or if a limit is on hold or has just changed.
+-- False if there are cursors, if the bucket has rivals, or if a limit is on hold or has just changed.
 create or replace function "ratchet".has_only_ordered_keys(a "ratchet".admission_state)
 returns boolean language plpgsql as $ratchet$
 begin
-  return not a.has_key_numbers and not exists (select from limit_hold h where h.until > a.clock)
+  return (select c.holders from current_cursors() c) is null
+     and not a.has_key_numbers and not exists (select from limit_hold h where h.until > a.clock)
      and (select true from active_rivals(a) limit 1) is null
      and (select bool_and(l.ordered and cardinality(l.turns) = 1 and l.resumed_after is null and right(l.turns[1], 1) <> E'\t'
                           and split_part(l.turns[1], E'\t', 1) = any (a.strict_limits) and permit_rate(a, l.turns[1]) is null
@@ -2772,14 +2864,14 @@ end
 $ratchet$;
 
 -- The permits of running jobs, and of handlers that still run after a cancel or timeout. One statement reads both,
--- because a permit can move from "job" to "kept_permit" at any time.
-create or replace function "ratchet".held_permits(a "ratchet".admission_state)
+-- because a permit can move from "job" to "kept_permit" at any time. "holders" is the argument of permit_holders.
+create or replace function "ratchet".held_permits(holders uuid[], clock timestamptz)
 returns table(turn text) language sql stable as $ratchet$
-  (select unnest(j.turns) from job j where j.status = 1 and j.line is not null order by j.bucket)
+  select unnest(j.turns) from permit_holders(holders) j
   union all
   select unnest(k.turns) from (
     select k.* from kept_permit k
-     where k.until > a.clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+     where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
      order by k.job_id) k
 $ratchet$;
 
@@ -3213,7 +3305,9 @@ create or replace function "ratchet".is_handler_queue(
   a "ratchet".admission_state, l "ratchet".line, job_name text, handler_version integer, stream_no integer
 )
 returns boolean language sql stable as $ratchet$
-  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no) and l.due_at >= coalesce(a.first_due_at, '-infinity')
+  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no)
+     and l.due_at >= coalesce(a.cursor_times[array_position(a.cursor_streams, hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no))],
+                              a.first_due_at, '-infinity')
      and l.name = job_name and l.lane = a.lane and l.priority = stream_no % 5 and fits_version(a, l.version, handler_version)
      and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(a.features, l.turns))
 $ratchet$;
@@ -3371,7 +3465,7 @@ begin
     if line_rows is null then return; end if;
 
     -- Another admission may have started a job of these keys just before their rows were locked.
-    held := array(select * from held_permits(a));
+    held := array(select * from held_permits(null, a.clock));
     line_rows := array(select k.line_row from unnest(line_rows, permits) as k (line_row, permit)
                         where k.line_row is not null and k.permit not in (select unnest(held)));
     -- A second search costs as much as the first. So if only a few keys were busy, the next admission fills their slots.
@@ -3568,6 +3662,19 @@ begin
 end
 $ratchet$;
 
+-- Moves the cursor of each stream to its first key queue, after the rows of "lines" were written. An empty stream gets no cursor.
+create or replace function "ratchet".move_cursors(inout a "ratchet".admission_state, lines uuid[])
+returns "ratchet".admission_state language plpgsql as $ratchet$
+begin
+  select array_agg(c.stream), array_agg(c.due_at) into a.cursor_streams, a.cursor_times from (
+    select c.stream, min(c.due_at) as due_at from (
+      select * from unnest(a.cursor_streams, a.cursor_times) union all select l.stream, l.due_at from line l where l.id = any (lines)
+    ) c (stream, due_at) group by c.stream) c;
+  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}') into a.cursor_streams, a.cursor_times
+    from first_queue_of_each_stream(coalesce(a.cursor_streams, '{}'), a.cursor_times) l;
+end
+$ratchet$;
+
 -- Returns the milliseconds until the bucket should call "admit": 0 for now, and null if none of its jobs waits for a
 -- limit. "free" is the number of free slots.
 --
@@ -3582,7 +3689,7 @@ create or replace function "ratchet".next_admission_in(
 returns float8 language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
 declare
   clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
-  last_stream bigint := -9223372036854775808;
+  cursors record;
   queue record;
   own contender;
   limit_names text[];
@@ -3602,15 +3709,14 @@ declare
   free_at timestamptz;
   next_at timestamptz;
 begin
-  perform from line_change c order by c.at limit 1;
-  if found then return 0; end if;
+  select c.streams, c.due_times, c.holders, c.may_renew and c.holders is not null as needs_renewal,
+         (select true from line_change o where o.at >= coalesce(c.changes_from, '-infinity') order by o.at limit 1) as has_changes
+    into cursors from (select) one left join current_cursors() c on true;
+  if cursors.has_changes or cursors.needs_renewal then return 0; end if;
 
   -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
   <<streams>>
-  loop
-    select l.stream, l.name, l.lane, l.priority, l.due_at into queue from line l where l.stream > last_stream order by l.stream, l.due_at limit 1;
-    exit when not found;
-    last_stream := queue.stream;
+  for queue in select * from first_queue_of_each_stream(cursors.streams, cursors.due_times) loop
     continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
     -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
     next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);
@@ -3651,13 +3757,7 @@ begin
       if (most is not null or override.has_key_numbers) and limit_name <> all (counted_limits) then
         counted_limits := counted_limits || limit_name;
         select full_turns || coalesce(jsonb_object_agg(t.turn, true), '{}') into full_turns
-          from (select turn from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-              select k.* from kept_permit k
-               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-               order by k.job_id) k) p
+          from (select turn from (select h.turn collate "C" from held_permits(cursors.holders, clock) h) p
            where starts_with(turn, shared_turn) group by turn
                 having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
       end if;
@@ -3689,7 +3789,7 @@ begin
 
     loop
       select l.due_at, l.turns[1] into free_at, first_turn from line l
-       where l.stream = last_stream
+       where l.stream = queue.stream and l.due_at >= queue.due_at
          and case when l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
                   then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)]
          and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
@@ -3700,14 +3800,7 @@ begin
       exit when (free_at <= clock and limit_name collate "C" like '%#debounce' and limit_name <> all (counted_limits)) is not true;
       counted_limits := counted_limits || limit_name;
       select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
-        from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-              select k.* from kept_permit k
-               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-               order by k.job_id) k) p
-           where starts_with(turn, limit_name || E'\t');
+        from held_permits(cursors.holders, clock) where starts_with(turn, limit_name || E'\t');
     end loop;
     if free_at <= clock then return 0; end if;
     next_at := least(next_at, free_at);
@@ -3748,6 +3841,14 @@ returns integer language sql stable as $ratchet$
                   case when split_part(permit, E'\t', 1) collate "C" like '%#debounce' then 1 end)
 $ratchet$;
 
+-- The running jobs that have limits. With cursors, "ids" lists all of them, and also jobs that no longer run.
+create or replace function "ratchet".permit_holders(ids uuid[])
+returns table(id uuid, turns text[]) language sql stable as $ratchet$
+  (select j.id, j.turns from job j where ids is null and j.status = 1 and j.line is not null order by j.bucket)
+  union all
+  select j.id, j.turns from job j where j.id = any (ids) and j.status is not distinct from 1
+$ratchet$;
+
 -- How many starts the rate of a permit allows in one window, or null if there is no rate.
 create or replace function "ratchet".permit_rate(
   a "ratchet".admission_state, permit text, limit_no integer default null::integer
@@ -3762,6 +3863,41 @@ create or replace function "ratchet".permit_window_ms(a "ratchet".admission_stat
 returns float8 language sql stable as $ratchet$
   select coalesce(case when a.has_key_numbers then (key_numbers(permit)).rate_ms end,
                   a.windows_ms[array_position(a.limit_names, split_part(permit, E'\t', 1))])
+$ratchet$;
+
+-- Reads the indexes of admissions from their start, and stores cursors if they have many dead entries that PostgreSQL must keep.
+-- Otherwise the function drops the cursors. It needs the exclusive lock.
+--
+-- While an old snapshot is open, such as that of pg_dump, every job leaves entries in these indexes, and each admission would read
+-- all of them again. The cursors say where the live rows are. They hide no row, because of these rules:
+-- 1. Only admissions write "line", start jobs with limits, and insert into "limit_start". While there are cursors, each admission
+--    has the exclusive lock, and records those writes in save_cursors.
+-- 2. Any transaction can insert into "line_change", and commit much later. So save_cursors also records the open transactions.
+--    When one of them has ended, the changes are read again from the time at which it began to write.
+-- 3. A reader without the lock reads the cursors and the tables in one snapshot.
+-- The cursors are renewed here from time to time. That notices the end of the old snapshot, and repairs a jump of the clock.
+create or replace function "ratchet".place_cursors()
+returns void language plpgsql as $ratchet$
+declare
+  min_dead_entries constant integer := 1000;
+  began_at constant timestamptz := clock_timestamp();
+  dead_before constant bigint := dead_entries_read();
+  placed admission_cursor;
+begin
+  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
+         array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
+    into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
+    from first_queue_of_each_stream(null, null) l;
+  perform from line_change c order by c.at limit 1;
+  if coalesce(dead_entries_read() - dead_before, 0) < min_dead_entries then placed := null; end if;
+
+  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no + 1, o.open_transactions
+    into placed.no, placed.open_transactions;
+  placed.no := coalesce(placed.no, 1);
+  -- The long pause keeps the renewals below about 1 % of the time.
+  placed.renew_at := clock_timestamp() + greatest(interval '1 second', 300 * (clock_timestamp() - began_at));
+  insert into admission_cursor select placed.*;
+end
 $ratchet$;
 
 -- Moves jobs with an orderKey into the key queues that queue_rule names. Such a job has its id as its first rate key
@@ -3890,6 +4026,19 @@ begin
 end
 $ratchet$;
 
+-- Reads the cursors. With "is_wanted", they are first placed or renewed if that is due. The function needs the exclusive lock.
+create or replace function "ratchet".read_cursors(inout a "ratchet".admission_state, is_wanted boolean)
+returns "ratchet".admission_state language plpgsql as $ratchet$
+begin
+  if is_wanted then
+    if (select c.may_renew from current_cursors() c) is not false then perform place_cursors(); end if;
+  end if;
+  select c.streams, c.due_times, c.changes_from, c.holders, pg_current_snapshot(), 'infinity'
+    into a.cursor_streams, a.cursor_times, a.changes_from, a.holders, a.cursor_snapshot, a.first_due_at
+    from current_cursors() c where c.holders is not null;
+end
+$ratchet$;
+
 -- Reads the numbers of the limits that the node declares, with the overrides that were made at run time.
 create or replace function "ratchet".read_limits(inout a "ratchet".admission_state)
 returns "ratchet".admission_state language plpgsql as $ratchet$
@@ -3991,6 +4140,38 @@ begin
   end if;
   raise exception 'the database has restarted or failed over, and this node must check for lost commits before it continues'
     using errcode = 'RTG01';
+end
+$ratchet$;
+
+-- Records in the cursors what an admission has written: the claimed jobs, the key queues "lines", and its rows of "limit_start".
+create or replace function "ratchet".save_cursors(
+  inout a "ratchet".admission_state, jobs "ratchet".job[], lines uuid[], start_rows tid[]
+)
+returns "ratchet".admission_state language plpgsql as $ratchet$
+declare
+  -- Each new version of the row also stays until the old snapshot ends. PostgreSQL does not copy a long list that is unchanged,
+  -- so "holders" is only rewritten when "new_holders" has reached this length.
+  max_new_holders constant integer := 50;
+begin
+  a := move_cursors(a, lines || array(select j.line from unnest(jobs) j));
+  update admission_cursor c
+     set no = c.no + 1, streams = a.cursor_streams, due_times = a.cursor_times,
+         holders = case when cardinality(c.new_holders) < max_new_holders then c.holders
+                        else array(select j.id from permit_holders(a.holders) j) end,
+         new_holders = case when cardinality(c.new_holders) < max_new_holders then c.new_holders else '{}' end
+                       || array(select j.id from unnest(jobs) j),
+         -- After 5 seconds, a confirmation changes nothing (see confirm_starts).
+         unconfirmed_starts = start_rows || array(select s.ctid from limit_start s where s.ctid = any (c.unconfirmed_starts)
+                                                     and (s.bucket is not null and s.at > a.clock - interval '5 seconds') is true),
+         -- A change from before this transaction began is either applied by now, or belongs to one of the open transactions.
+         changes_from = case when a.more_changes then a.changes_from else now() end,
+         -- A snapshot does not list the open transactions from its xmax on. Those with a higher id than ours began to write after now().
+         open_transactions = (
+           select jsonb_object_agg(t.id, coalesce(c.open_transactions -> t.id, to_jsonb(c.changes_from))) from (
+             select pg_snapshot_xip(a.cursor_snapshot)::text
+             union all
+             select generate_series(pg_snapshot_xmax(a.cursor_snapshot)::text::bigint, pg_current_xact_id()::text::bigint - 1)::text) t (id))
+   where c.no = (select o.no from current_cursors() o);
 end
 $ratchet$;
 

@@ -43,7 +43,7 @@ async function slowAdmissions(): Promise<void> {
   {
     flaw: 'counts no running job',
     rules: [RULES.concurrency, RULES.order],
-    harm: () => chaos.patch('held_permits', /j\.status = 1 and j\.line is not null/, 'false'),
+    harm: () => chaos.patch('permit_holders', /j\.status = 1 and j\.line is not null/, 'false'),
   },
   {
     flaw: 'counts the starts in only half of the rate window',

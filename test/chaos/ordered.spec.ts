@@ -97,7 +97,7 @@ for (const { version, commit } of RECENT_RELEASES)
 (long ? it.skip : it)(
   'negative control: the limits checker detects a parallel admission that ignores the permits in use',
   async () => {
-    await chaos.patch('lock_free_keys', /held_permits\(a\)/g, `unnest('{}'::text[])`);
+    await chaos.patch('lock_free_keys', /held_permits\(null, a\.clock\)/g, `unnest('{}'::text[])`);
     const rules = [RULES.concurrency, RULES.order];
     expect(await new LimitsMix(chaos, MIX).runUntilBroken(rules, 60_000)).toEqual(rules);
   },

@@ -165,8 +165,11 @@ it.each([
 ])('$title', async ({ jobs }) => {
   await enqueueListed('a1 a2');
   if (jobs.length > 0) {
-    await patchKeyLocking('held := array(select * from held_permits(a));', '');
-    await patchKeyLocking(`held text[] := '{}'`, 'held text[] := array(select * from held_permits(a))');
+    await patchKeyLocking('held := array(select * from held_permits(null, a.clock));', '');
+    await patchKeyLocking(
+      `held text[] := '{}'`,
+      'held text[] := array(select * from held_permits(null, a.clock))',
+    );
   }
   await patchKeyLocking('with shares', 'perform pg_advisory_xact_lock(1); with shares');
   await first.client.query('begin');

@@ -3,7 +3,9 @@
  * A run does not repeat exactly, and no rule with an upper bound of time applies.
  */
 import { describe, expect, it } from '@jest/globals';
-import { createTestStore, HAS_TRANSACTIONS, STORE_ENTRY } from '../../support/test-store.js';
+import { useAdmissionCursors } from '../../support/admission-cursors.js';
+import type { TestDatabase } from '../../support/database.js';
+import { createTestStore, HAS_TRANSACTIONS, STORE_ENTRY, type TestStore } from '../../support/test-store.js';
 import { runWorkload } from '../cluster/run-workload.js';
 import { report } from '../report.js';
 import { pathsOf, readSavedWorkloads, savedWorkloadsOf } from '../saved-workloads.js';
@@ -19,6 +21,13 @@ const HAS_FLOOD = STORE_ENTRY.name === 'PostgreSQL' && !process.env['RATCHET_SIM
 const SEEDS = [
   ...Array.from({ length: COUNT }, (_, index) => FIRST_SEED + index),
   ...(HAS_FLOOD ? FLOOD_SEEDS.slice(-1) : []),
+];
+/** On PostgreSQL, every third seed runs a second time, with the cursors that admissions use behind an old snapshot. */
+const RUNS = [
+  ...SEEDS.map((seed) => [seed, ''] as const),
+  ...SEEDS.filter(
+    (seed) => STORE_ENTRY.name === 'PostgreSQL' && seed % 3 === 0 && seed < FIRST_SEED + COUNT,
+  ).map((seed) => [seed, ', with cursors'] as const),
 ];
 /** A minute of the workload takes six seconds. */
 const SCALE = 0.1;
@@ -40,9 +49,10 @@ function shortWorkload(seed: number): Workload {
   return { ...workload, settings: { ...workload.settings, retention: undefined } };
 }
 
-async function runOnServer(workload: Workload): Promise<Verdict> {
+async function runOnServer(workload: Workload, hasCursors = false): Promise<Verdict> {
   const testStore = await createTestStore();
   try {
+    if (hasCursors) await useAdmissionCursors((testStore as TestStore & { database: TestDatabase }).database);
     const appData = HAS_TRANSACTIONS ? { appData: await testStore.appData({ connections: 30 }) } : {};
     const stage = {
       store: testStore.store,
@@ -58,10 +68,10 @@ async function runOnServer(workload: Workload): Promise<Verdict> {
 }
 
 describe(`a cluster on ${STORE_ENTRY.name}`, () => {
-  it.each(SEEDS)(
-    'keeps every rule with the workload of seed %i',
-    async (seed) => {
-      const verdict = await runOnServer(shortWorkload(seed));
+  it.each(RUNS)(
+    'keeps every rule with the workload of seed %i%s',
+    async (seed, variant) => {
+      const verdict = await runOnServer(shortWorkload(seed), variant !== '');
       const repeat = `Try the seed again: RATCHET_SIMULATION_FROM=${seed} RATCHET_SIMULATION_COUNT=1, with this file and store.`;
       if (verdict.findings.length > 0) throw new Error(`${report(verdict)}\n${repeat}`);
       expect(verdict.history.jobs.size).toBeGreaterThan(0);

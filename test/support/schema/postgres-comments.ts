@@ -266,6 +266,21 @@ export const SECTIONS: Sections = {
         'The key queues whose first job may have changed. Enqueues and triggers insert here instead of updating the table line, so an open transaction blocks nothing. Admissions consume the rows.',
       parts: { line: 'Null if a limit has changed.' },
     },
+    admission_cursor: {
+      about:
+        'Where admissions find the live rows while an old snapshot keeps dead ones. The function place_cursors explains the rules. The table has one row. Without cursors, only no and renew_at are set.',
+      parts: {
+        no: 'Rises with each update, so that the live version of the row is the last entry of the index.',
+        renew_at:
+          'From this time on, an admission may read the indexes from their start, and place or drop the cursors.',
+        streams: 'The streams of the table line that have rows. due_times has the first due_at of each.',
+        changes_from: 'The older rows of line_change are applied, except for those of open_transactions.',
+        open_transactions: 'For the id of each open transaction, a time before which it has written nothing.',
+        holders:
+          'Together with new_holders, the ids of all running jobs with limits, and of some that have ended.',
+        unconfirmed_starts: 'The ctids of the recent rows of limit_start that have a bucket.',
+      },
+    },
     kept_permit: {
       about:
         'The permits of a job whose claim has ended, but whose handler may still be running. The node deletes the row when the handler ends.',

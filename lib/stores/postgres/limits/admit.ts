@@ -19,6 +19,7 @@
  * 6. A job that continues after a wait starts before the other waiting jobs of its priority, but never starves them. If
  *    its limit is not ordered, the job is put into a separate queue for this purpose.
  * 7. The numbers of one key are a row of `limit_key`, which is read by primary key, and only if the limit has such rows.
+ * 8. Behind an old snapshot, admissions share cursors that skip the dead index entries (`place_cursors`).
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';

@@ -17,19 +17,15 @@ import { orderedLine, permitText } from './stored-permits.js';
 export const selectHasWaitingJobs: MakeStatement = (schema) => ({
   name: 'ratchet-has-waiting-jobs',
   text: `
-with recursive streams as (
-  select min(l.stream) as stream from ${schema}.line l
-  union all
-  select (select min(l.stream) from ${schema}.line l where l.stream > s.stream) from streams s where s.stream is not null
-)
+with cursors as materialized (select c.streams, c.due_times, c.changes_from from (select) one left join ${schema}.current_cursors() c on true)
 select count(*) = ${MAX_WAITING_READ} or bool_or(q.turns && $2::text[]) is true as found from (
   select l.turns from ${schema}.line l where l.id = any ($3::uuid[])
   union all
-  select l.turns from streams s cross join lateral (
-    select l.turns from ${schema}.line l where l.stream = s.stream and l.due_at <= ${askedAt('$1')} order by l.stream, l.due_at) l
+  select l.turns from cursors c, ${schema}.first_queue_of_each_stream(c.streams, c.due_times) s, lateral (
+    select l.turns from ${schema}.line l where l.stream = s.stream and l.due_at between s.due_at and ${askedAt('$1')} order by l.stream, l.due_at) l
   union all
   (select (select j.turns from ${schema}.job j where j.line = c.line and ${standsInLine('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
-     from ${schema}.line_change c order by c.at)
+     from ${schema}.line_change c where c.at >= (select coalesce(changes_from, '-infinity') from cursors) order by c.at)
   limit ${MAX_WAITING_READ}) q`,
 });
 

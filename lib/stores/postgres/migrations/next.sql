@@ -45,9 +45,31 @@ update "ratchet".job j set begun_at = m.begun_at, executions = j.executions + 1
  where j.id = any (array[s.id]) and j.claim_seq = s.seq and j.bucket = m.bucket and j.status = 1 and j.begun_at is null;
 
 drop function if exists "ratchet".would_admit("ratchet".contender, integer, timestamptz, boolean, boolean);
--- These functions get one more result, which "create or replace" cannot add.
+drop function if exists "ratchet".held_permits("ratchet".admission_state);
+-- These functions get more results, which "create or replace" cannot add.
 drop function if exists "ratchet".claim_in_fair_order("ratchet".admission_state);
 drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state, jsonb, uuid[], jsonb, smallint);
+
+alter type "ratchet".admission_state add attribute cursor_streams bigint[], add attribute cursor_times timestamptz[],
+  add attribute changes_from timestamptz, add attribute holders uuid[], add attribute cursor_snapshot pg_snapshot;
+
+create table "ratchet".admission_cursor (
+  no bigint primary key, renew_at timestamptz not null, streams bigint[], due_times timestamptz[], changes_from timestamptz,
+  open_transactions jsonb, holders uuid[], new_holders uuid[], unconfirmed_starts tid[]
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
+
+-- A role may do with the new table what it may do with "line".
+create function "ratchet".grant_cursors() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
+begin
+  execute (
+    select coalesce(string_agg(format('grant %s on admission_cursor to %s', a.privilege_type,
+                                      case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from pg_class l, aclexplode(coalesce(l.relacl, acldefault('r', l.relowner))) a
+     where l.oid = 'line'::regclass and pg_get_userbyid(a.grantee) <> current_user);
+end
+$ratchet$;
+select "ratchet".grant_cursors();
+drop function "ratchet".grant_cursors();
 
 -- <changed functions and views>
 
@@ -57,3 +79,5 @@ drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state,
 create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
 select "ratchet".pause_admissions();
 drop function "ratchet".pause_admissions();
+-- An admission that began before this migration would not record its claims in cursors. So no cursors are placed until it has ended.
+insert into "ratchet".admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from "ratchet".node limit 1;

@@ -6,7 +6,7 @@ import fc from 'fast-check';
 import { type Turn } from '../../../../lib/jobs/permits.js';
 import { type ClaimedJob } from '../../../../lib/store/queue/exchange.js';
 import { type DeclaredLimit } from '../../../../lib/store/limits/limit-store.js';
-import { itAgreesWithPostgres, MINUTE_MS, takeOne } from './both-stores.js';
+import { itAdmitsLikePostgres, MINUTE_MS, takeOne } from './both-stores.js';
 
 const step = fc.record({
   kind: fc.constantFrom('enqueue', 'enqueue', 'admit', 'admit', 'end', 'end', 'advance'),
@@ -35,7 +35,7 @@ const history = fc.record({
   steps: fc.array(step, { minLength: 30, maxLength: 40 }),
 });
 
-itAgreesWithPostgres(
+itAdmitsLikePostgres(
   'the admission rule takes the same jobs as PostgreSQL, and claims the same jobs ahead',
   history,
   async (play, { perKey, order, shared, hasOthers, priorityBoostMs, steps }) => {

@@ -15,6 +15,7 @@ import {
 import { type BucketRef, type NodeRegistration } from '../../../../lib/store/nodes/membership.js';
 import { type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../../../lib/store/store.js';
+import { useAdmissionCursors } from '../../../support/admission-cursors.js';
 import { createPostgresStore } from '../../../support/stores/postgres.js';
 import { createTestStore, type TestStore, withConnections } from '../../../support/test-store.js';
 
@@ -140,6 +141,15 @@ export function itAgreesWithPostgres<History>(
     RUNS * 5_000,
   );
 }
+
+/** Like `itAgreesWithPostgres`, but a second test plays the histories with the cursors that admissions use behind an old snapshot. */
+export const itAdmitsLikePostgres: typeof itAgreesWithPostgres = (title, histories, run, checkReach) => {
+  itAgreesWithPostgres(title, histories, run, checkReach);
+  itAgreesWithPostgres(`${title}, also with cursors`, histories, async (play, history) => {
+    if (play.client) await useAdmissionCursors(play.client);
+    await run(play, history);
+  });
+};
 
 /** Removes one of the items, whatever the index. */
 export function takeOne<T>(items: T[], index: number): T | undefined {

@@ -4,7 +4,7 @@
  */
 import { describe, expect } from '@jest/globals';
 import fc from 'fast-check';
-import { itAgreesWithPostgres, MINUTE_MS, type Play } from './both-stores.js';
+import { itAdmitsLikePostgres, MINUTE_MS, type Play } from './both-stores.js';
 import {
   type Admission,
   type Change,
@@ -113,7 +113,7 @@ async function playHistory(play: Play, { setup, rounds }: History): Promise<void
 }
 
 describe.each(SHARED_LIMITS)('when two buckets compete for %s', (_, policies) => {
-  itAgreesWithPostgres(
+  itAdmitsLikePostgres(
     'the admission rule takes the same jobs as PostgreSQL, and leaves the same permits to the rival',
     historiesOf(policies),
     playHistory,

@@ -41,9 +41,31 @@ update $schema$.job j set begun_at = m.begun_at, executions = j.executions + 1
  where j.id = any (array[s.id]) and j.claim_seq = s.seq and j.bucket = m.bucket and j.status = 1 and j.begun_at is null;
 
 drop function if exists $schema$.would_admit($schema$.contender, integer, timestamptz, boolean, boolean);
--- These functions get one more result, which "create or replace" cannot add.
+drop function if exists $schema$.held_permits($schema$.admission_state);
+-- These functions get more results, which "create or replace" cannot add.
 drop function if exists $schema$.claim_in_fair_order($schema$.admission_state);
 drop function if exists $schema$.rank_against_rivals($schema$.admission_state, jsonb, uuid[], jsonb, smallint);
+
+alter type $schema$.admission_state add attribute cursor_streams bigint[], add attribute cursor_times timestamptz[],
+  add attribute changes_from timestamptz, add attribute holders uuid[], add attribute cursor_snapshot pg_snapshot;
+
+create table $schema$.admission_cursor (
+  no bigint primary key, renew_at timestamptz not null, streams bigint[], due_times timestamptz[], changes_from timestamptz,
+  open_transactions jsonb, holders uuid[], new_holders uuid[], unconfirmed_starts tid[]
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
+
+-- A role may do with the new table what it may do with "line".
+create function $schema$.grant_cursors() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+begin
+  execute (
+    select coalesce(string_agg(format('grant %s on admission_cursor to %s', a.privilege_type,
+                                      case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from pg_class l, aclexplode(coalesce(l.relacl, acldefault('r', l.relowner))) a
+     where l.oid = 'line'::regclass and pg_get_userbyid(a.grantee) <> current_user);
+end
+$ratchet$;
+select $schema$.grant_cursors();
+drop function $schema$.grant_cursors();
 
 -- A function may call a function that comes later, and may rely on its caller's search path.
 set local check_function_bodies = off;
@@ -69,6 +91,10 @@ declare
   more boolean := false;
   -- True if any search has left a permit to a rival.
   has_left boolean := false;
+  dead_before constant bigint := dead_entries_read();
+  has_cursors boolean;
+  moved_queues uuid[];
+  start_rows tid[];
 begin
   -- The call is made here, so that nodes of older releases also get claim numbers from the current generation of the database.
   a.claim_base := enter_generation(0);
@@ -84,8 +110,9 @@ begin
 
   -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
   select b.lane, case when b.status = 'active' and exists (select from lane l where l.name = b.lane and l.paused_at is not null)
-                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch)
-    into a.lane, bucket_status, a.features
+                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch),
+         (select c.holders from current_cursors() c) is not null
+    into a.lane, bucket_status, a.features, has_cursors
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
   perform confirm_starts(a, limits -> 'uncalled');
   if bucket_status is distinct from 'active' then return; end if;
@@ -96,9 +123,12 @@ begin
     return;
   end if;
   -- Read both tables in one snapshot, so that every change is visible either in "line_change" or in "line".
-  select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
-    from first_key_queues(a, 'all') l;
-  if next_at is null or next_at > clock then return; end if;
+  -- With cursors, this check is left out, because another admission could move the cursors before the tables are read.
+  if not has_cursors then
+    select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
+      from first_key_queues(a, 'all') l;
+    if next_at is null or next_at > clock then return; end if;
+  end if;
 
   a.pending_at := pending_at;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
@@ -120,9 +150,12 @@ begin
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
   else
+    -- A check that has met many dead entries is the first sign of an old snapshot.
+    a := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
     shortcut := claim_only_job(a);
     if shortcut.jobs is not null then
       jobs := shortcut.jobs;
+      if a.holders is not null then perform save_cursors(a, jobs, null, null); end if;
       clock := shortcut.clock;
       next_at := clock;
       return;
@@ -148,7 +181,9 @@ begin
     jobs := search.jobs;
     large_payloads := search.large_payloads;
     cut_off := search.cut_off;
+    start_rows := search.start_rows;
     counted := search.counted;
+    moved_queues := moved_queues || search.moved_queues;
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
@@ -166,12 +201,14 @@ begin
     end if;
   end loop;
 
-  -- Only a few expired starts are deleted at a time, because other admissions wait for the lock.
-  if counted then
+  -- Only a few expired starts are deleted at a time, because other admissions wait for the lock. With cursors, the search begins
+  -- with the starts that have expired since the last admission, and reads the older ones only after a renewal.
+  if counted or a.holders is not null then
     delete from limit_start s where s.ctid = any (array(
-      select o.ctid from limit_start o where o.keep_until < least(clock, clock_timestamp()) order by o.keep_until limit 2 * want + 100
-             for update skip locked));
+      select o.ctid from limit_start o where o.keep_until >= coalesce(a.changes_from, '-infinity') and o.keep_until < least(clock, now())
+       order by o.keep_until limit case when a.changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
   end if;
+  if a.holders is not null then a := save_cursors(a, jobs, moved_queues, start_rows); end if;
   if a.has_rivals or a.reported_slots = 0 or a.offered_at is not null then
     a := update_contender(a, jobs, more, has_left);
     pending_at := a.pending_at;
@@ -200,6 +237,29 @@ begin
   a := block_breakers(a, array(
     select b.turn collate "default" from limit_breaker b
      where b.trial_job is not null and coalesce(b.trial_ended_at > a.clock - interval '5000 milliseconds', true) order by b.turn));
+end
+$ratchet$;
+
+create or replace function $schema$.apply_queue_changes(inout a $schema$.admission_state) language plpgsql as $ratchet$
+declare
+  lines uuid[];
+  limit_changed boolean;
+begin
+  with noted as (
+    delete from line_change c where c.ctid = any (array(
+      select o.ctid from line_change o where o.at >= coalesce(a.changes_from, '-infinity') order by o.at limit 50000))
+    returning c.line
+  )
+  select array_agg(distinct n.line) filter (where n.line is not null), bool_or(n.line is null), count(*) = 50000
+    into lines, limit_changed, a.more_changes from noted n;
+  -- Read the clock again, so that jobs that were enqueued just before the changes were read count as due.
+  a.clock := clock_timestamp() + a.offset_ms * interval '1 millisecond';
+  a := read_limits(a);
+  if limit_changed then
+    lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > a.clock));
+  end if;
+  if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
+  if cardinality(lines) > 0 and a.holders is not null then a := move_cursors(a, lines); end if;
 end
 $ratchet$;
 
@@ -310,9 +370,9 @@ begin
             (select j.ctid as place, j.* from job j
               where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns) and (j.id = f.head or a.among is not null)
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
-                -- head_row points to that job, unless the queue has changed.
+                -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
                 and j.ctid = case
-                      when a.among is null and not a.more_changes
+                      when a.among is null and not a.more_changes and a.holders is null
                        and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                       then f.head_row
                       else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
@@ -440,7 +500,8 @@ $ratchet$;
 
 create or replace function $schema$.claim_in_fair_order(
   a $schema$.admission_state, out jobs $schema$.job[], out large_payloads jsonb, out counted boolean, out cut_off boolean,
-  out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb, out left_rates jsonb, out left_trials text[]
+  out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb, out left_rates jsonb, out left_trials text[],
+  out moved_queues uuid[], out start_rows tid[]
 ) language plpgsql as $ratchet$
 declare
   choice record := choose_in_fair_order(a, false);
@@ -451,7 +512,8 @@ begin
   left_permits := choice.left_permits;
   left_rates := choice.left_rates;
   left_trials := choice.left_trials;
-  has_moved_queues := choice.lines is not null;
+  moved_queues := choice.lines;
+  has_moved_queues := moved_queues is not null;
 
   if choice.places is not null then
     with claimed as (
@@ -471,17 +533,120 @@ begin
                      + interval '5 seconds', a.bucket_id
         from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where a.has_rates) c group by turn) t
        where permit_rate(a, t.turn) is not null
-      returning 1
+      returning ctid as start_row
     )
     select array_agg(c.job), jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) filter (where c.is_large),
-           exists (select from started)
-      into jobs, large_payloads, counted from claimed c;
+           exists (select from started), array(select s.start_row from started s)
+      into jobs, large_payloads, counted, start_rows from claimed c;
   end if;
 
   if choice.winning_buckets <> '{}' then update contender c set offered_at = a.clock where c.bucket = any (choice.winning_buckets); end if;
   -- A bucket with no key queue does not compete for permits. The bucket registers again when it finds a due queue.
   if choice.idle_buckets <> '{}' then delete from contender c where c.bucket = any (choice.idle_buckets); end if;
   if has_moved_queues then perform look_at_lines(choice.lines, choice.line_rows, choice.skip_until, a.strict_limits, a.clock); end if;
+end
+$ratchet$;
+
+create or replace function $schema$.claim_one_per_key(
+  a $schema$.admission_state, out jobs $schema$.job[], out large_payloads jsonb, out cut_off boolean, out is_done boolean
+) language plpgsql as $ratchet$
+declare
+  -- The limits that the shortcut for one job per key can handle, each followed by a tab.
+  simple_prefixes text[];
+  lines uuid[];
+  line_rows tid[];
+  skip_until timestamptz[];
+begin
+  -- Every job name that may start must have only limits of one job at a time, without a rate, a hold or a breaker.
+  select case when count(*) = count(distinct u.job) and bool_and(a.concurrencies[u.no] is not distinct from 1 and a.rates[u.no] is null
+                                                                  and (a.breakers ? a.limit_names[u.no]) is not true)
+              then array_agg(a.limit_names[u.no] || E'\t') end
+    into simple_prefixes
+    from jsonb_to_recordset(a.limits -> 'uses') as u (job text, no int)
+   where u.job = any (a.open_names) and not (a.has_rates and exists (select from limit_hold h where h.until > a.clock));
+  if simple_prefixes is null then return; end if;
+
+  with heads as materialized (
+    -- head_row is null if the first job of the queue is locked or has changed, or needs the general search.
+    select f.id as line, f.line_row, f.head, f.has_key, j.head_row, j.place, j.ran or not f.has_key as needs_slot,
+           row_number() over fair as slot, sum(j.bytes) over fair - j.bytes as bytes_before
+      from (
+        select l.id, l.line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
+               l.priority + priority_boost(a, l.since) as level, right(l.turns[1], 1) <> E'\t' as has_key,
+               -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
+               l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
+                 and (not a.has_key_numbers
+                      or (permit_concurrency(a, l.turns[1]) = 1 and permit_rate(a, coalesce(l.rate_turns[1], l.turns[1])) is null)) as is_strict
+          from (
+            select l.* from unnest(a.open_names, a.open_versions, a.open_counts) as n (name, version, most) cross join unnest(a.streams) as p
+             cross join lateral (
+               select l.ctid as line_row, l.* from line l where is_open_queue(a, l, n.name, n.version, p) order by l.stream, l.due_at, l.head limit n.most
+             ) l where a.locked_rows is null
+            union all
+            select l.ctid, l.* from line l where l.ctid = any (a.locked_rows)
+          ) l
+         order by level desc, l.since, l.head limit a.want
+      ) f
+      left join lateral (
+        select case when j.crashes < 2 then j.ctid end as head_row, key_queue_position(j) as place, j.scheduled_at, j.executions > 0 as ran,
+               case when j.payload is null then coalesce((
+             select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+               from job_payload p where p.job_id = j.id), 0) else 0 end as bytes
+            from job j
+           where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns)
+             and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+             and (j.id = f.head or a.among is not null) and j.ctid = case
+                   when a.among is null and not a.more_changes and a.holders is null
+                    and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                   then f.head_row
+                   else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
+                            and (a.among is null or h.id = any (a.among) or h.parent_id = any (a.among))
+                          order by h.line, key_queue_position(h), h.id limit 1) end
+             for update of j skip locked
+      ) j on true
+    window fair as (order by f.level desc, f.since, j.scheduled_at, f.head rows unbounded preceding)
+  ),
+  cut as materialized (
+    select count(head_row) = count(*) as is_simple,
+           min(slot) filter (where (needs_slot and slot > a.free) or bytes_before >= 8000000) as slot
+      from heads
+  ),
+  taken as not materialized (
+    select * from heads where slot < (select case when is_simple then coalesce(slot, a.want + 1) else 0 end from cut)
+  ),
+  beginning as materialized (select array(select head_row from heads where slot <= a.free) as places),
+  claimed as (
+    update job j
+       set status = 1, claim_seq = next_claim_seq(a, j), bucket = a.bucket_id,
+           begun_at = case when j.ctid = any ((select places from beginning)::tid[]) then a.clock end,
+           executions = j.executions + (j.ctid = any ((select places from beginning)::tid[]))::int
+     where j.ctid = any (array(select head_row from taken))
+    returning j as job, case when j.payload is null then j.id end as large_id
+  ),
+  advanced as (
+    -- The next job of a key is usually like the claimed job, so the queue only moves to the back. The search for
+    -- the next job starts behind the claimed job, and so skips the index entries of all jobs that have ended.
+    update line l
+       set head = n.id, head_row = n.ctid, served_at = a.clock, since = greatest(n.scheduled_at, a.clock), due_at = greatest(n.scheduled_at, a.clock)
+      from taken t cross join lateral (
+        select n.id, n.ctid, n.scheduled_at, n.name, n.version, n.lane, n.priority, n.turns, n.rate_turns,
+               n.status = 3 and not (n.waits is not null or n.undo is not distinct from 2)
+               and not (n.line_order = 2 and exists (select from dead_letter d where d.line = n.line and d.line_order = 2 and d.unblocked is null)) as is_ordinary
+          from job n where n.line = t.line and is_in_key_queue(n) and (key_queue_position(n), n.id) > (t.place, t.head)
+         order by n.line, key_queue_position(n), n.id limit 1
+      ) n
+     where l.ctid = t.line_row and t.has_key and n.is_ordinary
+       and (n.name, n.version, n.lane, n.priority, n.turns, n.rate_turns) is not distinct from (l.name, l.version, l.lane, l.priority, l.turns, l.rate_turns)
+    returning t.slot
+  )
+  select (select array_agg(c.job) from claimed c),
+         (select jsonb_object_agg(c.large_id, (select p.payload from job_payload p where p.job_id = c.large_id)) from claimed c
+           where c.large_id is not null),
+         (select is_simple from cut), (select slot from cut) is not null,
+         array_agg(t.line), array_agg(t.line_row), array_agg(case when t.has_key then a.clock end)
+    into jobs, large_payloads, is_done, cut_off, lines, line_rows, skip_until
+    from taken t where t.slot not in (select slot from advanced);
+  if lines is not null then perform look_at_lines(lines, line_rows, skip_until, a.strict_limits, a.clock); end if;
 end
 $ratchet$;
 
@@ -492,7 +657,8 @@ declare
   lines uuid[];
 begin
   if a.free = 0 or a.among is not null or a.breakers is not null then return; end if;
-  select array_agg(c.ctid), array_agg(c.line) into change_rows, lines from (select c.ctid, c.line from line_change c order by c.at limit 2) c;
+  select array_agg(c.ctid), array_agg(c.line) into change_rows, lines
+    from (select c.ctid, c.line from line_change c where c.at >= coalesce(a.changes_from, '-infinity') order by c.at limit 2) c;
   a.clock := clock_timestamp() + a.offset_ms * interval '1 millisecond';
   clock := a.clock;
   if cardinality(lines) is distinct from 1 or a.pending_at <= a.clock then return; end if;
@@ -519,6 +685,115 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.confirm_starts(a $schema$.admission_state, uncalled jsonb) returns void language plpgsql as $ratchet$
+declare
+  -- The rows of limit_start that count the uncalled jobs, each as the text of its key and time.
+  uncalled_starts text[] := '{}';
+  start_rows constant tid[] := coalesce((select c.unconfirmed_starts from current_cursors() c),
+                                        array(select u.ctid from limit_start u where u.bucket = a.bucket_id));
+begin
+  if start_rows = '{}' then return; end if;
+  if uncalled is not null then
+    -- A job that was canceled can still be called, but no longer shows its start. Its entry is null, so nothing is confirmed.
+    uncalled_starts := array(
+      select case when j.begun_at is not null then (t.turn, j.begun_at)::text end
+        from jsonb_array_elements_text(uncalled) as o (id)
+        left join lateral (select j.begun_at, coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j on true
+        left join unnest(j.rate_turns) as t (turn) on true);
+  end if;
+  update limit_start s
+     set bucket = null, at = least(a.clock, s.at + interval '5 seconds'),
+         keep_until = s.keep_until - interval '5 seconds' + least(a.clock - s.at, interval '5 seconds')
+   where s.ctid = any (array(
+     select u.ctid from limit_start u
+      where u.ctid = any (start_rows) and u.bucket is not distinct from a.bucket_id and (u.turn, u.at)::text <> all (uncalled_starts)
+        for update skip locked));
+end
+$ratchet$;
+
+create or replace function $schema$.count_permits(inout a $schema$.admission_state) language plpgsql as $ratchet$
+begin
+  select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
+         coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
+    into a.running, a.full_permits
+    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (select h.turn collate "C" from held_permits(a.holders, a.clock) h) h group by 1 offset 0) t;
+end
+$ratchet$;
+
+create or replace function $schema$.move_cursors(inout a $schema$.admission_state, lines uuid[]) language plpgsql as $ratchet$
+begin
+  select array_agg(c.stream), array_agg(c.due_at) into a.cursor_streams, a.cursor_times from (
+    select c.stream, min(c.due_at) as due_at from (
+      select * from unnest(a.cursor_streams, a.cursor_times) union all select l.stream, l.due_at from line l where l.id = any (lines)
+    ) c (stream, due_at) group by c.stream) c;
+  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}') into a.cursor_streams, a.cursor_times
+    from first_queue_of_each_stream(coalesce(a.cursor_streams, '{}'), a.cursor_times) l;
+end
+$ratchet$;
+
+create or replace function $schema$.place_cursors() returns void language plpgsql as $ratchet$
+declare
+  min_dead_entries constant integer := 1000;
+  began_at constant timestamptz := clock_timestamp();
+  dead_before constant bigint := dead_entries_read();
+  placed admission_cursor;
+begin
+  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
+         array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
+    into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
+    from first_queue_of_each_stream(null, null) l;
+  perform from line_change c order by c.at limit 1;
+  if coalesce(dead_entries_read() - dead_before, 0) < min_dead_entries then placed := null; end if;
+
+  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no + 1, o.open_transactions
+    into placed.no, placed.open_transactions;
+  placed.no := coalesce(placed.no, 1);
+  -- The long pause keeps the renewals below about 1 % of the time.
+  placed.renew_at := clock_timestamp() + greatest(interval '1 second', 300 * (clock_timestamp() - began_at));
+  insert into admission_cursor select placed.*;
+end
+$ratchet$;
+
+create or replace function $schema$.read_cursors(inout a $schema$.admission_state, is_wanted boolean) language plpgsql as $ratchet$
+begin
+  if is_wanted then
+    if (select c.may_renew from current_cursors() c) is not false then perform place_cursors(); end if;
+  end if;
+  select c.streams, c.due_times, c.changes_from, c.holders, pg_current_snapshot(), 'infinity'
+    into a.cursor_streams, a.cursor_times, a.changes_from, a.holders, a.cursor_snapshot, a.first_due_at
+    from current_cursors() c where c.holders is not null;
+end
+$ratchet$;
+
+create or replace function $schema$.save_cursors(inout a $schema$.admission_state, jobs $schema$.job[], lines uuid[], start_rows tid[])
+language plpgsql as $ratchet$
+declare
+  -- Each new version of the row also stays until the old snapshot ends. PostgreSQL does not copy a long list that is unchanged,
+  -- so "holders" is only rewritten when "new_holders" has reached this length.
+  max_new_holders constant integer := 50;
+begin
+  a := move_cursors(a, lines || array(select j.line from unnest(jobs) j));
+  update admission_cursor c
+     set no = c.no + 1, streams = a.cursor_streams, due_times = a.cursor_times,
+         holders = case when cardinality(c.new_holders) < max_new_holders then c.holders
+                        else array(select j.id from permit_holders(a.holders) j) end,
+         new_holders = case when cardinality(c.new_holders) < max_new_holders then c.new_holders else '{}' end
+                       || array(select j.id from unnest(jobs) j),
+         -- After 5 seconds, a confirmation changes nothing (see confirm_starts).
+         unconfirmed_starts = start_rows || array(select s.ctid from limit_start s where s.ctid = any (c.unconfirmed_starts)
+                                                     and (s.bucket is not null and s.at > a.clock - interval '5 seconds') is true),
+         -- A change from before this transaction began is either applied by now, or belongs to one of the open transactions.
+         changes_from = case when a.more_changes then a.changes_from else now() end,
+         -- A snapshot does not list the open transactions from its xmax on. Those with a higher id than ours began to write after now().
+         open_transactions = (
+           select jsonb_object_agg(t.id, coalesce(c.open_transactions -> t.id, to_jsonb(c.changes_from))) from (
+             select pg_snapshot_xip(a.cursor_snapshot)::text
+             union all
+             select generate_series(pg_snapshot_xmax(a.cursor_snapshot)::text::bigint, pg_current_xact_id()::text::bigint - 1)::text) t (id))
+   where c.no = (select o.no from current_cursors() o);
+end
+$ratchet$;
+
 create or replace function $schema$.find_free_permits(inout a $schema$.admission_state) language plpgsql as $ratchet$
 begin
   -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
@@ -535,7 +810,7 @@ create or replace function $schema$.next_admission_in(
 ) returns float8 language plpgsql stable set search_path = $schema$, pg_temp as $ratchet$
 declare
   clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
-  last_stream bigint := -9223372036854775808;
+  cursors record;
   queue record;
   own contender;
   limit_names text[];
@@ -555,15 +830,14 @@ declare
   free_at timestamptz;
   next_at timestamptz;
 begin
-  perform from line_change c order by c.at limit 1;
-  if found then return 0; end if;
+  select c.streams, c.due_times, c.holders, c.may_renew and c.holders is not null as needs_renewal,
+         (select true from line_change o where o.at >= coalesce(c.changes_from, '-infinity') order by o.at limit 1) as has_changes
+    into cursors from (select) one left join current_cursors() c on true;
+  if cursors.has_changes or cursors.needs_renewal then return 0; end if;
 
   -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
   <<streams>>
-  loop
-    select l.stream, l.name, l.lane, l.priority, l.due_at into queue from line l where l.stream > last_stream order by l.stream, l.due_at limit 1;
-    exit when not found;
-    last_stream := queue.stream;
+  for queue in select * from first_queue_of_each_stream(cursors.streams, cursors.due_times) loop
     continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
     -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
     next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);
@@ -604,13 +878,7 @@ begin
       if (most is not null or override.has_key_numbers) and limit_name <> all (counted_limits) then
         counted_limits := counted_limits || limit_name;
         select full_turns || coalesce(jsonb_object_agg(t.turn, true), '{}') into full_turns
-          from (select turn from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-              select k.* from kept_permit k
-               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-               order by k.job_id) k) p
+          from (select turn from (select h.turn collate "C" from held_permits(cursors.holders, clock) h) p
            where starts_with(turn, shared_turn) group by turn
                 having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
       end if;
@@ -642,7 +910,7 @@ begin
 
     loop
       select l.due_at, l.turns[1] into free_at, first_turn from line l
-       where l.stream = last_stream
+       where l.stream = queue.stream and l.due_at >= queue.due_at
          and case when l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
                   then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)]
          and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
@@ -653,19 +921,70 @@ begin
       exit when (free_at <= clock and limit_name collate "C" like '%#debounce' and limit_name <> all (counted_limits)) is not true;
       counted_limits := counted_limits || limit_name;
       select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
-        from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-              select k.* from kept_permit k
-               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-               order by k.job_id) k) p
-           where starts_with(turn, limit_name || E'\t');
+        from held_permits(cursors.holders, clock) where starts_with(turn, limit_name || E'\t');
     end loop;
     if free_at <= clock then return 0; end if;
     next_at := least(next_at, free_at);
   end loop;
   return date_part('epoch', next_at - clock) * 1000;
+end
+$ratchet$;
+
+create or replace function $schema$.has_only_ordered_keys(a $schema$.admission_state) returns boolean language plpgsql as $ratchet$
+begin
+  return (select c.holders from current_cursors() c) is null
+     and not a.has_key_numbers and not exists (select from limit_hold h where h.until > a.clock)
+     and (select true from active_rivals(a) limit 1) is null
+     and (select bool_and(l.ordered and cardinality(l.turns) = 1 and l.resumed_after is null and right(l.turns[1], 1) <> E'\t'
+                          and split_part(l.turns[1], E'\t', 1) = any (a.strict_limits) and permit_rate(a, l.turns[1]) is null
+                          and split_part(l.turns[1], E'\t', 1) collate "C" not like '%#debounce')
+            from unnest(a.handlers, a.versions) as h (name, version) cross join unnest(a.streams) as p
+           cross join lateral (
+             select l.ordered, l.turns, l.resumed_after from line l
+              where is_handler_queue(a, l, h.name, h.version, p) and l.due_at <= a.clock order by l.stream, l.due_at limit 1) l)
+     and (select true from line_change c where c.line is null order by c.at limit 1) is null;
+end
+$ratchet$;
+
+create or replace function $schema$.lock_free_keys(a $schema$.admission_state, out line_rows tid[]) language plpgsql as $ratchet$
+declare
+  held text[] := '{}';
+  lines uuid[];
+  permits text[];
+  is_one_stream constant boolean := (
+    select count(*) = 1 from unnest(a.open_names, a.open_versions) as n (name, version) cross join unnest(a.streams) as p
+     where (select true from line l where is_handler_queue(a, l, n.name, n.version, p) and l.due_at <= a.clock order by l.stream, l.due_at limit 1));
+begin
+  -- Busy keys are usually at the back, so only a second search leaves them out. The first search may lock their rows in vain.
+  for search in 1 .. 2 loop
+    with shares as materialized (
+      -- The fair order decides how many queues each stream gets, so that no more rows are locked than can be claimed.
+      select f.name, f.version, f.p, case when is_one_stream then a.want else count(*) end as most, min(f.due_at) as due_at from (
+        select n.name, n.version, p, l.due_at from unnest(a.open_names, a.open_versions) as n (name, version) cross join unnest(a.streams) as p
+         cross join lateral (
+           select l.priority, l.since, l.due_at, l.head from line l
+            where is_handler_queue(a, l, n.name, n.version, p) and l.due_at <= a.clock and l.turns[1] not in (select unnest(held))
+            order by l.stream, l.due_at, l.head limit case when is_one_stream then 1 else a.want end) l
+         order by l.priority + priority_boost(a, l.since) desc, l.since, l.head limit a.want
+      ) f group by f.name, f.version, f.p
+    )
+    select array_agg(l.id), array_agg(l.line_row), array_agg(l.permit) into lines, line_rows, permits
+      from shares s left join lateral (
+        select l.id, l.ctid as line_row, l.turns[1] as permit from line l
+         where is_handler_queue(a, l, s.name, s.version, s.p) and l.due_at between s.due_at and a.clock and l.turns[1] not in (select unnest(held))
+         order by l.stream, l.due_at, l.head limit s.most for update skip locked) l on true;
+    if line_rows is null then return; end if;
+
+    -- Another admission may have started a job of these keys just before their rows were locked.
+    held := array(select * from held_permits(null, a.clock));
+    line_rows := array(select k.line_row from unnest(line_rows, permits) as k (line_row, permit)
+                        where k.line_row is not null and k.permit not in (select unnest(held)));
+    -- A second search costs as much as the first. So if only a few keys were busy, the next admission fills their slots.
+    exit when 2 * cardinality(line_rows) > cardinality(lines);
+  end loop;
+  -- A queue with another first job, such as a retry, gets a new row version here, and so is left to the next admission.
+  lines := array(select distinct c.line from (select o.line from line_change o order by o.at) c where (c.line in (select unnest(lines))) is true);
+  if lines <> '{}' then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
 end
 $ratchet$;
 
@@ -681,6 +1000,7 @@ begin
     into r.clock, r.is_fair_round, r.more_changes, r.lane, r.priorities, r.handlers, r.versions, r.features, r.boost_ms,
          r.limits, r.knows_hashed_keys, r.breakers,
          r.streams, r.want, r.free, r.suspect, r.alone, r.has_rivals, r.has_open_breakers, r.spent_rates;
+  select a.cursor_streams, a.cursor_times, a.first_due_at, a.holders into r.cursor_streams, r.cursor_times, r.first_due_at, r.holders;
   select min(l.due_at) into first_due_at from first_key_queues(r, 'all') l;
   if first_due_at is null then return null; end if;
   if first_due_at <= r.clock then r := find_free_permits(read_limits(r)); end if;
@@ -747,6 +1067,61 @@ begin
          array(select c.bucket from active_rivals(a) c where c.kind in (select kind from rivals r where r.jobs is null))
     into outranked_ids, left_permits, left_rates, left_trials, winning_buckets, idle_buckets from outranked o;
 end
+$ratchet$;
+
+create or replace function $schema$.current_cursors() returns table (
+  no bigint, may_renew boolean, streams bigint[], due_times timestamptz[], changes_from timestamptz, holders uuid[], unconfirmed_starts tid[]
+) language sql stable as $ratchet$
+  select c.no, clock_timestamp() not between coalesce(c.changes_from, '-infinity') and c.renew_at, c.streams, c.due_times,
+         least(c.changes_from, (select min(t.value::timestamptz) from jsonb_each_text(c.open_transactions) t
+                                 where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
+         c.holders || c.new_holders, c.unconfirmed_starts
+    from (select * from $schema$.admission_cursor c order by c.no desc limit 1) c
+$ratchet$;
+
+create or replace function $schema$.dead_entries_read() returns bigint language sql stable as $ratchet$
+  select pg_stat_get_xact_tuples_returned(to_regclass('line_due')) - pg_stat_get_xact_tuples_fetched(to_regclass('line_due'))
+       + pg_stat_get_xact_tuples_returned(to_regclass('line_change_at')) - pg_stat_get_xact_tuples_fetched(to_regclass('line_change_at'))
+       + pg_stat_get_xact_tuples_returned(to_regclass('job_turns')) - pg_stat_get_xact_tuples_fetched(to_regclass('job_turns'))
+$ratchet$;
+
+create or replace function $schema$.first_queue_of_each_stream(streams bigint[], due_times timestamptz[])
+returns table (stream bigint, due_at timestamptz, name text, lane text, priority smallint) language sql stable as $ratchet$
+  with recursive firsts as (
+    (select l.stream, l.due_at, l.name, l.lane, l.priority from $schema$.line l where streams is null order by l.stream, l.due_at limit 1)
+    union all
+    select l.* from firsts f cross join lateral (
+      select l.stream, l.due_at, l.name, l.lane, l.priority from $schema$.line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
+  )
+  select * from firsts
+  union all
+  select l.* from unnest(streams, due_times) as c (stream, due_at) cross join lateral (
+    select l.stream, l.due_at, l.name, l.lane, l.priority from $schema$.line l
+     where l.stream = c.stream and l.due_at >= c.due_at order by l.stream, l.due_at limit 1) l
+$ratchet$;
+
+create or replace function $schema$.held_permits(holders uuid[], clock timestamptz) returns table (turn text) language sql stable as $ratchet$
+  select unnest(j.turns) from permit_holders(holders) j
+  union all
+  select unnest(k.turns) from (
+    select k.* from kept_permit k
+     where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+     order by k.job_id) k
+$ratchet$;
+
+create or replace function $schema$.is_handler_queue(a $schema$.admission_state, l $schema$.line, job_name text, handler_version integer, stream_no integer)
+returns boolean language sql stable as $ratchet$
+  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no)
+     and l.due_at >= coalesce(a.cursor_times[array_position(a.cursor_streams, hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no))],
+                              a.first_due_at, '-infinity')
+     and l.name = job_name and l.lane = a.lane and l.priority = stream_no % 5 and fits_version(a, l.version, handler_version)
+     and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(a.features, l.turns))
+$ratchet$;
+
+create or replace function $schema$.permit_holders(ids uuid[]) returns table (id uuid, turns text[]) language sql stable as $ratchet$
+  (select j.id, j.turns from job j where ids is null and j.status = 1 and j.line is not null order by j.bucket)
+  union all
+  select j.id, j.turns from job j where j.id = any (ids) and j.status is not distinct from 1
 $ratchet$;
 
 create or replace function $schema$._enqueue_job(job_name text, job_payload jsonb, options jsonb)
@@ -1700,7 +2075,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,find_free_permits,choose_for_rival,rank_against_rivals,insert_jobs,job_statuses}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,find_free_permits,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
@@ -1713,6 +2088,8 @@ drop function $schema$.carry_grants();
 create function $schema$.pause_admissions() returns boolean language sql set search_path = $schema$, pg_temp as 'select lock_admissions()';
 select $schema$.pause_admissions();
 drop function $schema$.pause_admissions();
+-- An admission that began before this migration would not record its claims in cursors. So no cursors are placed until it has ended.
+insert into $schema$.admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from $schema$.node limit 1;
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_21($schema$.job) returns boolean language sql immutable return true;

@@ -23,8 +23,11 @@ create type "ratchet".admission_state as (
   -- From lock_free_keys: the rows of "line" that may be claimed from. Null under the exclusive lock.
   locked_rows tid[],
   -- If set, searches of "line" start at this due time. That skips the index entries of the rows that claims have moved,
-  -- which PostgreSQL cannot discard while overlapping admissions may still see them. Null under the exclusive lock.
+  -- which PostgreSQL cannot discard while overlapping admissions may still see them. With cursors, it is infinity, and applies
+  -- to the streams that have no cursor.
   first_due_at timestamptz,
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
-  has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
+  has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz,
+  -- From read_cursors, with the snapshot in which they were read. "holders" is null if there are no cursors.
+  cursor_streams bigint[], cursor_times timestamptz[], changes_from timestamptz, holders uuid[], cursor_snapshot pg_snapshot
 );

@@ -46,6 +46,10 @@ declare
   more boolean := false;
   -- True if any search has left a permit to a rival.
   has_left boolean := false;
+  dead_before constant bigint := dead_entries_read();
+  has_cursors boolean;
+  moved_queues uuid[];
+  start_rows tid[];
 begin
   -- The call is made here, so that nodes of older releases also get claim numbers from the current generation of the database.
   a.claim_base := enter_generation(0);
@@ -61,8 +65,9 @@ begin
 
   -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
   select b.lane, case when b.status = 'active' and exists (select from lane l where l.name = b.lane and l.paused_at is not null)
-                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch)
-    into a.lane, bucket_status, a.features
+                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch),
+         (select c.holders from current_cursors() c) is not null
+    into a.lane, bucket_status, a.features, has_cursors
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
   perform confirm_starts(a, limits -> 'uncalled');
   if bucket_status is distinct from 'active' then return; end if;
@@ -73,9 +78,12 @@ begin
     return;
   end if;
   -- Read both tables in one snapshot, so that every change is visible either in "line_change" or in "line".
-  select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
-    from first_key_queues(a, 'all') l;
-  if next_at is null or next_at > clock then return; end if;
+  -- With cursors, this check is left out, because another admission could move the cursors before the tables are read.
+  if not has_cursors then
+    select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
+      from first_key_queues(a, 'all') l;
+    if next_at is null or next_at > clock then return; end if;
+  end if;
 
   a.pending_at := pending_at;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
@@ -97,9 +105,12 @@ begin
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
   else
+    -- A check that has met many dead entries is the first sign of an old snapshot.
+    a := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
     shortcut := claim_only_job(a);
     if shortcut.jobs is not null then
       jobs := shortcut.jobs;
+      if a.holders is not null then perform save_cursors(a, jobs, null, null); end if;
       clock := shortcut.clock;
       next_at := clock;
       return;
@@ -125,7 +136,9 @@ begin
     jobs := search.jobs;
     large_payloads := search.large_payloads;
     cut_off := search.cut_off;
+    start_rows := search.start_rows;
     counted := search.counted;
+    moved_queues := moved_queues || search.moved_queues;
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
@@ -143,12 +156,14 @@ begin
     end if;
   end loop;
 
-  -- Only a few expired starts are deleted at a time, because other admissions wait for the lock.
-  if counted then
+  -- Only a few expired starts are deleted at a time, because other admissions wait for the lock. With cursors, the search begins
+  -- with the starts that have expired since the last admission, and reads the older ones only after a renewal.
+  if counted or a.holders is not null then
     delete from limit_start s where s.ctid = any (array(
-      select o.ctid from limit_start o where o.keep_until < least(clock, clock_timestamp()) order by o.keep_until limit 2 * want + 100
-             for update skip locked));
+      select o.ctid from limit_start o where o.keep_until >= coalesce(a.changes_from, '-infinity') and o.keep_until < least(clock, now())
+       order by o.keep_until limit case when a.changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
   end if;
+  if a.holders is not null then a := save_cursors(a, jobs, moved_queues, start_rows); end if;
   if a.has_rivals or a.reported_slots = 0 or a.offered_at is not null then
     a := update_contender(a, jobs, more, has_left);
     pending_at := a.pending_at;

@@ -5,7 +5,10 @@ create or replace function "ratchet".confirm_starts(a "ratchet".admission_state,
 declare
   -- The rows of limit_start that count the uncalled jobs, each as the text of its key and time.
   uncalled_starts text[] := '{}';
+  start_rows constant tid[] := coalesce((select c.unconfirmed_starts from current_cursors() c),
+                                        array(select u.ctid from limit_start u where u.bucket = a.bucket_id));
 begin
+  if start_rows = '{}' then return; end if;
   if uncalled is not null then
     -- A job that was canceled can still be called, but no longer shows its start. Its entry is null, so nothing is confirmed.
     uncalled_starts := array(
@@ -18,7 +21,8 @@ begin
      set bucket = null, at = least(a.clock, s.at + interval '5 seconds'),
          keep_until = s.keep_until - interval '5 seconds' + least(a.clock - s.at, interval '5 seconds')
    where s.ctid = any (array(
-     select u.ctid from limit_start u where u.bucket = a.bucket_id and (u.turn, u.at)::text <> all (uncalled_starts)
-            for update skip locked));
+     select u.ctid from limit_start u
+      where u.ctid = any (start_rows) and u.bucket is not distinct from a.bucket_id and (u.turn, u.at)::text <> all (uncalled_starts)
+        for update skip locked));
 end
 $ratchet$;

@@ -10,7 +10,7 @@ create or replace function "ratchet".next_admission_in(
 ) returns float8 language plpgsql stable set search_path = "ratchet", pg_temp as $ratchet$
 declare
   clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
-  last_stream bigint := -9223372036854775808;
+  cursors record;
   queue record;
   own contender;
   limit_names text[];
@@ -30,15 +30,14 @@ declare
   free_at timestamptz;
   next_at timestamptz;
 begin
-  perform from line_change c order by c.at limit 1;
-  if found then return 0; end if;
+  select c.streams, c.due_times, c.holders, c.may_renew and c.holders is not null as needs_renewal,
+         (select true from line_change o where o.at >= coalesce(c.changes_from, '-infinity') order by o.at limit 1) as has_changes
+    into cursors from (select) one left join current_cursors() c on true;
+  if cursors.has_changes or cursors.needs_renewal then return 0; end if;
 
   -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
   <<streams>>
-  loop
-    select l.stream, l.name, l.lane, l.priority, l.due_at into queue from line l where l.stream > last_stream order by l.stream, l.due_at limit 1;
-    exit when not found;
-    last_stream := queue.stream;
+  for queue in select * from first_queue_of_each_stream(cursors.streams, cursors.due_times) loop
     continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
     -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
     next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);
@@ -79,13 +78,7 @@ begin
       if (most is not null or override.has_key_numbers) and limit_name <> all (counted_limits) then
         counted_limits := counted_limits || limit_name;
         select full_turns || coalesce(jsonb_object_agg(t.turn, true), '{}') into full_turns
-          from (select turn from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-              select k.* from kept_permit k
-               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-               order by k.job_id) k) p
+          from (select turn from (select h.turn collate "C" from held_permits(cursors.holders, clock) h) p
            where starts_with(turn, shared_turn) group by turn
                 having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
       end if;
@@ -117,7 +110,7 @@ begin
 
     loop
       select l.due_at, l.turns[1] into free_at, first_turn from line l
-       where l.stream = last_stream
+       where l.stream = queue.stream and l.due_at >= queue.due_at
          and case when l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
                   then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)]
          and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
@@ -128,14 +121,7 @@ begin
       exit when (free_at <= clock and limit_name collate "C" like '%#debounce' and limit_name <> all (counted_limits)) is not true;
       counted_limits := counted_limits || limit_name;
       select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
-        from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-              select k.* from kept_permit k
-               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-               order by k.job_id) k) p
-           where starts_with(turn, limit_name || E'\t');
+        from held_permits(cursors.holders, clock) where starts_with(turn, limit_name || E'\t');
     end loop;
     if free_at <= clock then return 0; end if;
     next_at := least(next_at, free_at);

@@ -1,8 +1,9 @@
 -- True if every stream with due jobs starts with an ordered key that needs no other permit. Null if no job is due.
--- False if the bucket has rivals, or if a limit is on hold or has just changed.
+-- False if there are cursors, if the bucket has rivals, or if a limit is on hold or has just changed.
 create or replace function "ratchet".has_only_ordered_keys(a "ratchet".admission_state) returns boolean language plpgsql as $ratchet$
 begin
-  return not a.has_key_numbers and not exists (select from limit_hold h where h.until > a.clock)
+  return (select c.holders from current_cursors() c) is null
+     and not a.has_key_numbers and not exists (select from limit_hold h where h.until > a.clock)
      and (select true from active_rivals(a) limit 1) is null
      and (select bool_and(l.ordered and cardinality(l.turns) = 1 and l.resumed_after is null and right(l.turns[1], 1) <> E'\t'
                           and split_part(l.turns[1], E'\t', 1) = any (a.strict_limits) and permit_rate(a, l.turns[1]) is null

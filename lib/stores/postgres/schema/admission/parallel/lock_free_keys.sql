@@ -30,7 +30,7 @@ begin
     if line_rows is null then return; end if;
 
     -- Another admission may have started a job of these keys just before their rows were locked.
-    held := array(select * from held_permits(a));
+    held := array(select * from held_permits(null, a.clock));
     line_rows := array(select k.line_row from unnest(line_rows, permits) as k (line_row, permit)
                         where k.line_row is not null and k.permit not in (select unnest(held)));
     -- A second search costs as much as the first. So if only a few keys were busy, the next admission fills their slots.

@@ -1,0 +1,13 @@
+/** Switches on the cursors of admissions on PostgreSQL, without the thousands of jobs that an old snapshot would need. */
+
+/** From now on, admissions use cursors, and never renew them. So a row that the cursors miss stays hidden. No admission may be running. */
+export async function useAdmissionCursors(database: {
+  query(text: string): Promise<unknown>;
+}): Promise<void> {
+  await database.query(`
+delete from ratchet.admission_cursor;
+insert into ratchet.admission_cursor (no, renew_at, streams, due_times, changes_from, holders, new_holders, unconfirmed_starts)
+select 1, 'infinity', coalesce(array_agg(stream), '{}'), coalesce(array_agg(due_at), '{}'), '-infinity',
+       array(select id from ratchet.job where status = 1 and line is not null), '{}', array(select ctid from ratchet.limit_start)
+  from ratchet.first_queue_of_each_stream(null, null)`);
+}
