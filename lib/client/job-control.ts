@@ -250,7 +250,7 @@ export class JobControl {
     // `cancelTarget` has its own warning, which `transaction: false` turns off.
     if (!preview && call !== 'cancel') this.intake?.warnCannotJoin(`scheduler.${call}`);
     if (this.keyFilter) query = await this.keyFilter.narrow(action.kind, query);
-    if (action.kind === 'move') await this.#checkDestination(action, query);
+    if (action.kind === 'move') await this.#checkDestination(action, query, preview);
     // The count comes first, because a reschedule can turn pending jobs into waiting jobs.
     const waiting =
       leavesOutWaiting(query.statuses) && !isAborted(signal) && (await this.#countWaiting(query));
@@ -261,7 +261,7 @@ export class JobControl {
   }
 
   /** Rejects a move that would give a job a priority which is disabled in the job's lane. */
-  async #checkDestination(move: Move, query: JobQuery): Promise<void> {
+  async #checkDestination(move: Move, query: JobQuery, preview = false): Promise<void> {
     const lanes = (await this.buckets?.lanes()) ?? [];
     for (const { name: lane, disabled, nodes } of lanes.filter(({ name }) => name === (move.lane ?? name))) {
       for (const priority of disabled.filter((rank) => rank === (move.priority ?? rank))) {
@@ -275,7 +275,7 @@ export class JobControl {
           throw new PriorityDisabledError('move', lane, priorityOf(priority), nodes);
       }
     }
-    if (move.lane) warnIfUnserved(this.events.logger.named('RatchetBuckets'), move.lane, lanes);
+    if (move.lane && !preview) warnIfUnserved(this.events.logger.named('RatchetBuckets'), move.lane, lanes);
   }
 
   #addUp(

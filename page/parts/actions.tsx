@@ -5,7 +5,14 @@
 import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { statusesFor } from '../../lib/jobs/job-status.js';
-import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/admin/operator/action.js';
+import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
+import type {
+  Action,
+  ActionOutcome,
+  BulkAction,
+  Destination,
+  JobActionKind,
+} from '../../lib/admin/operator/action.js';
 import type { LimitAction, LimitActionText } from '../../lib/admin/operator/limit-action.js';
 import type { SignalAction } from '../../lib/admin/operator/signal-action.js';
 import type { JobInfo } from '../../lib/client/job-info.js';
@@ -19,7 +26,7 @@ import { Icon } from './icon.js';
 type ActionRequest =
   | Exclude<Action, BulkAction | LimitAction>
   | LimitActionText
-  | { readonly kind: JobActionKind; readonly filter: Query };
+  | ({ readonly kind: JobActionKind; readonly filter: Query } & Destination);
 
 export interface Question {
   readonly action: ActionRequest;
@@ -30,10 +37,12 @@ export interface Question {
   readonly about?: string;
   /** Input fields to show in the dialog. The user must fill in at least one field, unless all fields are optional. */
   readonly fields?: readonly {
-    name: keyof LimitActionText | keyof SignalAction;
+    name: keyof LimitActionText | keyof SignalAction | keyof Destination;
     label: string;
     hint: string;
     isOptional?: boolean;
+    /** If set, the user picks one of these values, and `hint` is the text for no choice. */
+    choices?: readonly string[];
   }[];
   readonly onDone?: (() => void) | undefined;
 }
@@ -73,6 +82,10 @@ const WARNINGS: Partial<Record<Action['kind'], string>> = {
 export const SIGNAL_FIELDS = [
   { name: 'payload', label: 'Payload (JSON)', hint: 'none', isOptional: true },
 ] as const;
+const MOVE_FIELDS: NonNullable<Question['fields']> = [
+  { name: 'toLane', label: 'New lane', hint: 'unchanged' },
+  { name: 'toPriority', label: 'New priority', hint: 'unchanged', choices: JOB_PRIORITIES },
+];
 const TYPING_MS = 250;
 const TOAST_MS = 8_000;
 
@@ -87,7 +100,7 @@ route.listeners.add(() => question.set(undefined));
 export function kindsFor(
   jobs: readonly Pick<Json<JobInfo>, 'status' | 'pauseRequested' | 'undoing' | 'waitingFor'>[],
 ): JobActionKind[] {
-  return (['redrive', 'run_now', 'pause', 'resume', 'cancel', 'discard'] as const).filter((kind) => {
+  return (['redrive', 'run_now', 'move', 'pause', 'resume', 'cancel', 'discard'] as const).filter((kind) => {
     const statuses: readonly string[] = statusesFor(kind === 'run_now' ? 'reschedule' : kind);
     return jobs.some(
       ({ status, pauseRequested, undoing, waitingFor }) =>
@@ -160,7 +173,8 @@ export function Confirmations() {
  * The confirmation dialog. The browser's modal `<dialog>` handles the keyboard: it focuses the first field or the "Go
  * back" button, traps the focus, closes on Escape, and then restores the focus.
  */
-function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
+function Confirmation({ action: wish, about, fields: given, onDone }: Question) {
+  const fields = given ?? (wish.kind === 'move' ? MOVE_FIELDS : []);
   const dialog = useRef<HTMLDialogElement>(null);
   const [typed, setTyped] = useState<Query>({});
   const [previewed, setPreviewed] = useState<{
@@ -221,16 +235,28 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
       {about && <blockquote>{about}</blockquote>}
       {fields.length > 0 && (
         <div class="filters">
-          {fields.map(({ name, label, hint }) => (
+          {fields.map(({ name, label, hint, choices }) => (
             <label key={name}>
               {label}
-              <input
-                placeholder={hint}
-                autocomplete="off"
-                autocapitalize="off"
-                value={typed[name] ?? ''}
-                onInput={({ currentTarget }) => setTyped({ ...typed, [name]: currentTarget.value })}
-              />
+              {choices ? (
+                <select
+                  value={typed[name] ?? ''}
+                  onChange={({ currentTarget }) => setTyped({ ...typed, [name]: currentTarget.value })}
+                >
+                  <option value="">{hint}</option>
+                  {choices.map((choice) => (
+                    <option key={choice}>{choice}</option>
+                  ))}
+                </select>
+              ) : (
+                <input
+                  placeholder={hint}
+                  autocomplete="off"
+                  autocapitalize="off"
+                  value={typed[name] ?? ''}
+                  onInput={({ currentTarget }) => setTyped({ ...typed, [name]: currentTarget.value })}
+                />
+              )}
             </label>
           ))}
         </div>

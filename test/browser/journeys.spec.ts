@@ -222,6 +222,32 @@ describe('the dashboard in a browser', () => {
     expect(await shop.scheduler.count({ status: 'canceled' })).toBe(2);
   });
 
+  it('moves one job to another priority, and the jobs of a filter to another lane', async () => {
+    const options = { delay: '3h', tags: ['moving'] } as const;
+    const { id } = await shop.scheduler.enqueue(defineJob('reminder'), undefined, options);
+    await shop.scheduler.enqueue(defineJob('reminder'), undefined, options);
+    await signIn();
+    const dialog = page.getByRole('dialog');
+    await go(`job?id=${id}`);
+    await button('Move').click();
+    expect(await button('Move job', dialog).isDisabled()).toBe(true);
+    await dialog.getByLabel('New priority').selectOption('high');
+    await confirm(dialog.getByRole('heading'), `Would move job ${id} to priority "high".`);
+    await go('jobs?tag=moving');
+    await button('Move all').click();
+    await dialog.getByLabel('New lane').fill('nigth');
+    await sees('No node serves that lane', dialog);
+    await shoot('move');
+    await dialog.getByLabel('New lane').fill('mail');
+    await confirm(dialog.getByRole('heading'), 'to lane "mail".');
+    expect((await shop.scheduler.find({ tag: 'moving' })).jobs).toMatchObject([
+      { lane: 'mail', priority: 'normal' },
+      { lane: 'mail', priority: 'high' },
+    ]);
+    await shop.scheduler.cancel({ tag: 'moving' });
+    await shop.scheduler.discard({ tag: 'moving' });
+  });
+
   it('reads a typed time in the time zone of the browser, and cancels only the jobs created since then', async () => {
     const enqueueAt = async (createdAt: string) => {
       const { id } = await shop.scheduler.enqueue(defineJob('reminder'), undefined, {

@@ -157,6 +157,7 @@ describe('move', () => {
     const act = (toLane: string) => operator.act({ kind: 'move', id, toLane }, { actor: 'ann', via: 'cli' });
     expect((await act('other')).sentence).toBe(`Moved job ${id} to lane "other".`);
     expect((await act('default')).sentence).toContain('That lane is paused');
+    expect((await operator.preview({ kind: 'move', id, toLane: 'ot' })).sentence).toContain('No node serves');
     expect(apps.lines(/LANE_UNKNOWN/)).toEqual([]);
     expect((await act('othr')).sentence).toContain('No node serves that lane');
     expect(apps.lines(/LANE_UNKNOWN/)).toEqual([expect.stringMatching(/"othr".*other/)]);

@@ -186,6 +186,7 @@ describe.each(['without statistics', 'with statistics'])(
       { kind: 'pause' },
       { kind: 'redrive' },
       { kind: 'reschedule', delayMs: 0 },
+      { kind: 'move', lane: 'slow', priority: 1 },
     ])('one step of a bulk $kind that matches all jobs reads one chunk', async (action) => {
       expectBounded(await explainStep(action, {}, { after: FIRST }), CONTROL_CHUNK);
     });

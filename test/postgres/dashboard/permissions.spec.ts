@@ -138,6 +138,39 @@ describe('a guard that decides by action and job', () => {
     });
   });
 
+  it.each<[string, Rule]>([
+    [
+      'lists the older kinds',
+      ({ action }) => ['pause', 'resume', 'run_now', 'cancel'].includes(action!.kind),
+    ],
+    ['refuses pause', ({ action }) => action?.kind !== 'pause'],
+    ['refuses resume', ({ action }) => action?.kind !== 'resume'],
+    ['refuses run_now', ({ action }) => action?.kind !== 'run_now'],
+    ['allows only the old lane', ({ job }) => job?.lane === 'mail'],
+    ['allows only the new lane', ({ job }) => job?.lane === 'payments'],
+    ['allows the actions on the new lane itself', ({ action }) => action?.target === 'payments'],
+  ])('refuses a move to another lane, with a rule that %s', async (tag, rule) => {
+    const { scheduler, support, allow } = await open(inMemory());
+    allow(rule);
+    const { id } = await scheduler.enqueue(Mail, {}, { tags: [tag] });
+    for (const target of [{ id }, { filter: { tag } }, { filter: { name: Mail.name } }])
+      for (const route of ['preview', 'actions'])
+        expect((await support(route, { kind: 'move', toLane: 'payments', ...target })).status).toBe(403);
+    expect(await scheduler.get(id)).toMatchObject({ lane: 'mail' });
+  });
+
+  it('lets a user move jobs between the lanes that the rule allows', async () => {
+    const { scheduler, support, allow } = await open(inMemory());
+    allow(({ job }) => job?.lane !== 'payments');
+    const { id } = await scheduler.enqueue(Mail, {});
+    expect((await support('actions', { kind: 'move', id, toLane: 'payments' })).json).toEqual({
+      error: 'You are not allowed to move this "mail.send" job to the lane "payments".',
+    });
+    await support('actions', { kind: 'move', id, toPriority: 'high' });
+    await support('actions', { kind: 'move', filter: { lane: 'mail' }, toLane: 'slow' });
+    expect(await scheduler.get(id)).toMatchObject({ lane: 'slow', priority: 'high' });
+  });
+
   it('learns the target of other actions, and the job of a schedule', async () => {
     const { app, support, allow } = await open();
     for (const job of [Mail, Payment])
