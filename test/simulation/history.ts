@@ -25,6 +25,8 @@ export interface Call extends Span {
   readonly jobId: string;
   readonly claimSeq: number;
   readonly label: string;
+  readonly lane: string;
+  readonly priority: JobInfo['priority'];
   readonly node: string;
   /** Tells the restarts of a node apart. */
   readonly process: string;

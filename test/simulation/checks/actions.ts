@@ -118,12 +118,27 @@ export const ACTION_RULES: Rules = {
     }
   },
 
+  *'a job runs in the lane and with the priority that its last move gave it'(facts) {
+    for (const [call, job] of facts.calls) {
+      const span = [facts.claimedAfterMs(call), call.fromMs] as const;
+      const { values, mayBeUnmoved } = facts.movedTo(job, 'priority', ...span);
+      if (
+        !facts.lanesOf(job, ...span).includes(call.lane) ||
+        !(mayBeUnmoved || values.includes(call.priority))
+      )
+        yield problem(
+          `Claim ${call.claimSeq} ran in the lane ${call.lane} with the priority ${call.priority}.`,
+          job,
+        );
+    }
+  },
+
   *'no job is claimed from a paused lane'(facts) {
     for (const pause of facts
       .requests('pauseLane')
       .filter(({ outcome, isReversal }) => outcome === 'yes' && !isReversal))
       for (const [call, job] of facts.calls)
-        if (job.definition.lane === pause.action.lane && facts.wasClaimedIn(call, facts.certainSpanOf(pause)))
+        if (call.lane === pause.action.lane && facts.wasClaimedIn(call, facts.certainSpanOf(pause)))
           yield problem(`Claim ${call.claimSeq} started.`, job);
   },
 

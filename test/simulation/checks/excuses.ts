@@ -21,13 +21,14 @@ export interface Stay extends Span {
 export function isHeldBack(facts: Facts, stay: Stay): boolean {
   const { job, seen, fromMs, toMs, samples } = stay;
   const isPaused = facts
-    .requests('pause', 'reschedule', 'pauseLane', 'pauseLimit', 'holdLimit')
+    .requests('pause', 'reschedule', 'move', 'pauseLane', 'pauseLimit', 'holdLimit')
     .filter(({ isReversal }) => !isReversal)
     .some(
       (request) =>
         overlaps(facts.possibleSpanOf(request), fromMs, toMs) &&
         (request.jobId === job.id ||
-          ('lane' in request.action && request.action.lane === job.definition.lane) ||
+          (request.action.kind === 'pauseLane' &&
+            facts.lanesOf(job, fromMs, toMs).includes(request.action.lane)) ||
           ('limit' in request.action && job.definition.limits.includes(request.action.limit))),
     );
   // A node runs one job at a time that was in two crashes. A job's count restarts when the job finishes a step.

@@ -101,6 +101,28 @@ export class Facts {
     return this.requests(...kinds).filter(({ jobId, outcome }) => jobId === id && outcome !== 'no');
   }
 
+  /** Lists the lanes in which the job may have been in the given time. */
+  lanesOf(job: Job, fromMs: number, toMs: number): string[] {
+    const { values, mayBeUnmoved } = this.movedTo(job, 'lane', fromMs, toMs);
+    return [...new Set([...values, ...(mayBeUnmoved ? [job.definition.lane] : [])])];
+  }
+
+  /** Lists the values that moves may have given the job for the given time. A merged call brings its own values. */
+  movedTo(
+    job: Job,
+    field: 'lane' | 'priority',
+    fromMs: number,
+    toMs: number,
+  ): { values: string[]; mayBeUnmoved: boolean } {
+    const moves = (this.requestsOn(job, 'move') as Request<Action & { kind: 'move' }>[]).filter(
+      (move) => move.action[field] && move.fromMs <= toMs,
+    );
+    const last = moves.findLast((move) => move.outcome === 'yes' && move.toMs < fromMs);
+    const lasting = moves.filter((move) => move.outcome === 'unknown' || move.toMs >= (last?.fromMs ?? 0));
+    const mayBeUnmoved = !last || job.definition.debounce !== undefined || this.mayBeInsertedTwice(job);
+    return { values: lasting.map(({ action }) => action[field]!), mayBeUnmoved };
+  }
+
   /** Returns the call of `enqueue` that has the job's label. Children and the jobs of schedules have none. */
   enqueueOf({ label }: JobHistory): Request<EnqueueEvent> | undefined {
     return this.requests('enqueue').find(({ action }) => action.job.label === label);

@@ -10,10 +10,10 @@ export const HUNG_HANDLER_RULES: Rules = {
       const mayBeLate = !facts.isVirtual || parts || restoreMs;
       const takenMs = (mayBeLate ? facts.claimedAfterMs(call) : call.fromMs) - facts.toleranceMs;
       const hung = hangsOf(facts, job, call.process).filter(
-        ({ fromMs, toMs, isCertain }) =>
-          isCertain && fromMs < takenMs && toMs > call.fromMs + facts.toleranceMs,
+        ({ fromMs, toMs, isCertain, lane }) =>
+          isCertain && lane === call.lane && fromMs < takenMs && toMs > call.fromMs + facts.toleranceMs,
       );
-      if (hung.length > 0 && holdHalf(facts, job, call.node, hung.length))
+      if (hung.length > 0 && holdHalf(facts, call.lane, call.node, hung.length))
         yield problem(
           `${call.process} started the job at ${call.fromMs}, beside ${hung.length} hung handlers.`,
           job,
@@ -32,12 +32,19 @@ export function mayBeStopped(facts: Facts, job: Job, fromMs: number, toMs: numbe
   return [...facts.history.limitingHung].some((process) => {
     const hung = hangsOf(facts, job, process).filter((hang) => overlaps(hang, fromMs, toMs));
     const own = hung[0]?.node;
-    return own !== undefined && (node ?? own) === own && holdHalf(facts, job, own, hung.length);
+    return (
+      own !== undefined &&
+      (node ?? own) === own &&
+      facts
+        .lanesOf(job, fromMs, toMs)
+        .some((lane) => holdHalf(facts, lane, own, hung.filter((hang) => hang.lane === lane).length))
+    );
   });
 }
 
 interface Hang extends Span {
   readonly node: string;
+  readonly lane: string;
   /** False if a handler has called `ctx.cancel`, which aborts the signal although the job still holds its claim. */
   readonly isCertain: boolean;
 }
@@ -58,11 +65,11 @@ function hangsOf(facts: Facts, { name }: Job, process: string): Hang[] {
     const fromMs = Math.max(...members.map(({ abort }) => abort?.atMs ?? Infinity));
     const toMs = facts.slotEndMs(call);
     const isCertain = members.every(({ end }) => end !== 'canceled');
-    return fromMs < toMs ? { fromMs, toMs, node: call.node, isCertain } : [];
+    return fromMs < toMs ? { fromMs, toMs, node: call.node, lane: call.lane, isCertain } : [];
   });
 }
 
-function holdHalf({ workload }: Facts, { definition }: Job, node: string, count: number): boolean {
+function holdHalf({ workload }: Facts, lane: string, node: string, count: number): boolean {
   const { concurrency, mailSlots = concurrency } = workload.nodes.find(({ id }) => id === node)!;
-  return 2 * count >= (definition.lane === 'mail' ? mailSlots : concurrency);
+  return 2 * count >= (lane === 'mail' ? mailSlots : concurrency);
 }

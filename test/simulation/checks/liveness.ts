@@ -210,7 +210,9 @@ function hasFreeSlot(
   { id, concurrency, serveLanes, mailSlots = Infinity }: NodePlan,
   { job, fromMs, toMs }: Stay,
 ): boolean {
-  if (serveLanes?.includes(job.definition.lane) === false || !facts.isCalm(fromMs, toMs, id)) return false;
+  const lanes = facts.lanesOf(job, fromMs, toMs);
+  if (lanes.some((lane) => serveLanes?.includes(lane) === false) || !facts.isCalm(fromMs, toMs, id))
+    return false;
   if (facts.lacksHandler(job, fromMs, toMs, id) || mayBeStopped(facts, job, fromMs, toMs, id)) return false;
   const calls = facts.history.calls.filter(
     (call) =>
@@ -224,11 +226,11 @@ function hasFreeSlot(
     slotUsesWithoutHandler(facts, other, id).some((span) => overlaps(span, fromMs, toMs)),
   );
   const slotsIn = (lane?: string): number => {
-    const isInLane = ({ definition }: Job): boolean => (lane ?? definition.lane) === definition.lane;
-    const slots = calls.filter(({ jobId }) => isInLane(facts.job(jobId)!)).map(({ slot }) => slot);
+    const isInLane = (other: Job): boolean => !lane || facts.lanesOf(other, 0, toMs).includes(lane);
+    const slots = calls.filter((call) => (lane ?? call.lane) === call.lane).map(({ slot }) => slot);
     return new Set(slots).size + others.filter((other) => other !== job && isInLane(other)).length;
   };
-  return slotsIn() < concurrency && (job.definition.lane !== 'mail' || slotsIn('mail') < mailSlots);
+  return slotsIn() < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
 }
 
 /** Lists the times in which the job took a slot of the node although no handler was called: to expire, or for an undo. */

@@ -15,7 +15,7 @@ export const NODE_RULES: Rules = {
   *'a node runs only the jobs of its lanes, and no more than it has slots'(facts) {
     const planOf = (node: string) => facts.workload.nodes.find(({ id }) => id === node)!;
     for (const [call, job] of facts.calls)
-      if (planOf(call.node).serveLanes?.includes(job.definition.lane) === false)
+      if (planOf(call.node).serveLanes?.includes(call.lane) === false)
         yield problem(`${call.node} ran the job.`, job);
     const uses = facts.calls
       .filter(([call], index) => call.slot === index)
@@ -23,7 +23,7 @@ export const NODE_RULES: Rules = {
         const { concurrency, mailSlots } = planOf(call.node);
         const use = { start, fromMs: call.fromMs, untilMs: facts.slotEndMs(call) };
         const ofLane =
-          start.definition.lane === 'mail' && mailSlots
+          call.lane === 'mail' && mailSlots
             ? { ...use, group: `the lane mail of ${call.process}`, allowed: mailSlots }
             : [];
         return [{ ...use, group: call.process, allowed: concurrency }, ofLane].flat();
@@ -110,7 +110,7 @@ export const NODE_RULES: Rules = {
       const due = jobs.flatMap((job) => {
         const [seen, next] = [before.jobs.get(job.id), after.jobs.get(job.id)];
         const isDue = seen?.status === 'pending' && seen.dueMs < before.fromMs && seen.crashes < 2;
-        return isDue && facts.requestsOn(job, 'pause', 'reschedule', 'cancel').length === 0
+        return isDue && facts.requestsOn(job, 'pause', 'reschedule', 'move', 'cancel').length === 0
           ? { job, seen, stayed: next?.claimSeq === seen.claimSeq }
           : [];
       });

@@ -147,6 +147,8 @@ class Handler {
       ...history.begin(),
       ...{ jobId: ctx.jobId, claimSeq: Number(ctx.claimSeq), label: payload.label, node, process, slot },
       isPayloadIntact: isDeepStrictEqual({ ...payload }, payloadOf(history.plans.get(payload.label)!)),
+      lane: ctx.lane,
+      priority: ctx.priority,
       tenant: currentTenant(),
       ownTenant: ctx.tenant,
       failures: ctx.failures,

@@ -56,6 +56,7 @@ export class Operator {
       case 'cancel':
       case 'pause':
       case 'reschedule':
+      case 'move':
         return this.#controlJob(action);
       case 'pauseLane':
         await this.#send(action, (app) => app.get(RatchetBuckets).pauseLane(action.lane).then(toTrue));
@@ -236,7 +237,9 @@ export class Operator {
     await this.#insist(action, rename, true);
   }
 
-  async #controlJob(action: Extract<Action, { kind: 'cancel' | 'pause' | 'reschedule' }>): Promise<void> {
+  async #controlJob(
+    action: Extract<Action, { kind: 'cancel' | 'pause' | 'reschedule' | 'move' }>,
+  ): Promise<void> {
     const { jobId } =
       this.history.requests.find(
         ({ action: asked, outcome }) =>
@@ -246,6 +249,12 @@ export class Operator {
     const control: Send = (app) => {
       const scheduler = app.get(JobScheduler);
       if (action.kind === 'cancel') return this.#cancel(scheduler, jobId);
+      if (action.kind === 'move') {
+        const to = { lane: action.lane, priority: action.priority };
+        return action.isByFilter
+          ? scheduler.move({ id: jobId }, to).then(({ changed }) => changed > 0)
+          : scheduler.move(jobId, to);
+      }
       return action.kind === 'reschedule'
         ? scheduler.reschedule(jobId, { delay: action.delayMs })
         : scheduler[action.kind](jobId);

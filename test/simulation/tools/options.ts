@@ -26,6 +26,7 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
     cancel: true,
     pause: true,
     reschedule: true,
+    move: true,
     redrive: true,
   },
   ...{ unblock: true, pauseLane: true, pauseLimit: true, holdLimit: true, setLimit: true },

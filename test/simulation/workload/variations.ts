@@ -2,6 +2,7 @@
  * Varies a generated workload: its table of defaults, and the ordinary code that is easy to get wrong. `generate.ts` calls this
  * last, so that these choices do not change which jobs and faults a seed has.
  */
+import { JOB_PRIORITIES } from '../../../lib/jobs/priority.js';
 import { Random } from '../../support/random.js';
 import { TENANTS, varyTenancy } from './tenancy.js';
 import {
@@ -18,7 +19,7 @@ import {
 
 /** Lower seeds have no flood, because tests and the scores of the planted faults rely on their workloads. */
 const FIRST_FLOOD_SEED = 1_000_000;
-/** For the same reason, lower seeds have no bad deploys, and no redrives of parents alone. */
+/** For the same reason, lower seeds have no bad deploys, no redrives of parents alone, and no moves. */
 const FIRST_REPAIR_SEED = 1_000;
 const SEEDS_PER_FLOOD = 25;
 /** The tests run these seeds. The flood of the second seed has ordered keys. */
@@ -72,7 +73,7 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
   };
   const failing = addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose)));
   const closing = addClosings(addSwitches(failing));
-  const complete = workload.seed >= FIRST_REPAIR_SEED ? addRepairs(closing) : closing;
+  const complete = workload.seed >= FIRST_REPAIR_SEED ? addMoves(addRepairs(closing)) : closing;
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;
 }
@@ -240,6 +241,23 @@ function addRepairs(workload: Workload): Workload {
     events.push({ kind: 'badDeploy', node, atMs: choose.integer(0, durationMs), forMs });
   }
   return { ...workload, events: events.sort((one, other) => one.atMs - other.atMs) };
+}
+
+/** Moves jobs to other lanes and priorities. It has its own random numbers, so that no other choice changes. */
+function addMoves(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x846ca68b));
+  const share = choose.one([0, 0, 0, 0.2, 0.7]);
+  const lanes = [...new Set(workload.definitions.map(({ lane }) => lane))];
+  const moves = workload.events.flatMap((event): Event[] => {
+    if (event.kind !== 'enqueue' || !choose.chance(share)) return [];
+    return Array.from({ length: choose.one([1, 1, 2]) }, () => {
+      const [lane, priority] = [choose.one(lanes), choose.one(JOB_PRIORITIES)];
+      const to = choose.one([{ lane }, { priority }, { lane, priority }]);
+      const atMs = event.atMs + choose.integer(20, choose.one([200, 2_000, 15_000]));
+      return { kind: 'move', label: event.job.label, ...to, isByFilter: choose.chance(0.3), atMs };
+    });
+  });
+  return { ...workload, events: [...workload.events, ...moves].sort((one, other) => one.atMs - other.atMs) };
 }
 
 function varyRegistration(workload: Workload, choose: Random): Workload {

@@ -205,6 +205,13 @@ export type Action =
   | { readonly kind: 'cancel'; readonly label: string }
   | { readonly kind: 'pause'; readonly label: string; readonly forMs: number }
   | { readonly kind: 'reschedule'; readonly label: string; readonly delayMs: number }
+  | {
+      readonly kind: 'move';
+      readonly label: string;
+      readonly lane?: string;
+      readonly priority?: JobPriority;
+      readonly isByFilter?: boolean;
+    }
   /** With `sparesChildren`, the operator leaves the failed children of a failed parent to the redrive of that parent. */
   | { readonly kind: 'redrive'; readonly isByFilter: boolean; readonly sparesChildren?: boolean }
   | { readonly kind: 'unblock'; readonly limit: string; readonly key: string | undefined }
