@@ -109,6 +109,31 @@ function describeCases(
     );
   });
 
+  it('run moved jobs with their new lane and priority, and keep the order of a key', async () => {
+    const parked = { lane: 'parked' };
+    await buckets.pauseLane(parked.lane);
+    const caller = hasTenants ? scheduler.forTenant('moved') : scheduler;
+    const others = [
+      await caller.enqueue(mixed.jobs.Hourly, {}, parked),
+      await scheduler.enqueue(mixed.jobs.Echo, {}, parked),
+    ];
+    const lanes = ['old', 'new', 'old'];
+    const jobs = await scheduler.enqueueMany(
+      mixed.jobs.Ordered,
+      lanes.map((_, no) => ({ payload: { no } })),
+      parked,
+    );
+    for (const no of [2, 1, 0])
+      await scheduler.move(jobs[no]!.id, { lane: lanes[no], priority: no ? 'critical' : 'low' });
+    await scheduler.move(parked, { lane: 'old', priority: 'high' });
+    await Promise.all([...jobs, ...others].map((job) => job.result()));
+    expect(await callsOf(...jobs.map(({ id }) => id))).toEqual(
+      lanes.flatMap((lane, no) => [`${lane}: begin ${no}`, `${lane}: end ${no}`]),
+    );
+    for (const { id } of others)
+      expect(await scheduler.get(id)).toMatchObject({ lane: 'old', priority: 'high' });
+  });
+
   it('merge their debounced calls into one job', async () => {
     const ids: unknown[] = [];
     for (const [no, lane] of ['new', 'old', 'new', 'old'].entries())

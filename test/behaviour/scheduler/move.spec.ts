@@ -3,13 +3,15 @@ import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineSignal, type JobContext, RatchetBuckets } from 'nestjs-ratchet';
 import { readAction } from '../../../lib/admin/operator/action.js';
 import { Operator } from '../../../lib/admin/operator/operator.js';
+import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { newId } from '../../../lib/support/randomness.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { cli } from '../../support/terminal.js';
-import { TEST_STORE } from '../../support/test-store.js';
+import { STORE_ENTRY, TEST_STORE } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
+const itWithProbe = STORE_ENTRY.hasProbe ? it : it.skip;
 const Plain = defineJob<string>('plain', { maxRetries: 1, backoff: { delay: '1h' } });
 const Keyed = defineJob<string>('keyed', { concurrency: { limit: 2, key: () => 'key' } });
 const Ordered = defineJob<string>('ordered', { concurrency: { limit: 1, key: () => 'key' } });
@@ -37,7 +39,7 @@ async function boot(options: Options = {}) {
   );
   const buckets = app.get(RatchetBuckets);
   await buckets.pauseLane('default');
-  return { scheduler, buckets, ran, operator: app.get(Operator) };
+  return { scheduler, buckets, ran, operator: app.get(Operator), events: app.get(EngineEvents) };
 }
 
 describe('move', () => {
@@ -52,6 +54,19 @@ describe('move', () => {
       expect(ran).toEqual(['new in other', 'old in other']);
     },
   );
+
+  itWithProbe('starts a job that lands before the scan cursor of its new lane', async () => {
+    const { scheduler, events } = await boot();
+    const old = await scheduler.enqueue(Plain, 'old', { runAt: new Date(Date.now() - 3_600_000) });
+    // Jobs without a handler make the lane's bucket place a cursor behind them.
+    const foreign = Array.from({ length: 1_000 }, () => ({ payload: '' }));
+    await scheduler.enqueueMany(defineJob<string>('foreign', { lane: 'other' }), foreign);
+    const passed = events.next('passed_over');
+    await (await scheduler.enqueue(Plain, 'new', { lane: 'other' })).result();
+    await passed;
+    await scheduler.move(old.id, { lane: 'other' });
+    await old.result({ timeout: '20s' });
+  });
 
   it.each([Plain, Keyed])('lets a $name job go first by its priority', async (job) => {
     const { scheduler, buckets, ran } = await boot({ concurrency: 1 });
