@@ -31,6 +31,7 @@ const PARTS = {
   metrics: ['metrics.mjs'],
   dashboard: ['dashboard.mjs'],
   operators: ['operators.mjs'],
+  upgrade: ['upgrade.mjs'],
   'dashboard-stall': ['dashboard-stall.mjs'],
 };
 

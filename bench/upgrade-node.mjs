@@ -53,6 +53,7 @@ if (role === 'producer') {
     const keys = count % 3 === 0 ? { idempotencyKey: `bench-${count}` } : {};
     const enqueued = scheduler.enqueue(count % 2 ? Plain : Limited, { key: `key-${count % 50}` }, keys);
     const end = (hasFailed) => () => ({ ms: performance.now() - began, hasFailed });
+    enqueued.catch(report);
     calls.push(enqueued.then(end(false), end(true)));
   }, ENQUEUE_EVERY_MS);
 }

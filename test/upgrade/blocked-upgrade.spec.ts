@@ -113,6 +113,18 @@ describe('an upgrade behind an open transaction', () => {
     expect(await version()).toBe(SCHEMA_VERSION);
   });
 
+  it('does not name a transaction that has ended soon after the first try', async () => {
+    await migrateTo(20);
+    const [dump, brief] = [await hold('job'), await hold('job')];
+    const pool = watchedClient([]);
+    const transaction: SqlClient['transaction'] = (work, options) =>
+      pool.transaction(work, options).finally(() => brief.client.query('commit'));
+    const opening = open({ client: { ...pool, transaction } });
+    expect(await waitLine(dump.pid)).not.toContain(`session ${brief.pid} `);
+    await dump.client.query('commit');
+    await opening;
+  });
+
   it("names the blocker to a role that may not see other roles' activity", async () => {
     const role = database.name;
     await database.query(

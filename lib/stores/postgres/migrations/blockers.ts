@@ -49,8 +49,8 @@ export async function watchBlockers(
   }
 }
 
-/** Returns true if one of the blockers' transactions is still open. */
-export async function isAnyOpen(client: SqlClient, blockers: readonly Blocker[]): Promise<boolean> {
-  const text = `select pid::text from pg_locks where virtualxid = any ($1::text[]) and granted`;
-  return (await client.query({ text }, [blockers.map(({ transaction }) => transaction)])).length > 0;
+/** Returns the blockers whose transactions are still open. */
+export async function stillOpen(client: SqlClient, blockers: readonly Blocker[]): Promise<Blocker[]> {
+  const rows = await client.query({ text: `select virtualxid from pg_locks where virtualxid is not null` });
+  return blockers.filter(({ transaction }) => rows.some((row) => row['virtualxid'] === transaction));
 }

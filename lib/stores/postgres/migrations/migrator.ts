@@ -18,7 +18,7 @@ import { NO_TRANSACTION_TIMEOUT } from '../connections/driver.js';
 import { PoolSqlClient } from '../connections/pool-sql-client.js';
 import type { PostgresSession } from '../session.js';
 import { quoteSchema, type SqlClient } from '../sql.js';
-import { type Blocker, isAnyOpen, watchBlockers } from './blockers.js';
+import { type Blocker, stillOpen, watchBlockers } from './blockers.js';
 import { type Migration, MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {
   dropLeftoversSql,
@@ -45,6 +45,8 @@ const MIN_SERVER_VERSION = 150_000;
 const FIRST_LOCK_WAIT_MS = 200;
 const MAX_LOCK_WAIT_MS = 2_000;
 const PAUSE_FACTOR = 3;
+/** Before this try, only the blockers that outlast the pause are logged. The others were ordinary work. */
+const TRIES_BEFORE_WARNING = 3;
 /** A wait that blocks nobody, such as the wait for another node's migration, is logged after this time. */
 const QUIET_WAIT_MS = 3_000;
 const LARGE_MEGABYTES = 100;
@@ -149,12 +151,14 @@ export class Migrator {
       const fault = toStoreError(error);
       if (!isLockTimeout(fault) && faultKindOf(fault) !== 'rolled_back') throw error;
     }
-    const blockers = run.blockers.filter(({ vacuumedTable }) => !vacuumedTable);
+    if (run.lockWaitMs >= TRIES_BEFORE_WARNING * FIRST_LOCK_WAIT_MS) this.#logWait(run.blockers);
+    let open = run.blockers.filter(({ vacuumedTable }) => !vacuumedTable);
     // Another try would only hold up the enqueues again, for as long as these transactions are open.
     do {
-      if (blockers.length > 0 || run.blockers.length === 0) this.#logWait(blockers);
       await sleep(realTime, PAUSE_FACTOR * run.lockWaitMs);
-    } while (await isAnyOpen(this.client, blockers));
+      open = await stillOpen(this.client, open);
+      if (open.length > 0) this.#logWait(open);
+    } while (open.length > 0);
     run.lockWaitMs = Math.min(run.lockWaitMs + FIRST_LOCK_WAIT_MS, MAX_LOCK_WAIT_MS);
     return [];
   }
