@@ -93,6 +93,8 @@ export class SkippedRuns {
     // The node that runs the job reports this case.
     if (status === 'running' && skips.length === MIN_SKIPS && !heldBy) return undefined;
     const { now, schedules } = await store.byIds([scheduleId]);
+    // A job that only waits for a slot or a permit is not stuck. `diagnose` reports what holds up its lane.
+    if (status === 'pending' ? job.scheduledAt <= now : job.waitingFor?.reason === 'limit') return undefined;
     const [row] = schedules;
     if (!row?.nextAt || row.fault || now.getTime() - createdAt.getTime() < READ_EVERY_MS) return undefined;
     // The due times are counted, because retention deletes the earlier skips of a weekly or monthly schedule.

@@ -1,6 +1,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import {
   defineJob,
+  defineLimit,
   type JobContext,
   type JobScheduler,
   RatchetMonitor,
@@ -106,6 +107,21 @@ describe('the finding job_stuck', () => {
     await scheduler.cancel({ name: 'nap' });
     await passMinutes(1.5);
     expect(await found(scheduler, 'job_stuck')).toEqual([]);
+  });
+
+  it.each([
+    ['a slot', { concurrency: 1 }, {}],
+    ['a permit', {}, { limits: [defineLimit('one', { concurrency: 1 })] }],
+  ])('leaves out the job of a schedule that only waits for %s', async (_, options, policy) => {
+    const job = defineJob('report', policy);
+    const busy = defineJob('busy', { ...policy, timeout: '1h' });
+    const { app, scheduler } = await apps.boot({ report: [job, () => {}], busy: [busy, hang] }, options);
+    await scheduler.enqueue(busy, undefined);
+    await app.get(RecurringScheduler).create({ job, id: 'report', every: '2m' });
+    await passMinutes(12);
+    expect((await app.get(RecurringScheduler).occurrences('report')).length).toBeGreaterThan(4);
+    expect(await found(scheduler, 'job_stuck')).toEqual([]);
+    expect(apps.lines(/may be stuck/)).toEqual([]);
   });
 
   it('names a job that has made its schedule skip three runs in a row', async () => {
