@@ -79,6 +79,10 @@ function questionFor({ verb, words: [first, second], flags }: FixCommand): Quest
   const kind = JOB_KINDS.get(verb);
   if (kind && isUuid(first)) return second === undefined ? { action: { kind, id: first } } : undefined;
   if (kind && first === undefined) return { action: { kind, filter: flags } };
+  if (verb === 'move') {
+    const { 'to-lane': toLane, 'scheduled-until': scheduledUntil, ...filter } = flags;
+    return { action: { kind: verb, filter: { ...filter, scheduledUntil }, toLane } };
+  }
   if (first === undefined) return undefined;
   const key = flags['key'] === undefined ? {} : { key: flags['key'] };
   switch (second === undefined ? verb : `${verb} ${first}`) {

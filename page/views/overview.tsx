@@ -41,7 +41,14 @@ const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
     // Jobs with a hung handler are no longer listed as running, so this finding links to the nodes.
     'hung_jobs',
   ],
-  [linkTo('lanes')]: ['lane_paused', 'lane_unserved', 'lane_fallback', 'priority_disabled', 'backlog_old'],
+  [linkTo('lanes')]: [
+    'lane_paused',
+    'lane_unserved',
+    'lane_fallback',
+    'priority_disabled',
+    'backlog_old',
+    'backlog_held',
+  ],
   [linkTo('jobs', { status: 'running' })]: ['lane_blocked', 'job_stuck'],
   [linkTo('schedules')]: ['schedule_broken', 'schedule_disputed'],
   [linkTo('dead-letter')]: ['jobs_failed', 'undo_owed'],

@@ -12,6 +12,7 @@ import {
 } from '../../store/operations/reason-store.js';
 import type { BacklogView } from '../../store/operations/statistics-store.js';
 import { groupBy } from '../../support/collections/group-by.js';
+import { describeFlood, heldBacklogFindings } from './backlog-findings.js';
 import { cycleFindings } from './cycle-reasons.js';
 import { mainInstanceOf } from './entry-reasons.js';
 import type { FindingDraft } from './explanation.js';
@@ -33,7 +34,15 @@ const OLD_BACKLOG_MS = 15 * 60_000;
 
 export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
   const { now, cluster, failed, brokenSchedules, openBreakers = [], findings = [], cutAfterLane } = facts;
-  yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
+  const hasNoNode = cluster.nodes.every(({ silent }) => silent);
+  const waiting = hasNoNode ? [noNode(facts)] : [...waitingFindings(facts)];
+  yield* waiting;
+  const late = facts.waiting.filter(
+    ({ limited, dueAt }) => limited && msBetween(dueAt, now) >= OLD_BACKLOG_MS,
+  );
+  const lateLanes = new Set(hasNoNode ? [] : late.map(({ lane }) => lane));
+  for (const { data } of waiting) if (data['state'] === 'limited') lateLanes.delete(data['lane'] as string);
+  yield* heldBacklogFindings(facts, lateLanes);
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
   yield* limitFindings(facts);
   yield* cycleFindings(facts);
@@ -131,7 +140,8 @@ function noNode({ waiting, now }: JobsFacts): FindingDraft {
  * each lane that has no obstacle, but whose oldest job has been due for a long time. `waiting` is sorted by due time,
  * so a lane's first entry has its oldest job.
  */
-function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterable<FindingDraft> {
+function* waitingFindings(facts: JobsFacts): Iterable<FindingDraft> {
+  const { waiting, backlog, cluster, now } = facts;
   const held = new Map<string, { obstacle: Obstacle; first: WaitingJobs; count: number }>();
   const oldest = new Map<string, WaitingJobs>();
   for (const jobs of waiting) {
@@ -168,15 +178,18 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
         ? ` The lane has ${counted(counts.due, 'job')} due, ${counts.heldByLimit} held back by a limit ` +
           `and ${counts.atWait} waiting at a step.`
         : '';
+    const flood = describeFlood(jobs, facts);
     yield {
       code: 'backlog_old',
       severity: waitedMs < OLD_BACKLOG_MS ? 'info' : 'warning',
-      sentence: `The oldest job in lane ${quoted(lane)} has been due for ${roundedDuration(waitedMs)}${hasNoSlot ? ', and all slots for this lane are in use' : ''}.${others}`,
-      fix: hasNoSlot
-        ? `Run ${command('jobs', '--status=running')} to see which jobs use the slots. ` +
-          'If those jobs hang, restart their process. Otherwise wait, raise `concurrency` or add a node.'
-        : `Run ${command('explain', exampleId)} to see why that job has not started.`,
-      data: { lane, waitedMs, exampleId, ...counts },
+      sentence: `The oldest job in lane ${quoted(lane)} has been due for ${roundedDuration(waitedMs)}${hasNoSlot ? ', and all slots for this lane are in use' : ''}.${others}${flood ? ` ${flood.sentence}` : ''}`,
+      fix:
+        (flood?.fix ?? '') +
+        (hasNoSlot
+          ? `Run ${command('jobs', '--status=running')} to see which jobs use the slots. ` +
+            'If those jobs hang, restart their process. Otherwise wait, raise `concurrency` or add a node.'
+          : `Run ${command('explain', exampleId)} to see why that job has not started.`),
+      data: { lane, waitedMs, exampleId, ...counts, ...flood?.data },
     };
   }
 }

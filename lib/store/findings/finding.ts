@@ -61,6 +61,7 @@ export const FINDING_CODES = [
   'schedule_broken',
   'schedule_disputed',
   'backlog_old',
+  'backlog_held',
   'undo_owed',
   'jobs_failed',
   'retention_kept',

@@ -255,6 +255,11 @@ export interface JobsFacts {
    * the front, so they appear here.
    */
   readonly waiting: readonly WaitingJobs[];
+  /**
+   * A bounded sample of the due and the paused jobs, in which a job's place in its queue does not affect its chance.
+   * Only needed if 1,000 jobs are paused, or if a node is alive and some job has been due for 10 seconds.
+   */
+  readonly sample?: readonly SampledJobs[];
   /** The backlog of each lane. Only needed if jobs with limits are due, and some job has been due for 10 seconds. */
   readonly backlog?: readonly BacklogView[] | undefined;
   /** The paused limits that have waiting jobs. `count` is the number of those jobs. */
@@ -293,6 +298,18 @@ export interface JobsFacts {
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
   /** Problems that the store has found in its own storage of jobs. */
   readonly findings?: readonly FindingDraft[];
+}
+
+/**
+ * `count` jobs of a sample, each of which stands for `weight` jobs. `limited` means due, and with limits.
+ *
+ * @inline
+ */
+export interface SampledJobs extends Pick<JobView, 'lane' | 'name'> {
+  readonly tenant?: string | undefined;
+  readonly state: 'due' | 'limited' | 'paused';
+  readonly count: number;
+  readonly weight: number;
 }
 
 /**

@@ -22,6 +22,7 @@ import {
   type NodeFacts,
   type NodesFacts,
   ReasonStore,
+  type SampledJobs,
   type StepFacts,
   type WaitingJobs,
 } from '../../store/operations/reason-store.js';
@@ -40,6 +41,8 @@ import { type MemoryData, type MemorySession, viewOf } from './memory-session.js
 import { countBacklog } from './memory-statistics.js';
 import { findNeed, findOldestJob, sourceOf } from './retention.js';
 import { isInTimeFor } from './steps/step-table.js';
+
+const MAX_EXACT_JOBS = 10_000;
 
 export class MemoryReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
@@ -149,6 +152,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
       return {
         now,
         waiting,
+        sample: this.#sample(now),
         cluster: this.#clusterFacts([...new Set(waiting.map(({ name }) => name))], now),
         backlog: waiting.some(({ limited, dueAt }) => limited && dueAt <= now)
           ? countBacklog(this.#data, now)
@@ -214,6 +218,19 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
       }),
     );
     return groups.sort((one, other) => one.dueAt.getTime() - other.dueAt.getTime());
+  }
+
+  #sample(now: Date): SampledJobs[] {
+    const all = [...this.#data.jobs.live].filter(
+      ({ state: { status }, scheduledAt }) =>
+        status === 'paused' || (status === 'pending' && scheduledAt <= now),
+    );
+    // A prime number does not fall into step with tenants that take turns.
+    const weight = all.length > MAX_EXACT_JOBS ? 101 : 1;
+    return all.flatMap(({ job, tenant, state: { lane, status, limits } }, index) => {
+      const state = status === 'paused' ? status : limits ? 'limited' : 'due';
+      return index % weight === 0 ? { lane, name: job.name, tenant, state, count: 1, weight } : [];
+    });
   }
 
   #countAhead(job: MemoryJob, now: Date): number {

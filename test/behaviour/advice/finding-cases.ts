@@ -3,14 +3,15 @@
  * commands. To add a case, add an `AdviceCase` to the list of its code.
  */
 import { expect } from '@jest/globals';
-import { defineJob, type FindingCode, RecurringScheduler } from 'nestjs-ratchet';
+import { defineJob, defineLimit, type FindingCode, RecurringScheduler } from 'nestjs-ratchet';
 import { connectionOf } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { newJob } from '../../support/store.js';
 import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
+import { floods, insertOld, oldEntries } from './floods.js';
 import type { AdviceTable } from './follow-advice.js';
-import { awkward, JOB_NAME } from './scene.js';
+import { awkward, JOB_NAME, TENANTS } from './scene.js';
 import {
   blockedQueues,
   BY_TENANT_BESIDE_KEYS,
@@ -21,10 +22,13 @@ import {
   fullSlots,
   heldWorkflows,
   jobWithoutHandler,
+  LANE,
+  LIMIT,
   openBreakers,
   otherWorker,
   pausedLane,
   pausedLimit,
+  TENANT,
 } from './situations.js';
 
 const SCHEDULE = awkward('schedule');
@@ -79,7 +83,32 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
       },
     },
   ],
+  backlog_held: [
+    {
+      of: 'many paused jobs',
+      run: 'jobs',
+      data: { state: 'paused' },
+      async arrange(scene) {
+        await otherWorker(scene);
+        await insertOld(scene, 1_100, { name: JOB_NAME, lane: LANE });
+        await scene.scheduler.pause({ name: JOB_NAME });
+        return { shows: ['paused', JOB_NAME] };
+      },
+    },
+    {
+      of: 'many old jobs behind a limit',
+      run: 'limits',
+      data: { state: 'limited', tenants: [{ tenant: TENANT, percent: 100 }] },
+      async arrange(scene) {
+        const policy = { limits: [defineLimit(LIMIT, { concurrency: 1 })] };
+        const { scheduler, job } = await scene.worker(scene.hang, { policy, options: { context: TENANTS } });
+        await scheduler.forTenant(TENANT).enqueueMany(job, oldEntries(1_100));
+        return { shows: [LIMIT] };
+      },
+    },
+  ],
   backlog_old: [
+    ...floods,
     {
       of: 'a lane without a free slot',
       run: 'jobs',

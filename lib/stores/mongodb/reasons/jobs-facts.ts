@@ -12,6 +12,8 @@ import {
   MAX_CHECKED_DELAYED,
   MAX_CHECKED_FOR_PLAIN,
   MAX_COUNTED,
+  NO_SLOT_MS,
+  type SampledJobs,
   type WaitingJobs,
 } from '../../../store/operations/reason-store.js';
 import { asHeld, RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
@@ -20,7 +22,7 @@ import { defined } from '../../../support/collections/defined.js';
 import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
-import { idPrefixAt, PENDING_QUEUES } from '../jobs/job-filter.js';
+import { idPrefixAt, type JobFilter, PENDING_QUEUES } from '../jobs/job-filter.js';
 import { inSnapshot } from '../jobs/scan-jobs.js';
 import { FIRST_HINTS, readFirstJobs } from '../limits/key-queues.js';
 import { hintsOf } from '../limits/limit-documents.js';
@@ -28,6 +30,7 @@ import { listKeys, listLimits, readBlockers, readStartable, readWaitingFor } fro
 import { IN_DUE_ORDER } from '../queue/heads.js';
 import { schedulesOf } from '../schedules/schedule-documents.js';
 import { listStreams, readBacklog } from '../statistics/backlog.js';
+import { sampleOf } from '../statistics/survey.js';
 import { batchesOf } from '../steps/step-documents.js';
 import { MAX_LISTED, readCluster } from './cluster-facts.js';
 import { findOwedUndos } from './owed-undos.js';
@@ -74,6 +77,7 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
   const waiting = groupsOf(sample.filter((job) => !isAtWait(job, now)));
   const names = [...new Set(waiting.map(({ name }) => name))].slice(0, MAX_NAMES);
   const someAreDue = waiting.some(({ dueAt }) => dueAt <= now);
+  const isBehind = waiting.some(({ dueAt }) => now.getTime() - dueAt.getTime() >= NO_SLOT_MS);
   const broken = await schedulesOf(database)
     .find(
       { fault: { $exists: true }, removedAt: { $exists: false } },
@@ -88,12 +92,34 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
       list: () => listLimits(database, undefined),
       keys: (limit, which) => listKeys(database, limit, which),
     })),
+    sample: [
+      ...(isBehind
+        ? await sampleJobs(database, { queue: { $in: PENDING_QUEUES }, scheduledAt: { $lte: now } })
+        : []),
+      ...(await sampleJobs(database, { queue: 'paused' })),
+    ],
     cutAfterLane,
     cluster: await readCluster(database, names, someAreDue),
     failed: await countRecentFailures(database, now),
     owedUndos: await findOwedUndos(database),
     heldJobs: await readHeldJobs(database, streams, fronts),
     brokenSchedules: broken.map(({ _id: id, fault = '' }) => ({ id, fault })),
+  });
+}
+
+async function sampleJobs(database: Database, range: JobFilter): Promise<SampledJobs[]> {
+  const { ids, weight } = await sampleOf(database, [range]);
+  const options = { projection: { _id: 0, lane: 1, name: 1, tenant: 1, queue: 1 }, hint: '_id_' };
+  const jobs = await database.jobs.find({ _id: { $in: ids }, ...range }, options).toArray();
+  return jobs.map(({ lane, name, tenant, queue }) => {
+    return {
+      lane,
+      name,
+      tenant,
+      state: queue === 'paused' || queue === 'limited' ? queue : 'due',
+      count: 1,
+      weight,
+    };
   });
 }
 

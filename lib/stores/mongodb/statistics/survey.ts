@@ -110,7 +110,7 @@ export async function sampleCollection<Field extends keyof JobDocument>(
   return { jobs, weight: total / Math.max(1, jobs.length) };
 }
 
-async function sampleOf(database: Database, ranges: readonly JobFilter[]): Promise<Sample> {
+export async function sampleOf(database: Database, ranges: readonly JobFilter[]): Promise<Sample> {
   if (ranges.length === 0) return { ids: [], weight: 1 };
   const limit = { $limit: MAX_INDEX_ENTRIES };
   const [counted] = await overRanges<{ size: number }>(

@@ -1,7 +1,7 @@
 /**
  * The SQL statements that `PostgresReasonStore` sends for `explain` and `diagnose`. Each statement takes the clock
  * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
- * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
+ * never with the number of jobs. So jobs are read only by id, from the start of an index up to a limit, or from sampled pages.
  */
 import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { HOLD_PACE } from '../../../jobs/outage.js';
@@ -20,13 +20,14 @@ import {
   MAX_COUNTED,
 } from '../../../store/operations/reason-store.js';
 import { NOTES } from '../../../store/steps/step-store.js';
-import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
+import { PAUSED, PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { hasNote, isUndone, owesUndo } from '../control/workflows.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
 import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
+import { sampledRows, strideOf } from '../statistics/sample.js';
 import { isInBatch } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
 import { STATUS, UNDO } from '../job-codes.js';
@@ -37,6 +38,7 @@ import { reaches } from '../steps/waits.js';
  * this number evenly.
  */
 const MAX_SAMPLED_JOBS = 5_000;
+const SAMPLED_PAGES = 500;
 const MAX_LANES = 500;
 const MAX_SCHEDULES = 50_000;
 const MAX_LARGE_PAYLOADS = 500;
@@ -263,6 +265,16 @@ select ${NOW} as now, $2::text as schema,
           from generate_series(0, 3) as days) as "hasPartitions"`)}`,
   };
 };
+
+/** Selects `JobsFacts.sample`. Unless `$2` says that a lane is behind, pages are read only if many jobs are paused. */
+export const selectSample: MakeStatement = (schema) => ({
+  text: `with ${CLOCK} ${facts(`
+select case when $2::boolean or (select true from ${schema}.job j where ${PAUSED} order by j.lane, j.id offset ${MAX_COUNTED - 1} limit 1) then ${jsonArray(`
+  select j.lane, j.name, ${tenantIn('j')} as tenant, s.stride as weight,
+         case when ${PAUSED} then 'paused' when ${WAITING} then 'limited' else 'due' end as state, count(*)
+    from (${strideOf(schema, 'live', SAMPLED_PAGES)}) s, ${sampledRows(schema, 'live')}
+   where ${PAUSED} or (j.status <> ${STATUS.running} and j.scheduled_at <= ${NOW}) group by 1, 2, 3, 4, 5`)} end as sample`)}`,
+});
 
 /** Selects the result of `Examination.kept`. `$2` to `$4` are its times for the history, the dead letter and signals. */
 export const selectKept: MakeStatement = (schema) => ({

@@ -48,6 +48,7 @@ import {
   selectKept,
   selectNodesFacts,
   selectPlainJobs,
+  selectSample,
   selectServerFacts,
   selectStepFacts,
 } from './facts-sql.js';
@@ -152,12 +153,15 @@ export class PostgresReasonStore extends ReasonStore implements Required<ReasonS
           ? await readBacklog(this.session.byApp(inside), this.session)
           : undefined;
         const graph = this.#waitGraph(inside);
+        const cluster = await this.#cluster(inside, names, someAreDue);
+        const needsSample = isBehind && cluster.nodes.some(({ silent }) => !silent);
         return {
           ...facts,
+          ...(await this.#read<Pick<JobsFacts, 'sample'>>(selectSample, [needsSample], inside)),
           backlog: backlog?.streams,
           cycles: await findCycles(graph, await graph.blockingParents()),
           waiting: withStartable(waiting, backlog?.startable ?? [], facts.now),
-          cluster: await this.#cluster(inside, names, someAreDue),
+          cluster,
         };
       },
     );
