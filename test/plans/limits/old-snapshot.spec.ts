@@ -62,14 +62,18 @@ async function runPastJobs(shape: LimitShape, beforeJobs?: (limited: Limited) =>
   return limited;
 }
 
-/** Afterwards, the cursors are never renewed, so a row that they miss stays hidden. */
+/** Afterwards, a row that the cursors miss stays hidden. */
+async function stopRenewals(limited: Limited): Promise<void> {
+  await created.database.query(`update ratchet.admission_cursor set renew_at = 'infinity'`);
+  // A renewal leaves one more full read to the next admission.
+  await limited.admit();
+}
+
 async function behindDump(shape: LimitShape = ORDERED, beforeJobs?: Parameters<typeof runPastJobs>[1]) {
   await dump.query('begin isolation level repeatable read; select from ratchet.job');
   const limited = await runPastJobs(shape, beforeJobs);
   expect(await hasCursors()).toBe(true);
-  await created.database.query(`update ratchet.admission_cursor set renew_at = 'infinity'`);
-  // A renewal leaves one more full read to the next admission.
-  await limited.admit();
+  await stopRenewals(limited);
   return limited;
 }
 
@@ -128,6 +132,30 @@ describe('behind an old snapshot', () => {
   it('the waiting job of a name without a handler does not slow down the other names', async () => {
     const limited = await behindDump(ORDERED, (limited) => limited.insert(1, 'idle', { name: 'other' }));
     expect(await entriesReadForJob(limited, ORDERED)).toBeLessThan(MAX_ENTRIES);
+  });
+
+  it('blocked keys do not slow down the other keys, and keep their order', async () => {
+    const running: ClaimedJob[] = [];
+    const waiting: string[] = [];
+    const limited = await behindDump(ORDERED, async (limited) => {
+      for (const [index, key] of ['a', 'b', 'c'].entries()) {
+        await limited.insert(1, key);
+        running.push(await limited.admitOne());
+        waiting.unshift(...(await limited.insert(1, key, { delayMs: -(index + 1) * HOUR_MS })));
+      }
+    });
+    const beforePastJobs =
+      'select from ratchet.line where due_at <= (select max(scheduled_at) from ratchet.job_history)';
+    await until(async () => {
+      await makeRenewalDue();
+      await limited.admit();
+      return (await created.database.query(beforePastJobs)).length === 0;
+    });
+    await stopRenewals(limited);
+    expect(await entriesReadForJob(limited, ORDERED)).toBeLessThan(MAX_ENTRIES);
+
+    await succeed(running);
+    for (const id of waiting) expect(idsOf((await limited.admit({ want: 1 })).claimed)).toEqual([id]);
   });
 
   it('jobs keep their permits, whether they started before or after the cursors were placed', async () => {

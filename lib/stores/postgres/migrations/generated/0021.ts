@@ -738,6 +738,7 @@ declare
   dead_before constant bigint := dead_entries_read();
   placed admission_cursor;
 begin
+  perform skip_gaps(s.stream, s.due_at) from current_cursors() c, unnest(c.streams, c.due_times) as s (stream, due_at);
   select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
          array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
     into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
@@ -791,6 +792,25 @@ begin
              union all
              select generate_series(pg_snapshot_xmax(a.cursor_snapshot)::text::bigint, pg_current_xact_id()::text::bigint - 1)::text) t (id))
    where c.no = (select o.no from current_cursors() o);
+end
+$ratchet$;
+
+create or replace function $schema$.skip_gaps(of_stream bigint, first_due_at timestamptz) returns void language plpgsql as $ratchet$
+declare
+  max_queues constant integer := 100;
+  -- The jobs that are being enqueued right now must stay behind the moved queues.
+  horizon constant timestamptz := now() - interval '1 second';
+  dead_before constant bigint := dead_entries_read();
+  line_rows tid[];
+  gap_end timestamptz;
+begin
+  select array_agg(l.ctid order by l.due_at desc, l.head desc), case when count(*) = max_queues then max(l.due_at) else horizon end
+    into line_rows, gap_end
+    from (select l.ctid, l.due_at, l.head from line l where l.stream = of_stream and l.due_at >= first_due_at and l.due_at < horizon
+           order by l.stream, l.due_at, l.head limit max_queues) l;
+  if dead_entries_read() - dead_before > max_queues then
+    update line l set due_at = gap_end - array_position(line_rows, l.ctid) * interval '1 microsecond' where l.ctid = any (line_rows);
+  end if;
 end
 $ratchet$;
 
@@ -2075,7 +2095,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,find_free_permits,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,skip_gaps,find_free_permits,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;

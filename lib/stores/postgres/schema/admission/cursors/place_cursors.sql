@@ -16,6 +16,7 @@ declare
   dead_before constant bigint := dead_entries_read();
   placed admission_cursor;
 begin
+  perform skip_gaps(s.stream, s.due_at) from current_cursors() c, unnest(c.streams, c.due_times) as s (stream, due_at);
   select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
          array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
     into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
