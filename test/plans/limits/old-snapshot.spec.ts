@@ -36,6 +36,8 @@ afterEach(async () => {
   await created.drop();
 });
 
+const hoursAgo = (hours: number) => ({ runAt: new Date(Date.now() - hours * HOUR_MS) });
+
 const succeed = (jobs: readonly ClaimedJob[]) =>
   scene.node.exchange({
     settle: jobs.map(({ id, claimSeq }) => ({ id, claimSeq, outcome: 'succeeded' })),
@@ -141,7 +143,7 @@ describe('behind an old snapshot', () => {
       for (const [index, key] of ['a', 'b', 'c'].entries()) {
         await limited.insert(1, key);
         running.push(await limited.admitOne());
-        waiting.unshift(...(await limited.insert(1, key, { delayMs: -(index + 1) * HOUR_MS })));
+        waiting.unshift(...(await limited.insert(1, key, hoursAgo(index + 1))));
       }
     });
     const beforePastJobs =
@@ -207,7 +209,7 @@ describe('behind an old snapshot', () => {
     const limited = await behindDump();
     await limited.insert(1, 'later', { delayMs: HOUR_MS });
     await limited.admit();
-    const overdue = await limited.insert(2, 'overdue', { delayMs: -HOUR_MS });
+    const overdue = await limited.insert(2, 'overdue', hoursAgo(1));
     for (const id of overdue) {
       const { claimed } = await limited.admit();
       expect(idsOf(claimed)).toEqual([id]);
