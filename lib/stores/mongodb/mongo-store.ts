@@ -7,7 +7,7 @@ import { Heartbeats } from './cluster/heartbeats.js';
 import { MongoBuckets } from './cluster/mongo-buckets.js';
 import { MongoCoordinator } from './cluster/mongo-coordinator.js';
 import { MongoLocks } from './cluster/mongo-locks.js';
-import { MongoNodes } from './cluster/mongo-nodes.js';
+import { mongoNodes } from './cluster/mongo-nodes.js';
 import { countConnections, locationOf, watchPool } from './connection-facts.js';
 import { Database, type MongoTransaction } from './database.js';
 import { MongoActionLog } from './history/mongo-action-log.js';
@@ -22,7 +22,7 @@ import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
 import { MongoReasons } from './reasons/mongo-reasons.js';
-import { MongoSteps } from './steps/mongo-steps.js';
+import { mongoSteps } from './steps/mongo-steps.js';
 import { MongoWaitGraph } from './steps/wait-graph.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
 import { MongoTransactions } from './transactions/mongo-transactions.js';
@@ -62,7 +62,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     transactions: new MongoTransactions(database, options.client),
 
     // Nodes
-    nodes: new MongoNodes(database, heartbeats),
+    nodes: mongoNodes(database, heartbeats),
     buckets: new MongoBuckets(database),
     locks: new MongoLocks(database),
     coordinator: () => new MongoCoordinator(database, whenOpen),
@@ -74,7 +74,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
 
     schedules: new MongoSchedules(database),
 
-    steps: new MongoSteps(database),
+    steps: mongoSteps(database),
     waitGraph,
 
     limits: new MongoLimits(database, claims),

@@ -1,5 +1,5 @@
 /**
- * Opens, changes and deletes the documents of buckets, for `MongoNodes`, `MongoBuckets` and the rescue. No write can
+ * Opens, changes and deletes the documents of buckets, for `mongoNodes`, `MongoBuckets` and the rescue. No write can
  * lock the node and the bucket together. So the node is read again after its bucket is inserted: either that read sees
  * a drain or a takeover, or the process that made the change sees the bucket.
  */

@@ -1,6 +1,6 @@
 /**
  * Keeps the document of the collection `cluster` that has the counters and the active features, and activates
- * features for `MongoNodes`. An activation must never miss a node that registers at the same time. So a node increases
+ * features for `mongoNodes`. An activation must never miss a node that registers at the same time. So a node increases
  * `epochs` after it has written its document, and an activation only succeeds if `epochs` has not changed meanwhile.
  */
 import type { Collection } from 'mongodb';

@@ -1,5 +1,5 @@
 /**
- * Builds the plan of a heartbeat, and interprets its reply. `MongoNodes` and the heartbeat's worker thread both send that
+ * Builds the plan of a heartbeat, and interprets its reply. `mongoNodes` and the heartbeat's worker thread both send that
  * plan with `send-beat.js`. A heartbeat only reads the few documents of nodes and buckets, and the heads of indexes.
  */
 import { dirname, join } from 'node:path';

@@ -1,5 +1,5 @@
 /**
- * Answers questions about lanes for `MongoNodes`, `MongoBuckets` and inserts: which priorities are disabled, and which
+ * Answers questions about lanes for `mongoNodes`, `MongoBuckets` and inserts: which priorities are disabled, and which
  * due jobs no node or no bucket serves. The queries skip from lane to lane in the index `queue`, and read a bounded number
  * of its entries for each lane, so their cost does not depend on the backlog.
  */

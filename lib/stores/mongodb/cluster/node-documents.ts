@@ -1,5 +1,5 @@
 /**
- * Writes, lists and deletes the documents of nodes, for `MongoNodes` and the rescue. A node is identified by its id and
+ * Writes, lists and deletes the documents of nodes, for `mongoNodes` and the rescue. A node is identified by its id and
  * an epoch. An epoch is never used twice, and a registration that arrives late never replaces a newer one.
  */
 import type { Filter } from 'mongodb';

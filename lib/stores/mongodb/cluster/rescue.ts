@@ -1,5 +1,5 @@
 /**
- * Declares silent nodes dead, and rescues the jobs of buckets that have no owner. `MongoNodes` calls this class. Every
+ * Declares silent nodes dead, and rescues the jobs of buckets that have no owner. `mongoNodes` calls this class. Every
  * write compares what it has read, so it is safe to repeat, and to run on several nodes at once.
  *
  * Taking over a bucket cannot wait for a claim that is on its way. Such a claim leaves running jobs in a bucket that no

@@ -1,5 +1,5 @@
 /**
- * Opens, closes, checks and counts batches, for `MongoSteps` and for inserts. No counter changes when a job ends, because
+ * Opens, closes, checks and counts batches, for `mongoSteps` and for inserts. No counter changes when a job ends, because
  * that would need a transaction. Instead, a batch ends once it is closed and the index `batch.id` has no live job of it.
  * A batch and its jobs are read from one snapshot, because a job that changes its status moves within that index.
  */

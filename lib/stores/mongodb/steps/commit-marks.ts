@@ -1,5 +1,5 @@
 /**
- * Ties step records to transactions of the app, for `MongoSteps`. Such a transaction never writes the job, because every
+ * Ties step records to transactions of the app, for `mongoSteps`. Such a transaction never writes the job, because every
  * parallel step of that job would then make it fail with a write conflict. It inserts a commit mark instead, and the
  * record only counts if that mark exists.
  *

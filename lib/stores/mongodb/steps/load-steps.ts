@@ -1,5 +1,5 @@
 /**
- * Reads step records for a replay or for display, in pieces of bounded size. `MongoSteps` calls this file. A replay checks
+ * Reads step records for a replay or for display, in pieces of bounded size. `mongoSteps` calls this file. A replay checks
  * the claim after its last read. Otherwise a node that was frozen could find no records for a job that has since been
  * deleted, and would run all of its steps again.
  */

@@ -1,5 +1,5 @@
 /**
- * Sends signals, and wakes the jobs that wait for signals or batches. `MongoSteps` calls this file. A signal or an ended
+ * Sends signals, and wakes the jobs that wait for signals or batches. `mongoSteps` calls this file. A signal or an ended
  * batch carries a pending `wake` until its jobs have been woken, so the periodic sweep wakes them if the sender dies.
  */
 import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';

@@ -1,5 +1,5 @@
 /**
- * Checks and ends the waits of running jobs for `MongoSteps`. The worker saves a wait before it checks the wait, and a
+ * Checks and ends the waits of running jobs for `mongoSteps`. The worker saves a wait before it checks the wait, and a
  * sender saves its signal before it wakes jobs. All of these reads see every acknowledged write, so at least one of the
  * two finds the other.
  */

@@ -1,5 +1,5 @@
 /**
- * Writes step records and waits for `MongoSteps`. Each write is one fenced update of the job, and is safe to repeat. Most
+ * Writes step records and waits for `mongoSteps`. Each write is one fenced update of the job, and is safe to repeat. Most
  * writes only append to the job's log, and those of many jobs share one `updateMany`. A write that needs the job's waits,
  * or that finds the log full, reads the job first. A large value is stored before the entry that points to it.
  */
