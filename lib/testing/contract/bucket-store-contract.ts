@@ -7,7 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import type { JobStore } from '../../store/job-store.js';
 import { BucketBench, type BucketParts } from './bucket-store/bench.js';
-import { contractRunner, type ContractRunner } from './contract-runner.js';
+import { contractRunner, type ContractRunner, useSubject } from './contract-runner.js';
 
 /**
  * Registers the tests that every {@link BucketStore} must pass. Call it in a test file of Jest, or of Vitest with
@@ -21,18 +21,7 @@ import { contractRunner, type ContractRunner } from './contract-runner.js';
 export function describeBucketStoreContract(name: string, create: () => Promise<BucketStoreSubject>): void {
   const runner = contractRunner();
   runner.describe(`${name} keeps the contract of BucketStore`, () => {
-    let subject: BucketStoreSubject | undefined;
-    runner.beforeAll(async () => {
-      subject = await create();
-    });
-    runner.afterAll(async () => {
-      await subject?.close();
-    });
-    describeBucketCases(runner, () => {
-      if (!subject)
-        throw new Error('This test cannot run, because the create function of the contract suite failed.');
-      return subject;
-    });
+    describeBucketCases(runner, useSubject(runner, create));
   });
 }
 

@@ -28,3 +28,22 @@ export function contractRunner(): ContractRunner {
   }
   return runner as ContractRunner;
 }
+
+/** Creates a suite's subject before the first test, and closes it after the last. Returns a function that reads it. */
+export function useSubject<Subject extends { close(): Promise<void> }>(
+  runner: ContractRunner,
+  create: () => Promise<Subject>,
+): () => Subject {
+  let subject: Subject | undefined;
+  runner.beforeAll(async () => {
+    subject = await create();
+  });
+  runner.afterAll(async () => {
+    await subject?.close();
+  });
+  return () => {
+    if (!subject)
+      throw new Error('This test cannot run, because the create function of the contract suite failed.');
+    return subject;
+  };
+}

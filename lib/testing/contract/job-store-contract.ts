@@ -2,7 +2,7 @@
  * The contract suite for a `JobStore`. Authors of custom stores call it, and `describeStoreContract` reuses its cases,
  * which are in job-store/. The suite is released, so its cases must not become stricter.
  */
-import { contractRunner } from './contract-runner.js';
+import { contractRunner, useSubject } from './contract-runner.js';
 import { describeControl } from './job-store/control.js';
 import { describeFallback } from './job-store/fallback.js';
 import { describeAhead, describeConcurrentExchanges, describeInsertClaimed } from './job-store/hot-path.js';
@@ -29,18 +29,7 @@ import { describeLogs, describeWatched } from './job-store/watching.js';
 export function describeJobStoreContract(name: string, create: () => Promise<JobStoreSubject>): void {
   const runner = contractRunner();
   runner.describe(`${name} keeps the contract of JobStore`, () => {
-    let subject: JobStoreSubject | undefined;
-    runner.beforeAll(async () => {
-      subject = await create();
-    });
-    runner.afterAll(async () => {
-      await subject?.close();
-    });
-    const released = (): JobStoreSubject => {
-      if (!subject)
-        throw new Error('This test cannot run, because the create function of the contract suite failed.');
-      return subject;
-    };
+    const released = useSubject(runner, create);
     describeJobCases(new ContractBench(runner, released, { released }));
   });
 }

@@ -4,7 +4,7 @@
  */
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { LockStore } from '../../store/locks/lock-store.js';
-import { contractRunner, type ContractRunner } from './contract-runner.js';
+import { contractRunner, type ContractRunner, useSubject } from './contract-runner.js';
 
 /** The {@link LockStore} to test. */
 export interface LockStoreSubject {
@@ -26,12 +26,7 @@ const b: NodeRef = { id: 'b', epoch: '2' };
 export function describeLockStoreContract(name: string, create: () => Promise<LockStoreSubject>): void {
   const runner = contractRunner();
   runner.describe(`${name} keeps the contract of LockStore`, () => {
-    let subject: LockStoreSubject;
-    runner.beforeAll(async () => {
-      subject = await create();
-    });
-    runner.afterAll(() => subject.close());
-    describeLockCases(runner, () => subject);
+    describeLockCases(runner, useSubject(runner, create));
   });
 }
 

@@ -2,7 +2,7 @@
  * The contract suite for a `ScheduleStore`. Authors of custom stores call it, and `describeStoreContract` reuses its
  * tests, which are in schedule-store/. The suite is part of the public API, so its tests must not become stricter.
  */
-import { contractRunner, type ContractRunner } from './contract-runner.js';
+import { contractRunner, type ContractRunner, useSubject } from './contract-runner.js';
 import { describeFiring } from './schedule-store/firing.js';
 import { describeOverlap } from './schedule-store/overlap.js';
 import { describeRemoval } from './schedule-store/removal.js';
@@ -24,18 +24,7 @@ export function describeScheduleStoreContract(
 ): void {
   const runner = contractRunner();
   runner.describe(`${name} keeps the contract of ScheduleStore`, () => {
-    let subject: ScheduleStoreSubject | undefined;
-    runner.beforeAll(async () => {
-      subject = await create();
-    });
-    runner.afterAll(async () => {
-      await subject?.close();
-    });
-    describeScheduleCases(runner, () => {
-      if (!subject)
-        throw new Error('This test cannot run, because the create function of the contract suite failed.');
-      return subject;
-    });
+    describeScheduleCases(runner, useSubject(runner, create));
   });
 }
 
