@@ -9,6 +9,7 @@ import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-err
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
 import { ResultAbandonedError, ResultOfUncommittedError } from '../errors/result-errors.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
+import { splitBySize } from '../support/collections/split-by-size.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, isPlainObject } from '../support/input/reader.js';
 import { isAbortSignal } from '../support/input/values.js';
@@ -288,7 +289,7 @@ export class Batches implements ChildBatches {
     const jobs = made.map((job, at): NewJob =>
       Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
     );
-    for (const part of splitBySize(jobs)) {
+    for (const part of splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES)) {
       const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
         intake.submitMany(all, request.transaction),
       );
@@ -440,18 +441,4 @@ function readBatchRequest(
     transaction: all['transaction'],
     ...failurePolicy,
   };
-}
-
-function splitBySize(jobs: readonly NewJob[]): NewJob[][] {
-  const parts: NewJob[][] = [];
-  let bytes = Infinity;
-  for (const job of jobs) {
-    bytes += job.payload.length;
-    if (bytes > CHUNK_BYTES) {
-      parts.push([]);
-      bytes = job.payload.length;
-    }
-    parts.at(-1)?.push(job);
-  }
-  return parts;
 }

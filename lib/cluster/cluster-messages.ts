@@ -18,6 +18,7 @@ import type {
   Wakeup,
   WakeupHint,
 } from '../store/nodes/cluster-coordinator.js';
+import { isThenable } from '../support/timing/maybe-promise.js';
 
 export const MAX_TICKET = 2 ** 31 - 1;
 
@@ -195,10 +196,6 @@ export class ClusterMessages {
 export function forOneNode(jobs: readonly Pick<NewJob, 'limits'>[]): WakeupHint {
   const ticket = Math.floor(chance.random() * MAX_TICKET);
   return jobs.some(({ limits }) => limits) ? { ticket, hasLimits: true } : { ticket };
-}
-
-function isThenable(value: unknown): value is PromiseLike<unknown> {
-  return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function';
 }
 
 /** The listeners for one kind of message. A listener that throws affects neither the other listeners nor the sender. */

@@ -9,6 +9,7 @@ import { RatchetError } from '../errors/ratchet-error.js';
 import { redactedHeadline } from '../support/logging/redact-error.js';
 import type { JobWarnings } from '../support/logging/engine-logger.js';
 import { realTime } from '../support/timing/clock.js';
+import { isThenable } from '../support/timing/maybe-promise.js';
 
 const WARN_AFTER_MS = 60_000;
 
@@ -73,10 +74,6 @@ export function runLazy(returned: unknown, source: LazySource): unknown {
   if (isObservable(returned)) return lastValueOf(returned, source).then((last) => checkEmitted(last, source));
   checkFinished(returned, source);
   return returned;
-}
-
-function isThenable(value: unknown): value is PromiseLike<unknown> {
-  return typeof (value as Partial<PromiseLike<unknown>> | null | undefined)?.then === 'function';
 }
 
 /** Checks for three methods, because Redis and NATS clients also have a `subscribe` method. */

@@ -8,6 +8,7 @@
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { MAX_OUTAGE_MS } from '../../jobs/outage.js';
+import { groupBy } from '../../support/collections/group-by.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import type {
@@ -382,13 +383,7 @@ function namesOfWrite({
  * once.
  */
 function mergedByJob(all: readonly JobWrite[]): StepWrite[] {
-  const byJob = new Map<string, JobWrite[]>();
-  for (const jobWrite of all) {
-    const jobWrites = byJob.get(jobWrite.id);
-    if (jobWrites) jobWrites.push(jobWrite);
-    else byJob.set(jobWrite.id, [jobWrite]);
-  }
-  return [...byJob.values()].map((jobWrites) => {
+  return [...groupBy(all, ({ id }) => id).values()].map((jobWrites) => {
     const { id, claimSeq, write: first } = jobWrites[0] as JobWrite;
     if (jobWrites.length === 1) return { id, claimSeq, ...first };
     const writes = jobWrites.map(({ write }) => write);
