@@ -1,8 +1,9 @@
 /** Implements `DataKeyStore` for MongoDB. A unique index decides which of two concurrent keys gets a generation. */
 import type { Collection } from 'mongodb';
 import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key-store.js';
+import { tolerate } from './commands.js';
 import type { Database } from './database.js';
-import { CODE, codeOf } from './faults.js';
+import { CODE } from './faults.js';
 
 export class MongoDataKeys implements Required<DataKeyStore> {
   readonly #keys: Collection<Omit<StoredDataKey, 'id'> & { readonly _id: string; readonly createdAt?: Date }>;
@@ -25,13 +26,10 @@ export class MongoDataKeys implements Required<DataKeyStore> {
 
   add({ id, generation, wrappedBy, wrapped }: StoredDataKey): Promise<void> {
     return this.database.request('service', async () => {
-      try {
-        await this.#keys.insertOne({ _id: id, generation, wrappedBy, wrapped, createdAt: this.database.now });
-      } catch (error) {
-        if (codeOf(error) !== CODE.duplicateKey) throw error;
-        // The caller lists the keys next, and must see the key that has won.
+      const key = { _id: id, generation, wrappedBy, wrapped, createdAt: this.database.now };
+      // The caller lists the keys next, and must see the key that has won.
+      if (!(await tolerate(CODE.duplicateKey, this.#keys.insertOne(key))))
         await this.database.awaitMajority();
-      }
     });
   }
 

@@ -6,14 +6,15 @@
  * A claim that expects a single job takes the oldest job before the first read. If that read shows no other due job, and
  * the bucket may claim, two round trips are enough. Otherwise the claim goes on, and keeps the job only if it is chosen.
  */
-import type { AnyBulkWriteOperation, BulkWriteOptions } from 'mongodb';
+import type { AnyBulkWriteOperation, BulkWriteOptions, BulkWriteResult } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../../../store/queue/exchange.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import { byClaimOrder, claimable, compareDue } from '../../../store/rules/claims.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import type { ClaimAttempt, Veto } from './claims.js';
@@ -39,7 +40,7 @@ const BLOCKED_PARTS = 16;
 
 type Claim = Ownership & Pick<ExchangeAnswer, 'claimed' | 'nextDueInMs'>;
 type Entry = QueueEntry & { readonly id: string; readonly state: QueueEntry };
-type Send = (jobs: readonly Entry[], options?: BulkWriteOptions) => Promise<unknown>;
+type Send = (jobs: readonly Entry[], options?: BulkWriteOptions) => Promise<BulkWriteResult>;
 
 /** The state of the claims for one lane, or for one priority of a lane. */
 interface Stream {
@@ -156,7 +157,7 @@ export class JobClaimer {
   }
 
   async #write(jobs: readonly Entry[], send: Send): Promise<void> {
-    if (jobs.length === 0 || (await endsInTime(send(jobs)))) return;
+    if (jobs.length === 0 || (await tolerate(CODE.timeLimit, send(jobs)))) return;
     await this.database.held.noteWait();
     const others = jobs.filter(({ id }) => !this.database.held.ids.has(id));
     if (others.length > 0) await this.#writeInParts(others, send);
@@ -171,21 +172,11 @@ export class JobClaimer {
     const size = Math.ceil(jobs.length / BLOCKED_PARTS);
     const parts = Array.from({ length: Math.ceil(jobs.length / size) }, async (_, index) => {
       const part = jobs.slice(index * size, (index + 1) * size);
-      if (await endsInTime(send(part, { writeConcern: { w: 1 } }))) return;
+      if (await tolerate(CODE.timeLimit, send(part, { writeConcern: { w: 1 } }))) return;
       if (part.length > 1) return await this.#writeInParts(part, send);
       for (const { id } of part) this.database.held.ids.add(id);
     });
     await Promise.all(parts);
-  }
-}
-
-async function endsInTime(write: Promise<unknown>): Promise<boolean> {
-  try {
-    await write;
-    return true;
-  } catch (error) {
-    if (codeOf(error) !== CODE.timeLimit) throw error;
-    return false;
   }
 }
 

@@ -4,8 +4,9 @@
  * guarantee depends on the lease. So these writes do not wait for a majority, and a node stops waiting after two seconds.
  */
 import { realTime, sleep } from '../../../support/timing/clock.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { newRevision } from '../jobs/job-document.js';
 
 /** The largest claim must fit into this time on a busy server. */
@@ -54,13 +55,9 @@ export class LaneLease {
     const { now } = this.database;
     const update = { $set: { owner, until: new Date(now.getTime() + LEASE_MS) } };
     const options = { ...WRITE_OPTIONS, upsert };
-    try {
-      const result = await this.#leases.updateOne({ _id: this.id, until: { $lte: now } }, update, options);
-      return result.matchedCount + result.upsertedCount > 0;
-    } catch (error) {
-      if (codeOf(error) !== CODE.duplicateKey) throw error;
-      return false;
-    }
+    const writing = this.#leases.updateOne({ _id: this.id, until: { $lte: now } }, update, options);
+    const result = await tolerate(CODE.duplicateKey, writing);
+    return result !== undefined && result.matchedCount + result.upsertedCount > 0;
   }
 
   get #leases() {
