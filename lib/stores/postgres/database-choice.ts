@@ -66,7 +66,7 @@ export function readDatabase(reader: OptionSection, instance?: string): Database
   return { kind: 'dataSource', dataSource: readDataSource(reader) };
 }
 
-function isDataSource(value: unknown): boolean {
+export function isDataSource(value: unknown): value is DataSource {
   return isPlainObject(value) && 'options' in value && 'createQueryRunner' in value;
 }
 

@@ -14,7 +14,7 @@ import {
 } from '../../errors/boot-errors.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { StoreContext } from '../../store/store.js';
-import { type DatabaseChoice, missingUrlProblem } from './database-choice.js';
+import { type DatabaseChoice, isDataSource, missingUrlProblem } from './database-choice.js';
 import { clientConfigOf, connectionConfigOf } from './connections/connection-config.js';
 import { DataSourceSqlClient } from './connections/data-source-sql-client.js';
 import { PoolSqlClient } from './connections/pool-sql-client.js';
@@ -173,10 +173,6 @@ async function instanceOf(token: InjectionToken, moduleRef: ModuleRef): Promise<
   }
   Inject(token)(Link, undefined, 0);
   return (await moduleRef.create(Link)).target;
-}
-
-function isDataSource(value: unknown): value is DataSource {
-  return typeof value === 'object' && value !== null && 'createQueryRunner' in value && 'options' in value;
 }
 
 /**
