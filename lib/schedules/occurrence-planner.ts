@@ -4,7 +4,8 @@
  * the database.
  */
 
-import type { Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
+import type { Misfire, ScheduleSpec } from '../jobs/recurrence.js';
+import { IF_BUSY } from '../store/rules/occurrences.js';
 import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
 import { occurrencesUntil } from './time/occurrences.js';
@@ -88,7 +89,7 @@ export function planFiring(
   const catchesUp = typeof misfire === 'object' && lateRuns.length > 0;
   const times = [...lateRuns, ...onTime];
   const together = times.length > 1 ? 'follow' : 'skip';
-  const runs = times.map((at, index) => ({
+  const runs = times.map((at, index): PlannedRun => ({
     at,
     jobId: newJobId(),
     delayMs: jitterOf(id, at, maxJitterMs(schedule, at)),
@@ -104,11 +105,6 @@ export function planFiring(
     missed: missedRanges(first, dropped, droppedCount),
   };
 }
-
-const IF_BUSY: Readonly<Record<Exclude<Overlap, 'skip'>, PlannedRun['ifBusy']>> = {
-  allow: 'run',
-  queue: 'wait',
-};
 
 function maxLateRuns(misfire: Misfire): number {
   if (typeof misfire === 'object') return misfire.catchUp;

@@ -7,9 +7,9 @@ import { cleanText, counted, showValue } from '../errors/wording.js';
 import { withTenant } from '../jobs/job-extras.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
+import { brokenScheduleLine } from '../store/rules/occurrences.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type {
   BrokenSchedule,
@@ -194,13 +194,7 @@ export class BrokenSchedules {
       }
     }
     for (const { id, fault } of marked.slice(0, MAX_LOG_LINES)) {
-      logger.error(
-        withRunbook(
-          'schedule_broken',
-          `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
-            `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
-        ),
-      );
+      logger.error(withRunbook('schedule_broken', brokenScheduleLine(id, fault)));
     }
     if (marked.length > MAX_LOG_LINES)
       logger.error(

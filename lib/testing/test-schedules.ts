@@ -2,6 +2,7 @@
  * Fires recurring schedules for `RatchetTester`. In a shared database, it must not fire the schedules of other
  * applications.
  */
+import { IF_BUSY } from '../store/rules/occurrences.js';
 import { defined } from '../support/collections/defined.js';
 import { pick } from '../support/collections/pick.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
@@ -46,7 +47,6 @@ type Timed = ScheduleRow & { readonly nextAt: Date };
 const MAX_RUNS = 1_000;
 /** The maximum number of schedules that one query lists, or creates jobs for. */
 const LIMIT = 500;
-const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 
 /**
  * Fires the schedules of an application under test when the tester moves the clock past their due times. Each

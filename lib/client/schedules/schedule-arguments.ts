@@ -1,5 +1,6 @@
 /** Validates the arguments of the methods of `RecurringScheduler`. */
 import { showValue } from '../../errors/wording.js';
+import { IF_BUSY } from '../../store/rules/occurrences.js';
 import {
   accept,
   type Input,
@@ -10,7 +11,6 @@ import {
 } from '../../support/input/reader.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
-import type { Overlap } from '../../jobs/recurrence.js';
 import { readTenant, type TenantId } from '../../jobs/tenants.js';
 import type { GivenDates } from '../../schedules/schedule-dates.js';
 import {
@@ -165,8 +165,6 @@ export interface ReadTrigger {
   readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
   readonly transaction: unknown;
 }
-
-const IF_BUSY: Record<Overlap, 'run' | 'skip' | 'wait'> = { allow: 'run', skip: 'skip', queue: 'wait' };
 
 /** @throws InvalidRecurringOptionError */
 export function readTrigger(id: unknown, given: unknown, isInTransaction: () => boolean): ReadTrigger {

@@ -3,8 +3,10 @@
  * schedule's state, call these functions, and write the result if the schedule is still unchanged. PostgreSQL has the same
  * rules as SQL in `fire.ts`, `promote.ts` and `trigger.ts`.
  */
+import { showValue } from '../../errors/wording.js';
 import type { JobExtras } from '../../jobs/job-extras.js';
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { MOST_WAITING, type PlannedRun } from '../schedules/schedule-store.js';
 
 export interface ScheduleState {
@@ -23,7 +25,7 @@ export interface ScheduleState {
  */
 export type OccurrenceDecision = 'enqueued' | 'waiting' | 'skipped' | 'held' | 'refused';
 
-/** The default `ifBusy` of a manual trigger, for each `overlap` setting of the schedule. */
+/** The usual `ifBusy` of a run, for each `overlap` setting of the schedule. */
 export const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 
 /**
@@ -89,4 +91,12 @@ export function triggerTimeMs(
   let ms = nowMs;
   while (isTaken(ms) || (ms >= nextMs && (ms - nextMs) % 1_000 === 0)) ms += 1;
   return ms;
+}
+
+/** The log line for a schedule that was just marked as broken. */
+export function brokenScheduleLine(id: string, fault: string): string {
+  return (
+    `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
+    `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`
+  );
 }

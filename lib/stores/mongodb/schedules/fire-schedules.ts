@@ -5,7 +5,6 @@
  */
 import type { ClientSession } from 'mongodb';
 import { describeError } from '../../../errors/describe-error.js';
-import { showValue } from '../../../errors/wording.js';
 import {
   type FiringPlan,
   type FiringState,
@@ -18,6 +17,7 @@ import {
 } from '../../../store/rules/firings.js';
 import { findOwner, twinKeyOf } from '../../../store/rules/keys.js';
 import {
+  brokenScheduleLine,
   decideOccurrences,
   decidePromotion,
   jobKeyOf,
@@ -35,7 +35,6 @@ import type {
 } from '../../../store/schedules/schedule-store.js';
 import { faultKindOf, isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import type { Database } from '../database.js';
 import { toStoreError } from '../faults.js';
 import { readDisabled } from '../insert/disabled.js';
@@ -195,11 +194,7 @@ async function markBroken(database: Database, id: string, error: unknown): Promi
   const schedule = await schedulesOf(database).findOne({ _id: id }, { projection: { revision: 1 } });
   const mark = (session: ClientSession): Promise<boolean> =>
     markSchedule(database, session, id, schedule?.revision ?? '', { kind: 'broken', fault });
-  if (await database.transaction(mark))
-    loggerOf('RatchetStore').error(
-      `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
-        `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
-    );
+  if (await database.transaction(mark)) loggerOf('RatchetStore').error(brokenScheduleLine(id, fault));
 }
 
 export async function triggerWithin(

@@ -3,9 +3,8 @@
  * oldest queued run becomes a job. The PostgreSQL schedule store calls this file.
  */
 import { describeError } from '../../../errors/describe-error.js';
-import { showValue } from '../../../errors/wording.js';
+import { brokenScheduleLine } from '../../../store/rules/occurrences.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { type FiredJob, MOST_WAITING, type OnHeld } from '../../../store/schedules/schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
@@ -165,17 +164,11 @@ export class Promotion {
           markSchedule,
           markParameters(id, row['revision'] as string, mark, session.offsetMs),
         );
-        if (marked.length > 0 && (broken += 1) <= MAX_LOG_LINES) this.#logBroken(id, fault);
+        if (marked.length > 0 && (broken += 1) <= MAX_LOG_LINES)
+          this.#logger.error(brokenScheduleLine(id, fault));
       }
     }
     if (jobs.length === 0 && refusals.length > 0) throw refusals[0];
     return jobs;
-  }
-
-  #logBroken(id: string, fault: string): void {
-    this.#logger.error(
-      `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
-        `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
-    );
   }
 }
