@@ -13,7 +13,7 @@ import { Database, type MongoTransaction } from './database.js';
 import { MongoActionLog } from './history/mongo-action-log.js';
 import { MongoArchive } from './history/mongo-archive.js';
 import { upkeepOf } from './history/retention.js';
-import { MongoJobRecords } from './jobs/mongo-job-records.js';
+import { mongoJobRecords } from './jobs/mongo-job-records.js';
 import { MongoLimits } from './limits/mongo-limits.js';
 import { MongoMigrations } from './migrations.js';
 import { MongoDataKeys } from './mongo-data-keys.js';
@@ -52,7 +52,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     queue: new MongoQueue(database, claims),
 
     // Jobs and history
-    jobs: new MongoJobRecords(database),
+    jobs: mongoJobRecords(database),
     archive: new MongoArchive(database),
     actions: new MongoActionLog(database),
     dataKeys: new MongoDataKeys(database),

@@ -1,5 +1,5 @@
 /**
- * Writes and reads the log lines of jobs, for `MongoJobRecords`. Each line is a document in the collection `log`, so that
+ * Writes and reads the log lines of jobs, for `mongoJobRecords`. Each line is a document in the collection `log`, so that
  * logging never writes the job, and never conflicts with a handler's transaction.
  */
 import type { ClientSession, Collection } from 'mongodb';

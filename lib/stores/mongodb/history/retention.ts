@@ -1,5 +1,5 @@
 /**
- * Deletes expired data in small chunks, for `MongoJobRecords.retain`. Each chunk is a request of its own, so a long run
+ * Deletes expired data in small chunks, for `mongoJobRecords.retain`. Each chunk is a request of its own, so a long run
  * neither times out nor delays a shutdown. Jobs have no TTL index, because such an index would ignore the archive and
  * leave the other documents of a job behind.
  */

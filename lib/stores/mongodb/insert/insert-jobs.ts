@@ -1,5 +1,5 @@
 /**
- * Inserts the jobs of one enqueue call, all or none. `MongoJobRecords`, the schedules and the steps call this file. One
+ * Inserts the jobs of one enqueue call, all or none. `mongoJobRecords`, the schedules and the steps call this file. One
  * plain job is one command. Anything else runs in a transaction, which reads the keys before it writes, because a
  * duplicate key would abort the transaction. A concurrent write of the same key then causes a write conflict.
  */

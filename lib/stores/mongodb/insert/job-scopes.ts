@@ -1,4 +1,4 @@
-/** Stores which jobs are `perTenant`, for the inserts that lack a job's definition. `MongoJobRecords` calls this file. */
+/** Stores which jobs are `perTenant`, for the inserts that lack a job's definition. `mongoJobRecords` calls this file. */
 import type { Collection } from 'mongodb';
 import { tenantInText } from '../../../jobs/job-extras.js';
 import type { DeclaredScope } from '../../../store/jobs/job-records.js';

@@ -1,5 +1,5 @@
 /**
- * Inserts jobs from the spool, each with a receipt that makes the restore safe to repeat. `MongoJobRecords` calls this
+ * Inserts jobs from the spool, each with a receipt that makes the restore safe to repeat. `mongoJobRecords` calls this
  * file. The receipts, the keys and the jobs are written in one transaction, and a rejected entry writes nothing.
  */
 import type { ClientSession } from 'mongodb';

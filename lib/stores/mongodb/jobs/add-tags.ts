@@ -1,4 +1,4 @@
-/** Adds tags to stored jobs, for `MongoJobRecords.addTags`. */
+/** Adds tags to stored jobs, for `mongoJobRecords.addTags`. */
 import { withInheritedTags } from '../../../jobs/job-extras.js';
 import { combineTags } from '../../../jobs/job-tags.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';

@@ -1,5 +1,5 @@
 /**
- * Deletes ended jobs one page at a time, for `MongoJobRecords.discard`. A job is deleted in one transaction with its
+ * Deletes ended jobs one page at a time, for `mongoJobRecords.discard`. A job is deleted in one transaction with its
  * failure jobs, after that transaction has found that nobody needs the job.
  */
 import type { ClientSession } from 'mongodb';

@@ -1,5 +1,5 @@
 /**
- * Cancels, pauses, resumes, reschedules, moves and redrives jobs, for `MongoJobRecords`. An action only changes
+ * Cancels, pauses, resumes, reschedules, moves and redrives jobs, for `mongoJobRecords`. An action only changes
  * a job that matches its filter at the moment of the write, and waits only briefly for a job that a transaction holds.
  */
 import type { ClientSession } from 'mongodb';

@@ -1,5 +1,5 @@
 /**
- * Reads jobs by their ids, and turns their documents into the views that users get. `MongoJobRecords`, the statistics and
+ * Reads jobs by their ids, and turns their documents into the views that users get. `mongoJobRecords`, the statistics and
  * the archive call this file. A reply has a bounded size, however large the jobs are.
  */
 import type { FindCursor } from 'mongodb';

@@ -1,6 +1,6 @@
 /**
  * Stores in which ordered queues the jobs of each name wait, so that a job with an `orderKey` can join its queue without
- * its definition. `MongoLimits` declares the rules, and `MongoJobRecords` reads them before an insert.
+ * its definition. `MongoLimits` declares the rules, and `mongoJobRecords` reads them before an insert.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Collection } from 'mongodb';
