@@ -81,11 +81,11 @@ function commandsOf(facts, round) {
       `resume node ${node}`,
     ],
     ...['pause schedule bench', 'resume schedule bench', 'trigger bench'],
-    ...['enqueue bench.noop --payload {} --idempotency-key bench', 'signal bench --key 1 --yes'],
+    ...['enqueue bench.noop --payload {} --idempotency-key bench', 'signal bench --key 1'],
     ...['pause-limit crm.sync', 'hold-limit crm.sync 1s', 'resume-limit crm.sync'],
     ...['set-limit crm.sync --rate 100/s', 'clear-limit crm.sync', 'unblock-limit crm.sync --key account-7'],
     `remove-tenant tenant-${1 + round} --yes`,
-    `remove-tenant tenant-${3 + round} --tenant-field tenantId --yes`,
+    // With --tenant-field, this command would page through all jobs several times.
     'stop-archiving --yes',
   ];
 }
