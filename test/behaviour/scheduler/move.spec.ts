@@ -8,6 +8,7 @@ import { newId } from '../../../lib/support/randomness.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { cli } from '../../support/terminal.js';
 import { STORE_ENTRY, TEST_STORE } from '../../support/test-store.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
@@ -47,7 +48,7 @@ describe('move', () => {
     'starts a long overdue $name job in its new lane without a poll',
     async (job) => {
       const { scheduler, ran } = await boot();
-      const old = await scheduler.enqueue(job, 'old', { runAt: new Date(Date.now() - 3_600_000) });
+      const old = await scheduler.enqueue(job, 'old', { runAt: new Date(nowMs() - 3_600_000) });
       await (await scheduler.enqueue(Plain, 'new', { lane: 'other' })).result();
       expect(await scheduler.move(old.id, { lane: 'other' })).toBe(true);
       await old.result({ timeout: '20s' });
@@ -57,7 +58,7 @@ describe('move', () => {
 
   itWithProbe('starts a job that lands before the scan cursor of its new lane', async () => {
     const { scheduler, events } = await boot();
-    const old = await scheduler.enqueue(Plain, 'old', { runAt: new Date(Date.now() - 3_600_000) });
+    const old = await scheduler.enqueue(Plain, 'old', { runAt: new Date(nowMs() - 3_600_000) });
     // Jobs without a handler make the lane's bucket place a cursor behind them.
     const foreign = Array.from({ length: 1_000 }, () => ({ payload: '' }));
     await scheduler.enqueueMany(defineJob<string>('foreign', { lane: 'other' }), foreign);

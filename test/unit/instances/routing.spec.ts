@@ -188,6 +188,7 @@ describe('an app with several instances', () => {
     const calls: (() => unknown)[] = [
       ...methods.map((method) => () => (scheduler[method] as (given: object) => unknown)(filter)),
       () => scheduler.reschedule(filter, { delay: 0 }),
+      () => scheduler.move(filter, { lane: 'slow' }),
       () => scheduler.handle(Charge, id),
       () => statistics.search(filter),
       () => statistics.count(filter),
