@@ -164,7 +164,7 @@ async function runManualScript(client) {
 }
 
 function start(role, url, library) {
-  const child = fork(new URL('upgrade-node.mjs', import.meta.url), [role, url, library]);
+  const child = fork(new URL('./upgrade-node.mjs', import.meta.url), [role, url, library]);
   const began = performance.now();
   children.add(child);
   child.on('exit', () => children.delete(child));
