@@ -73,11 +73,6 @@ drop function "ratchet".grant_cursors();
 
 -- <changed functions and views>
 
--- Admissions wait from here to the commit, so that no running step calls a function that is dropped. The migration goes on
--- if an admission does not end in time, because that admission may be waiting for a table that a migration has locked.
--- Such an admission can fail once.
-create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
-select "ratchet".pause_admissions();
-drop function "ratchet".pause_admissions();
--- An admission that began before this migration would not record its claims in cursors. So no cursors are placed until it has ended.
+-- An admission that has waited for this migration continues with the old text of "admit". It usually fails once, because its state
+-- lacks the new attributes. If it does not fail, it must not meet cursors, because it would not record its claims in them.
 insert into "ratchet".admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from "ratchet".node limit 1;

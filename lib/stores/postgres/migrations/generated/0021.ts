@@ -2102,13 +2102,8 @@ $ratchet$;
 select $schema$.carry_grants();
 drop function $schema$.carry_grants();
 
--- Admissions wait from here to the commit, so that no running step calls a function that is dropped. The migration goes on
--- if an admission does not end in time, because that admission may be waiting for a table that a migration has locked.
--- Such an admission can fail once.
-create function $schema$.pause_admissions() returns boolean language sql set search_path = $schema$, pg_temp as 'select lock_admissions()';
-select $schema$.pause_admissions();
-drop function $schema$.pause_admissions();
--- An admission that began before this migration would not record its claims in cursors. So no cursors are placed until it has ended.
+-- An admission that has waited for this migration continues with the old text of "admit". It usually fails once, because its state
+-- lacks the new attributes. If it does not fail, it must not meet cursors, because it would not record its claims in them.
 insert into $schema$.admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from $schema$.node limit 1;
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
