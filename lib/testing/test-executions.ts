@@ -455,7 +455,7 @@ const END_TIMEOUT_MS = 250;
 
 /** Waits for a few event loop ticks, so that running handlers can make progress. */
 export async function waitForTicks(): Promise<void> {
-  for (let permit = 0; permit < TICKS; permit += 1) await new Promise(setImmediate);
+  for (let tick = 0; tick < TICKS; tick += 1) await new Promise(setImmediate);
 }
 
 /** Waits briefly for an execution to end. The wait has a timeout, because a handler may ignore its abort signal. */

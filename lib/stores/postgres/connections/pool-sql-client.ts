@@ -198,7 +198,7 @@ export async function onPrimary<Connection extends Borrowed, T>(
     try {
       if (wasReadOnly && mayMove && startMs - openedMs >= READ_ONLY_LIFETIME_MS) continue;
       const result = await work(connection);
-      if (!hasPermitedReadOnly(session, wasReadOnly)) state = 'good';
+      if (!hasTurnedReadOnly(session, wasReadOnly)) state = 'good';
       // This reply reported that the server has become read-only. A read is repeated on another connection, but a write
       // that has succeeded must not be repeated.
       else if (mayMove && statement && !WRITES.test(statement.text)) continue;
@@ -222,10 +222,10 @@ export async function onPrimary<Connection extends Borrowed, T>(
 export async function beginOn(session: ServerSession, begin: () => Promise<unknown>): Promise<void> {
   const wasReadOnly = session.isReadOnly;
   await begin();
-  if (hasPermitedReadOnly(session, wasReadOnly)) throw readOnlyFault('a connection of the pool');
+  if (hasTurnedReadOnly(session, wasReadOnly)) throw readOnlyFault('a connection of the pool');
 }
 
-function hasPermitedReadOnly(session: ServerSession, wasReadOnly: boolean): boolean {
+function hasTurnedReadOnly(session: ServerSession, wasReadOnly: boolean): boolean {
   return session.isReadOnly && !wasReadOnly;
 }
 

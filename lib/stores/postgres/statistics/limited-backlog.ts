@@ -10,6 +10,7 @@ import { jsonText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
+import { groupBy } from '../../../support/collections/group-by.js';
 import { WAITING } from '../cluster/lanes.js';
 import {
   blockerOf,
@@ -238,7 +239,7 @@ function estimateStartable(
   const sampleWeight =
     facts.lastLine === null ? 1 : 2 ** 32 / (Number.parseInt(facts.lastLine.slice(0, 8), 16) + 1);
   const weightOf = ({ isSampled }: KeyQueueFront): number => (isSampled ? sampleWeight : 1);
-  const frontsByStream = byStream(facts.fronts);
+  const frontsByStream = groupBy(facts.fronts, streamOf);
 
   const ready = streams.flatMap((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
@@ -253,7 +254,7 @@ function estimateStartable(
         count: (front.ready + (front.isCut && !front.isStrict ? unreadPerQueue : 0)) * weightOf(front),
       }));
   });
-  const startable = byStream(startableJobs(ready, freePermits(facts, weightOf)));
+  const startable = groupBy(startableJobs(ready, freePermits(facts, weightOf)), streamOf);
 
   return streams.map((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
@@ -305,16 +306,6 @@ type StreamRef = Pick<LimitedStream, 'lane' | 'priority'>;
 
 function streamOf({ lane, priority }: StreamRef): string {
   return `${priority}${lane}`;
-}
-
-function byStream<Item extends StreamRef>(items: readonly Item[]): Map<string, Item[]> {
-  const lists = new Map<string, Item[]>();
-  for (const item of items) {
-    const list = lists.get(streamOf(item));
-    if (list) list.push(item);
-    else lists.set(streamOf(item), [item]);
-  }
-  return lists;
 }
 
 function sum<Item>(items: readonly Item[], valueOf: (item: Item) => number): number {
