@@ -2090,7 +2090,7 @@ begin
                greatest(j.scheduled_at, f.served_at) as since, case when j.waits is not null or j.undo = 2 then f.first_at end as first_at
           from (
             -- A strictly ordered queue offers only its first job.
-            (select j.ctid as place, j.* from job j
+            (select j.ctid as place, j.xmax as changed_by, j.* from job j
               where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns) and (j.id = f.head or a.among is not null)
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
                 -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
@@ -2103,7 +2103,7 @@ begin
                              order by h.line, key_queue_position(h), h.id limit 1) end
              offset 0)
             union all
-            (select j.ctid, j.* from job j
+            (select j.ctid, j.xmax, j.* from job j
               where not f.is_strict and j.line = f.id and is_in_key_queue(j) and key_queue_position(j) <= a.clock
                 and is_admissible(a, j, f.turns, f.rate_turns) and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among))
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
@@ -2112,7 +2112,8 @@ begin
           ) j
          -- "offset" and "limit" keep this condition out of the scans, so only the rows that are taken get locked. A row that
          -- has changed since the snapshot has another ctid.
-         where is_rival or j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked)
+         where case when is_rival then true when j.changed_by = '0' or is_current_row(j.place)
+                    then j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked) end
          -- Take at most as many jobs as there are free permits. Later queues contribute fewer jobs.
          limit case when f.is_strict then 1 else least(greatest(r.room[f.rank], 0), f.most, 3 * a.want / f.rank + 1) end
       ) c
@@ -3297,6 +3298,16 @@ returns boolean language sql stable as $ratchet$
   select j.status = 3 and j.scheduled_at <= a.clock and j.lane = a.lane and j.priority = any (a.priorities)
      and fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
      and j.turns = permits and j.rate_turns is not distinct from rate_permits
+$ratchet$;
+
+-- True if this version of a job's row is still the latest. The function is volatile, so it sees what has been committed since the
+-- caller's statement began. Locking an outdated version would lock the latest one instead, and run a part of the caller's plan again.
+-- A bulk action changes the jobs of a key queue faster than that, so an admission would follow the action through the whole queue.
+create or replace function "ratchet".is_current_row(place tid)
+returns boolean language plpgsql as $ratchet$
+begin
+  return exists (select from job j where j.ctid = place);
+end
 $ratchet$;
 
 -- True if the key queue is in this stream of the handler, and the node can run its first job. The permits for features

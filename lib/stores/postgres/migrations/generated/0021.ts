@@ -367,7 +367,7 @@ begin
                greatest(j.scheduled_at, f.served_at) as since, case when j.waits is not null or j.undo = 2 then f.first_at end as first_at
           from (
             -- A strictly ordered queue offers only its first job.
-            (select j.ctid as place, j.* from job j
+            (select j.ctid as place, j.xmax as changed_by, j.* from job j
               where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns) and (j.id = f.head or a.among is not null)
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
                 -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
@@ -380,7 +380,7 @@ begin
                              order by h.line, key_queue_position(h), h.id limit 1) end
              offset 0)
             union all
-            (select j.ctid, j.* from job j
+            (select j.ctid, j.xmax, j.* from job j
               where not f.is_strict and j.line = f.id and is_in_key_queue(j) and key_queue_position(j) <= a.clock
                 and is_admissible(a, j, f.turns, f.rate_turns) and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among))
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
@@ -389,7 +389,8 @@ begin
           ) j
          -- "offset" and "limit" keep this condition out of the scans, so only the rows that are taken get locked. A row that
          -- has changed since the snapshot has another ctid.
-         where is_rival or j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked)
+         where case when is_rival then true when j.changed_by = '0' or is_current_row(j.place)
+                    then j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked) end
          -- Take at most as many jobs as there are free permits. Later queues contribute fewer jobs.
          limit case when f.is_strict then 1 else least(greatest(r.room[f.rank], 0), f.most, 3 * a.want / f.rank + 1) end
       ) c
@@ -822,6 +823,12 @@ begin
   if a.breakers is not null then a := apply_breakers(a); end if;
   a := find_open_names(a);
   if a.has_rates then a := block_held_keys(a); end if;
+end
+$ratchet$;
+
+create or replace function $schema$.is_current_row(place tid) returns boolean language plpgsql as $ratchet$
+begin
+  return exists (select from job j where j.ctid = place);
 end
 $ratchet$;
 
@@ -2095,7 +2102,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,skip_gaps,find_free_permits,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,skip_gaps,find_free_permits,is_current_row,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
