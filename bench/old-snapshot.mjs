@@ -31,7 +31,7 @@ const plain = defineJob('bench.plain');
 
 /**
  * Each load runs jobs of `job`. With `singleJob`, the single jobs are of that other kind. With `blocksKey`, one key has a
- * job that runs all the time, and a second job that waits.
+ * job that runs all the time, and further jobs that wait.
  */
 const LOADS = {
   plain: { job: plain },
@@ -100,9 +100,8 @@ async function measure({ job, singleJob = job, run, blocksKey }, holdsSnapshot) 
   };
   try {
     if (holdsSnapshot) await dump.query('begin isolation level repeatable read; select from ratchet.job');
-    if (blocksKey)
-      await scheduler.enqueueMany(job, [{ payload: { blocks: true } }, { payload: { blocks: true } }]);
     for (let first = 0; first < jobCount; first += JOBS_PER_CALL) {
+      if (blocksKey) await scheduler.enqueue(job, { blocks: true });
       const length = Math.min(JOBS_PER_CALL, jobCount - first);
       await scheduler.enqueueMany(
         job,
@@ -113,6 +112,7 @@ async function measure({ job, singleJob = job, run, blocksKey }, holdsSnapshot) 
     await untilEnded(jobCount);
     const [buffersBefore, microsBefore] = [await readBuffers(), server.cpuMicros()];
     for (let no = jobCount; no < jobCount + SINGLE_JOBS; no += 1) {
+      if (blocksKey && no % 10 === 0) await scheduler.enqueue(job, { blocks: true });
       await Promise.all([scheduler.enqueue(singleJob, { no, at: performance.now() }), sleep(100)]);
     }
     await untilEnded(jobCount + SINGLE_JOBS);

@@ -154,6 +154,9 @@ describe('behind an old snapshot', () => {
       return (await created.database.query(beforePastJobs)).length === 0;
     });
     await stopRenewals(limited);
+    // A further job must not move its queue back.
+    await limited.insert(1, 'a');
+    await limited.admit();
     expect(await entriesReadForJob(limited, ORDERED)).toBeLessThan(MAX_ENTRIES);
 
     await succeed(running);

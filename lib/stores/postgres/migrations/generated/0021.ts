@@ -738,6 +738,7 @@ declare
   began_at constant timestamptz := clock_timestamp();
   dead_before constant bigint := dead_entries_read();
   placed admission_cursor;
+  last_no bigint;
 begin
   perform skip_gaps(s.stream, s.due_at) from current_cursors() c, unnest(c.streams, c.due_times) as s (stream, due_at);
   select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
@@ -745,11 +746,10 @@ begin
     into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
     from first_queue_of_each_stream(null, null) l;
   perform from line_change c order by c.at limit 1;
+  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions
+    into last_no, placed.open_transactions;
   if coalesce(dead_entries_read() - dead_before, 0) < min_dead_entries then placed := null; end if;
-
-  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no + 1, o.open_transactions
-    into placed.no, placed.open_transactions;
-  placed.no := coalesce(placed.no, 1);
+  placed.no := coalesce(last_no, 0) + 1;
   -- The long pause keeps the renewals below about 1 % of the time.
   placed.renew_at := clock_timestamp() + greatest(interval '1 second', 300 * (clock_timestamp() - began_at));
   insert into admission_cursor select placed.*;
@@ -1983,6 +1983,9 @@ begin
      where l.ctid = h.line_row and h.id is not null
        and (l.head, l.head_row, l.version, l.stream, l.due_at, l.turns, l.rate_turns)
            is distinct from (h.id, h.head_row, h.version, h.stream, greatest(h.due_at, least(l.served_at, clock)), h.turns, h.rate_turns)
+       -- With cursors, a due queue whose first job is unchanged stays where skip_gaps has put it.
+       and not (l.head = h.id and l.head_row = h.head_row and l.due_at between h.due_at and clock
+                and (select c.holders from current_cursors() c) is not null)
   )
   insert into line (id, stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
   select h.line, h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered,

@@ -41,6 +41,9 @@ begin
      where l.ctid = h.line_row and h.id is not null
        and (l.head, l.head_row, l.version, l.stream, l.due_at, l.turns, l.rate_turns)
            is distinct from (h.id, h.head_row, h.version, h.stream, greatest(h.due_at, least(l.served_at, clock)), h.turns, h.rate_turns)
+       -- With cursors, a due queue whose first job is unchanged stays where skip_gaps has put it.
+       and not (l.head = h.id and l.head_row = h.head_row and l.due_at between h.due_at and clock
+                and (select c.holders from current_cursors() c) is not null)
   )
   insert into line (id, stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
   select h.line, h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered,
