@@ -114,9 +114,9 @@ export class RatchetHandlers {
     ...none: OnlyWithOption<'transactional', Option>
   ): Promise<HandlerRegistration<HandlerTypes<Job, Payload>['definition']>>;
   /**
-   * Makes a function the handler of a job. On a running worker, the promise resolves when the node serves the job. In
-   * an outage, the call waits at most 5 s, and then continues in the background. A call that rejects has changed nothing.
-   * Among more than 100 handlers, the jobs of a call that closely follows another call may start a moment later.
+   * Makes a function the handler of a job. When the promise resolves, you can enqueue the job, and a running worker
+   * runs it. A node with more than 100 handlers may first need 0.1 ms for each of its handlers. In an outage, the call
+   * waits at most 5 s, and then continues in the background. A call that rejects has changed nothing.
    *
    * @param job - The result of `defineJob`, or a name. A name defines a job of this instance.
    * @param options - The options of `@Job`. With a name, they include the options of `defineJob`.

@@ -61,6 +61,8 @@ export class HandlerChanges implements HandlerWatcher {
   readonly #pause: Alarm;
   /** The handlers that the store is known to have. */
   #declared: ReadonlySet<RegisteredHandler>;
+  /** The lanes of the handlers in the last declaration. With `serveLanes`, the node may not serve all of them. */
+  #lanes = new Set<string>();
   /** The calls that wait for the next declaration. */
   #waiters = new Waiters();
   readonly #added: RegisteredHandler[] = [];
@@ -97,7 +99,7 @@ export class HandlerChanges implements HandlerWatcher {
     else this.#added.push(handler);
     if (failureOf && this.#state === 'open') served.stopClaiming(failureOf.name);
     // A job on another node may fail at any time, and the caller may expect the new lane to be open.
-    if (failureOf || !served.lanes.some(({ lane }) => lane === definition.lane)) this.#isUrgent = true;
+    if (failureOf || !this.#lanes.has(definition.lane)) this.#isUrgent = true;
     return this.#changed();
   }
 
@@ -172,6 +174,7 @@ export class HandlerChanges implements HandlerWatcher {
   async #declare(): Promise<void> {
     const { served, source, limits, slots, registration, retries, buckets } = this.parts;
     served.readRegistry();
+    this.#lanes = new Set(served.all.map(({ definition }) => definition.lane));
     source.update();
     limits.setHandlers(served.all);
     slots.setLanes(served.lanes);

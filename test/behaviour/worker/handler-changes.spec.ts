@@ -143,8 +143,8 @@ describe('a node with many handlers', () => {
   })();
   const Shared = defineLimit('shared', { concurrency: 5 });
 
-  async function bootWith(count: number, policy = {}) {
-    const booted = await boot({ clock: { useValue: clock } });
+  async function bootWith(count: number, policy = {}, options: Options = {}) {
+    const booted = await boot({ ...options, clock: { useValue: clock } });
     const register = (name: string) => booted.handlers.register(name, () => name, policy);
     await Promise.all(numbers(count).map(({ payload }) => register(`queue-${payload}`)));
     const listed = async () => (await booted.app.get(RatchetMonitor).nodes())[0]!.handlers;
@@ -173,6 +173,13 @@ describe('a node with many handlers', () => {
     expect(await listed()).toHaveLength(COUNT + 1);
     expect(await listed()).not.toContain('queue-19');
     expect(spies[0]).toHaveBeenCalledTimes(1);
+  });
+
+  it('keeps its pause for the handlers of a lane that serveLanes leaves out', async () => {
+    const { app, register } = await bootWith(COUNT, { lane: 'other' }, { serveLanes: ['default'] });
+    const updates = jest.spyOn(connectionOf(app).nodes, 'updateNode');
+    await register('late');
+    expect(updates).not.toHaveBeenCalled();
   });
 
   it('has declared the limit of a handler when the call resolves, also during a pause', async () => {
