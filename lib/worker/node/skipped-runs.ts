@@ -94,7 +94,9 @@ export class SkippedRuns {
     if (status === 'running' && skips.length === MIN_SKIPS && !heldBy) return undefined;
     const { now, schedules } = await store.byIds([scheduleId]);
     // A job that only waits for a slot or a permit is not stuck. `diagnose` reports what holds up its lane.
-    if (status === 'pending' ? job.scheduledAt <= now : job.waitingFor?.reason === 'limit') return undefined;
+    const { cause } = job.waitingFor ?? {};
+    const waitsForPermit = cause !== undefined && cause !== 'paused' && cause !== 'blocked';
+    if (status === 'pending' ? job.scheduledAt <= now : waitsForPermit) return undefined;
     const [row] = schedules;
     if (!row?.nextAt || row.fault || now.getTime() - createdAt.getTime() < READ_EVERY_MS) return undefined;
     // The due times are counted, because retention deletes the earlier skips of a weekly or monthly schedule.

@@ -4,6 +4,7 @@ import {
   defineLimit,
   type JobContext,
   type JobScheduler,
+  RatchetLimits,
   RatchetMonitor,
   RecurringScheduler,
   ScheduleStore,
@@ -122,6 +123,15 @@ describe('the finding job_stuck', () => {
     expect((await app.get(RecurringScheduler).occurrences('report')).length).toBeGreaterThan(4);
     expect(await found(scheduler, 'job_stuck')).toEqual([]);
     expect(apps.lines(/may be stuck/)).toEqual([]);
+  });
+
+  it('names the job of a schedule whose limit is paused', async () => {
+    const job = defineJob('report', { concurrency: 1 });
+    const { app, scheduler } = await apps.boot({ report: [job, () => {}] });
+    await app.get(RatchetLimits).pause('report');
+    await app.get(RecurringScheduler).create({ job, id: 'report', every: '2m' });
+    await passMinutes(12);
+    expect(await found(scheduler, 'job_stuck')).toMatchObject([{ data: { schedule: 'report' } }]);
   });
 
   it('names a job that has made its schedule skip three runs in a row', async () => {
