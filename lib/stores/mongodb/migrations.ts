@@ -34,6 +34,7 @@ import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 const CHECK_MS = 2_000;
 /** How long the first check for open transactions waits for a collection's lock. Each further check waits this much longer. */
 const LOCK_WAIT_STEP_MS = 200;
+const MAX_LOCK_WAIT_MS = 1_000;
 const PAUSE_FACTOR = 3;
 const NOT_INITIATED = `The server has not joined a replica set yet. If the set is new, ${INITIATE}.`;
 
@@ -270,7 +271,11 @@ async function awaitOpenTransactions(
   const stored = await database.collection(name).indexes();
   if (indexes.every((index) => stored.some((one) => one.name === index.name))) return;
   const probe = { dropIndexes: database.nameOf(name), index: 'no such index', writeConcern: { w: 1 } };
-  for (let maxTimeMS = LOCK_WAIT_STEP_MS; ; maxTimeMS += LOCK_WAIT_STEP_MS) {
+  for (
+    let maxTimeMS = LOCK_WAIT_STEP_MS;
+    ;
+    maxTimeMS = Math.min(maxTimeMS + LOCK_WAIT_STEP_MS, MAX_LOCK_WAIT_MS)
+  ) {
     const code = await database.db.command({ ...probe, maxTimeMS }).catch(codeOf);
     if (code !== CODE.timeLimit) return;
     // The server does not say which collections a transaction uses, and may show only those of the same user.
@@ -286,7 +291,7 @@ async function awaitOpenTransactions(
         holders: describeSessions(
           older.map((one) => ({ session: at(one, 'lsid', 'id'), application: at(one, 'appName') })),
         ),
-        fix: 'To end a session yourself, pass its id to the command killSessions.',
+        fix: 'MongoDB does not say which transactions use the collections of Ratchet. To end a session yourself, pass its id to the command killSessions.',
       });
       await sleep(realTime, PAUSE_FACTOR * maxTimeMS);
       older = await findOlder();
