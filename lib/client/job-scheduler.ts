@@ -634,8 +634,8 @@ export class JobScheduler {
    * Changes the lane, the priority or both of jobs that have not ended and are not running. The jobs keep their due
    * time, their keys, and the order within an ordered key. Paused jobs stay paused.
    *
-   * @returns For an id: true if the job now has this lane and priority, or false if it is running elsewhere, has ended
-   * or does not exist. For a filter: the same counts as {@link JobScheduler.cancel}.
+   * @returns For an id: true if the job now has this lane and priority. False if it could not be moved because it is
+   * running, has ended or does not exist. For a filter: the same counts as {@link JobScheduler.cancel}.
    * @throws PriorityDisabledError if a job would get a priority that every node of its lane has disabled.
    * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot move jobs.
    *

@@ -49,7 +49,11 @@ export function describeFlood(oldest: WaitingJobs, { sample = [], cluster }: Job
     ? `If your nodes set \`serveLanes\`, add "${FLOOD_LANE}" to that option first. To let the other jobs start, run ${move}. ` +
       'Unless a node serves that lane, the moved jobs continue on one node, within a few minutes. '
     : `To let the other jobs start, first deploy your nodes with the lane "${FLOOD_LANE}" in \`lanes\`, and in \`serveLanes\` if that is set. Then run ${move}. `;
-  return { sentence, data, fix: `${fix}A lower priority would not be enough. ` };
+  return {
+    sentence,
+    data,
+    fix: `${fix}A lower priority would not be enough, because overdue jobs gain priority. `,
+  };
 }
 
 /** A fallback bucket gets up to half of a node's slots before any other bucket, so more than half must be unreserved. */
