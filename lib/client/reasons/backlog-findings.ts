@@ -47,7 +47,7 @@ export function describeFlood(oldest: WaitingJobs, { sample = [], cluster }: Job
   );
   const fix = nodes.every(sharesWithFallback)
     ? `If your nodes set \`serveLanes\`, add "${FLOOD_LANE}" to that option first. To let the other jobs start, run ${move}. ` +
-      'Unless a node serves that lane, the moved jobs continue on one node, within a few minutes. '
+      'Unless a node serves that lane, the moved jobs continue on one node, within a few minutes. Until then, the lane is reported as unserved. '
     : `To let the other jobs start, first deploy your nodes with the lane "${FLOOD_LANE}" in \`lanes\`, and in \`serveLanes\` if that is set. Then run ${move}. `;
   return {
     sentence,

@@ -109,6 +109,8 @@ export interface NodeProfile {
   readonly hashedKeys?: true;
   /** A job that is canceled on this node keeps its permits until the node releases them, for at most this long. */
   readonly permitGraceMs?: number;
+  /** The module option `priorityBoost`. Absent up to release 0.3.0. */
+  readonly priorityBoostMs?: number;
   /** The node's retention periods. Only set with the option `retention.keepNeeded`. */
   readonly keepsNeededAfter?: { readonly historyMs: number; readonly deadLetterMs: number };
   readonly slots: number;

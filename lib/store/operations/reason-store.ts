@@ -138,8 +138,8 @@ export interface JobFacts {
   /** Advice on how to make the session `holder` release its lock, for this kind of database. */
   readonly holderAdvice?: string | undefined;
   /**
-   * The number of due jobs that are ahead of this job in its lane, by priority and then by age. Jobs with limits are
-   * not counted. Counting stops at 1,000.
+   * The number of due jobs that are ahead of this job in its lane. Overdue jobs gain priority as on the lane's nodes.
+   * Jobs with limits are not counted. Counting stops at 1,000.
    */
   readonly ahead?: number;
   readonly cluster: ClusterFacts;

@@ -4,11 +4,12 @@ import { reservedFor } from '../../jobs/features.js';
 import { extrasOf, tenantOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { statedKeyOf } from '../../jobs/permits.js';
+import { claimOrder, MAX_BOOSTS } from '../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
 import { debounceKeyIn } from '../jobs/new-job.js';
-import type { JobFacts, JobsFacts, Work } from '../operations/reason-store.js';
+import type { ClusterFacts, JobFacts, JobsFacts, Work } from '../operations/reason-store.js';
 import { isLive, type JobState } from './job-state.js';
 
 /** Crashes and failures are reported for this long. */
@@ -24,6 +25,25 @@ export function workOf(
   const reserved = reservedFor(limits?.turns);
   const features = reserved.length > 0 ? reserved : undefined;
   return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion, features });
+}
+
+/**
+ * The due jobs of `priority` are claimed before `job` if they were due before the returned time, or at that time with a lower id.
+ * `selectJobFacts` of PostgreSQL has the same rule.
+ */
+export function aheadUntil(
+  priority: number,
+  job: Pick<JobState, 'lane' | 'priority' | 'scheduledAt'>,
+  { nodes }: ClusterFacts,
+  now: Date,
+): Date {
+  const ofLane = nodes.filter(({ lanes }) => lanes.includes(job.lane));
+  const boostMs = Math.max(0, ...ofLane.map(({ profile }) => profile?.priorityBoostMs ?? 0));
+  const level = claimOrder(job.priority, now.getTime() - job.scheduledAt.getTime(), boostMs);
+  const reachedUntil = (boosts: number): number =>
+    boosts > (boostMs > 0 ? MAX_BOOSTS : 0) ? 0 : now.getTime() - Math.max(0, boosts) * boostMs + 1;
+  const levelUntil = Math.min(reachedUntil(level - priority), job.scheduledAt.getTime());
+  return new Date(Math.max(reachedUntil(level - priority + 1), levelUntil));
 }
 
 /** Returns the job's entry for `JobsFacts.heldJobs`, or no entry if the job is not held. */

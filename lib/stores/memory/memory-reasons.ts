@@ -27,7 +27,7 @@ import {
   type WaitingJobs,
 } from '../../store/operations/reason-store.js';
 import { compareDue, isSuspect, parsed } from '../../store/rules/claims.js';
-import { asHeld, LOST_FOR_MS, ownFactsOf, RECENTLY_MS, workOf } from '../../store/rules/facts.js';
+import { aheadUntil, asHeld, LOST_FOR_MS, ownFactsOf, RECENTLY_MS, workOf } from '../../store/rules/facts.js';
 import { isAtWait } from '../../store/rules/job-state.js';
 import { isUndone, owesUndo } from '../../store/rules/workflows.js';
 import { NOTES } from '../../store/steps/step-store.js';
@@ -67,6 +67,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
       const view = viewOf(this.#data, job, now);
       const { status, bucketId } = job.state;
       const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
+      const nodes = this.#clusterFacts([job.job.name], now);
       return defined({
         ...ownFactsOf(view, job.state, now, jobs.sharesDebounceKey(job)),
         isUndone: job.steps && isUndone(job.steps.records),
@@ -74,8 +75,8 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
         steps: this.#stepFacts(job, view),
         lastExecution: view.status === 'pending' ? job.executions.at(-1) : undefined,
         orphaned: status === 'running' && !(owner && cluster.node(owner)),
-        ahead: status === 'pending' && job.scheduledAt <= now ? this.#countAhead(job, now) : undefined,
-        cluster: this.#clusterFacts([job.job.name], now),
+        ahead: status === 'pending' && job.scheduledAt <= now ? this.#countAhead(job, nodes, now) : undefined,
+        cluster: nodes,
       });
     });
     return facts && { ...facts, cycle: await findCycleOf(this.waitGraph, facts.job) };
@@ -233,15 +234,12 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
     });
   }
 
-  #countAhead(job: MemoryJob, now: Date): number {
+  #countAhead(job: MemoryJob, cluster: ClusterFacts, now: Date): number {
     let count = 0;
     for (const { kind, priority, jobs } of this.#data.jobs.streams(job.state.lane)) {
-      for (const other of kind === 'plain' && priority >= job.priority ? jobs : []) {
-        if (
-          count === MAX_COUNTED ||
-          (priority === job.priority ? compareDue(other, job) >= 0 : other.scheduledAt > now)
-        )
-          break;
+      const last = { id: job.id, priority, scheduledAt: aheadUntil(priority, job.state, cluster, now) };
+      for (const other of kind === 'plain' ? jobs : []) {
+        if (count === MAX_COUNTED || compareDue(other, last) >= 0) break;
         count += 1;
       }
     }

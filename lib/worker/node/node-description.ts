@@ -39,6 +39,7 @@ export function describeNode(
       steps: true,
       hashedKeys: true,
       permitGraceMs: settings.permitGraceMs,
+      priorityBoostMs: settings.priorityBoostMs,
       versions: handlers.map(({ definition }) => definition.version),
       placements: handlers.map(({ definition: job }) => [job.lane, rankOf(job.priority), needsTenant(job)]),
       ...(settings.context?.tenant !== undefined && { tenantField: settings.context.tenant }),

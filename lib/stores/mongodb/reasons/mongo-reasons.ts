@@ -5,6 +5,7 @@
 import type { FindingDraft } from '../../../store/findings/finding.js';
 import type { JobView } from '../../../store/jobs/job-control.js';
 import {
+  type ClusterFacts,
   type Examination,
   type ExpiryTimes,
   type KeptFacts,
@@ -18,7 +19,7 @@ import {
   type StepFacts,
 } from '../../../store/operations/reason-store.js';
 import { parsed } from '../../../store/rules/claims.js';
-import { ownFactsOf } from '../../../store/rules/facts.js';
+import { aheadUntil, ownFactsOf } from '../../../store/rules/facts.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isUndone, owesUndo } from '../../../store/rules/workflows.js';
 import { NOTES } from '../../../store/steps/step-store.js';
@@ -96,6 +97,7 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
   const { now } = database;
   const [view] = (await viewsOf(database, [job], now)) as [JobView];
   const isDue = job.status === 'pending' && job.scheduledAt <= now;
+  const cluster = isLive(job) ? await readCluster(database, [job.name], isDue) : NO_CLUSTER;
   const records = isLive(job) ? [] : await readWithoutResults(database, job);
   return defined({
     ...ownFactsOf(view, job, now, isLive(job) && (await sharesDebounceKey(database, job))),
@@ -104,8 +106,8 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
     owesUndo: job.status === 'failed' && owesUndo(records),
     lastExecution: view.status === 'pending' ? job.closed?.[0] : undefined,
     orphaned,
-    ahead: isDue ? await countAhead(database, job, now) : undefined,
-    cluster: isLive(job) ? await readCluster(database, [job.name], isDue) : NO_CLUSTER,
+    ahead: isDue ? await countAhead(database, job, cluster, now) : undefined,
+    cluster,
   });
 }
 
@@ -115,13 +117,15 @@ async function isOrphaned({ buckets, nodes }: Database, { bucketId = '' }: JobDo
   return !(await nodes.findOne(filterOfNode(bucket.node), { projection: { _id: 1 } }));
 }
 
-async function countAhead(database: Database, job: JobDocument, now: Date): Promise<number> {
-  const { _id, lane, priority, scheduledAt } = job;
-  const ranges: JobFilter[] = [
-    { priority: { $gt: priority }, scheduledAt: { $lte: now } },
-    { priority, scheduledAt: { $lt: scheduledAt } },
-    { priority, scheduledAt, _id: { $lt: _id } },
-  ];
+async function countAhead(database: Database, job: JobDocument, cluster: ClusterFacts, now: Date) {
+  const { _id, lane } = job;
+  const ranges = ([0, 1, 2, 3, 4] as const).flatMap((priority): JobFilter[] => {
+    const until = aheadUntil(priority, job, cluster, now);
+    return [
+      { priority, scheduledAt: { $lt: until } },
+      { priority, scheduledAt: until, _id: { $lt: _id } },
+    ];
+  });
   const options = { hint: 'queue', limit: MAX_COUNTED };
   let count = 0;
   for (const range of ranges)

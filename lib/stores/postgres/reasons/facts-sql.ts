@@ -5,6 +5,7 @@
  */
 import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { HOLD_PACE } from '../../../jobs/outage.js';
+import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { tenantIn } from '../job-columns.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
@@ -58,6 +59,13 @@ const jsonArray = (query: string): string => `(select coalesce(json_agg(r), '[]'
 const facts = (query: string): string =>
   `select json_strip_nulls(to_json(f))::text as facts from (${query}) f`;
 
+/** The last due time with which a job of priority `p` is `levels` above the job `v`. See `aheadUntil` in store/rules/facts.ts. */
+function reachedUntil(levels: number): string {
+  const own = `case when boost.ms > 0 then least(floor(${msSince('v.scheduled_at')} / boost.ms), ${MAX_BOOSTS}) else 0 end`;
+  const boosts = `(v.priority + ${own} + ${levels} - p)`;
+  return `case when ${boosts} > sign(boost.ms) * ${MAX_BOOSTS} then '-infinity' else ${NOW} - greatest(${boosts}, 0) * boost.ms * interval '1 millisecond' end`;
+}
+
 /**
  * Selects the data that `explain` needs about one job, or no row if the job does not exist. `$2` is the job id, and
  * `$3` is the earliest time at which the job can have ended.
@@ -91,10 +99,11 @@ select ${NOW} as now,
            join ${schema}.node n on n.id = b.node_id and n.epoch = b.node_epoch
           where j.id = $2::uuid and b.status <> 'lost' and b.drainer_id is null) as orphaned,
        case when v.status in ('pending', 'waiting') and v.scheduled_at <= ${NOW} then (select count(*) from (
-         select from generate_series(v.priority::int, 4) as p cross join lateral (
+         select from (select coalesce(max((n.profile ->> 'priorityBoostMs')::float8), 0) as ms from ${schema}.node n where v.lane = any (n.lanes)) boost,
+                     generate_series(0, 4) as p, lateral (
            select from ${schema}.job j
             where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = v.lane and j.priority = p::smallint
-              and (j.scheduled_at, j.id) < (case when p = v.priority then v.scheduled_at else ${NOW} end, v.id)
+              and (j.scheduled_at, j.id) < (greatest(${reachedUntil(1)}, least(${reachedUntil(0)}, v.scheduled_at)), v.id)
             order by j.lane, j.priority, j.scheduled_at, j.id limit ${MAX_COUNTED}) s
           limit ${MAX_COUNTED}) a) end as ahead
   from ${schema}.jobs v, lateral (select ${viewStatus(schema, 'v', NOW)} as status) shown
