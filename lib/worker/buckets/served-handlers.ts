@@ -15,13 +15,11 @@ export class ServedHandlers {
   lanes: readonly ServedLane[] = [];
   /** The handlers whose jobs the node claims, by job name. */
   claimable = new Map<string, RegisteredHandler>();
-  /** The names that have a handler but are missing from `claimable`, because too many of their handlers hang. */
-  stopped: readonly string[] = [];
   chunkHandlers: ReadonlyMap<string, HandlerWithChunk> = new Map();
   #runnable: readonly HandlerFilter[] | undefined;
 
   constructor(
-    private readonly registry: Pick<HandlerRegistry, 'all' | 'lanes'>,
+    private readonly registry: Pick<HandlerRegistry, 'all' | 'find' | 'lanes'>,
     private readonly settings: WorkerSettings,
   ) {
     // A node with `worker: 'drain'` only rescues the jobs of stopped nodes, so it announces no handlers.
@@ -49,6 +47,11 @@ export class ServedHandlers {
   claimFor(handlers: readonly RegisteredHandler[]): void {
     this.claimable = new Map(handlers.map((handler) => [handler.definition.name, handler]));
     this.#runnable = undefined;
+  }
+
+  /** True if the node has this handler but does not claim for it at the moment, because it is stopped or not declared yet. */
+  isHeldBack(name: string): boolean {
+    return !this.claimable.has(name) && this.registry.find(name) !== undefined;
   }
 
   stopClaiming(name: string): void {

@@ -347,7 +347,7 @@ export interface StreamCursorsParts extends Pick<
   'clock' | 'events' | 'debug' | 'logger' | 'faults'
 > {
   readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
-  readonly served: Pick<ServedHandlers, 'runnable' | 'stopped'>;
+  readonly served: Pick<ServedHandlers, 'runnable' | 'isHeldBack'>;
 }
 
 /**
@@ -518,6 +518,6 @@ export class StreamCursors {
     const jobs = streams.reduce((sum, stream) => sum + stream.foreign, 0);
     events.emit('passed_over', { lane, names, jobs });
     for (const jobName of names.toSorted())
-      if (!served.stopped.includes(jobName)) logger.warn('JOBS_WITHOUT_HANDLER', { lane, jobName, jobs });
+      if (!served.isHeldBack(jobName)) logger.warn('JOBS_WITHOUT_HANDLER', { lane, jobName, jobs });
   }
 }

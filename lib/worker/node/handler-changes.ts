@@ -209,11 +209,11 @@ export class HandlerChanges implements HandlerWatcher {
   /** Makes the node claim for its declared handlers, except for the names that hung handlers have stopped. */
   updateClaims(): void {
     const { served, registry, claimer, limits, hungHandlers } = this.parts;
-    served.stopped = hungHandlers.stoppedNames();
-    for (const name of served.stopped) if (served.claimable.has(name)) this.#withdraw(name);
+    const stopped = hungHandlers.stoppedNames();
+    for (const name of stopped) if (served.claimable.has(name)) this.#withdraw(name);
     const handlers = [...this.#declared].filter((handler) => {
       const { name } = handler.definition;
-      if (served.stopped.includes(name)) return false;
+      if (stopped.includes(name)) return false;
       return (
         registry.find(name) === handler && this.#declared.has(registry.find(name + FAILURE_SUFFIX) ?? handler)
       );

@@ -10,6 +10,7 @@ import {
   SystemClock,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { Waiters } from '../../../lib/support/timing/clock.js';
@@ -180,6 +181,17 @@ describe('a node with many handlers', () => {
     const updates = jest.spyOn(connectionOf(app).nodes, 'updateNode');
     await register('late');
     expect(updates).not.toHaveBeenCalled();
+  });
+
+  it('does not warn that a handler is missing if it was registered during a pause', async () => {
+    const { app, scheduler, register } = await bootWith(COUNT);
+    await register('late');
+    const passedOver = new Promise((resolve) => app.get(EngineEvents).on('passed_over', resolve));
+    await scheduler.enqueueNamed('late', null);
+    // A scan for jobs without a handler follows each claim.
+    await scheduler.enqueueNamed('early', null, { delay: 1 });
+    await passedOver;
+    expect(apps.lines(/JOBS_WITHOUT_HANDLER/)).toEqual([]);
   });
 
   it('has declared the limit of a handler when the call resolves, also during a pause', async () => {
