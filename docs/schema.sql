@@ -2482,14 +2482,14 @@ end
 $ratchet$;
 
 -- The cursors of admissions, as they apply in the snapshot of the statement. See place_cursors. Without cursors, there is either
--- no row, or a row in which only "no" and may_renew are set. This function names its schema, because the store also calls it.
+-- no row, or a row in which only "no" and may_renew are set.
 create or replace function "ratchet".current_cursors()
 returns table(no bigint, may_renew boolean, streams bigint[], due_times timestamptz[], changes_from timestamptz, holders uuid[], unconfirmed_starts tid[]) language sql stable as $ratchet$
   select c.no, clock_timestamp() not between coalesce(c.changes_from, '-infinity') and c.renew_at, c.streams, c.due_times,
          least(c.changes_from, (select min(t.value::timestamptz) from jsonb_each_text(c.open_transactions) t
                                  where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
          c.holders || c.new_holders, c.unconfirmed_starts
-    from (select * from "ratchet".admission_cursor c order by c.no desc limit 1) c
+    from (select * from admission_cursor c order by c.no desc limit 1) c
 $ratchet$;
 
 -- A counter of the index entries that this session has read in vain, because their rows are dead. Only a difference within one
@@ -2789,19 +2789,18 @@ end
 $ratchet$;
 
 -- The first key queue of each stream that has one. The arguments are those columns of the cursors, or null without cursors.
--- This function names its schema, because the store also calls it.
 create or replace function "ratchet".first_queue_of_each_stream(streams bigint[], due_times timestamptz[])
 returns table(stream bigint, due_at timestamptz, name text, lane text, priority smallint) language sql stable as $ratchet$
   with recursive firsts as (
-    (select l.stream, l.due_at, l.name, l.lane, l.priority from "ratchet".line l where streams is null order by l.stream, l.due_at limit 1)
+    (select l.stream, l.due_at, l.name, l.lane, l.priority from line l where streams is null order by l.stream, l.due_at limit 1)
     union all
     select l.* from firsts f cross join lateral (
-      select l.stream, l.due_at, l.name, l.lane, l.priority from "ratchet".line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
+      select l.stream, l.due_at, l.name, l.lane, l.priority from line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
   )
   select * from firsts
   union all
   select l.* from unnest(streams, due_times) as c (stream, due_at) cross join lateral (
-    select l.stream, l.due_at, l.name, l.lane, l.priority from "ratchet".line l
+    select l.stream, l.due_at, l.name, l.lane, l.priority from line l
      where l.stream = c.stream and l.due_at >= c.due_at order by l.stream, l.due_at limit 1) l
 $ratchet$;
 
@@ -2861,6 +2860,28 @@ create or replace function "ratchet".has_tenant_keys(name text)
 returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp as $ratchet$
 begin
   return (select s.has_tenant_keys from job_scope s where s.job_name = name);
+end
+$ratchet$;
+
+-- True if a job waits for one of the permits, or if the search has given up after "max_queues" key queues. It reads the ordered
+-- queues "lines" of the permits, the due queues of each stream, and the first job of each queue whose change no admission has
+-- applied yet. One snapshot shows every queue in at least one of the two tables. limits/waiting-jobs.ts calls this function.
+create or replace function "ratchet".has_waiting_jobs(
+  clock timestamptz, permits text[], lines uuid[], max_queues integer
+)
+returns boolean language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return (
+    with cursors as materialized (select c.streams, c.due_times, c.changes_from from (select) one left join current_cursors() c on true)
+    select count(*) = max_queues or bool_or(q.turns && permits) is true from (
+      select l.turns from line l where l.id = any (lines)
+      union all
+      select l.turns from cursors c, first_queue_of_each_stream(c.streams, c.due_times) s, lateral (
+        select l.turns from line l where l.stream = s.stream and l.due_at between s.due_at and clock order by l.stream, l.due_at) l
+      union all
+      (select (select j.turns from job j where j.line = c.line and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1)
+         from line_change c where c.at >= (select coalesce(changes_from, '-infinity') from cursors) order by c.at)
+      limit max_queues) q);
 end
 $ratchet$;
 

@@ -5,6 +5,7 @@ export async function useAdmissionCursors(database: {
   query(text: string): Promise<unknown>;
 }): Promise<void> {
   await database.query(`
+select set_config('search_path', 'ratchet', true);
 delete from ratchet.admission_cursor;
 insert into ratchet.admission_cursor (no, renew_at, streams, due_times, changes_from, holders, new_holders, unconfirmed_starts)
 select 1, 'infinity', coalesce(array_agg(stream), '{}'), coalesce(array_agg(due_at), '{}'), '-infinity',

@@ -26,11 +26,10 @@ describe('the search for jobs that wait for a freed permit', () => {
       );
       await client.query('set enable_seqscan = off; set enable_bitmapscan = off');
       const { text } = selectHasWaitingJobs('ratchet');
-      const { rows } = await client.query(`explain (analyze, buffers, format json) ${text}`, [
-        0,
-        ['sync\tother'],
-        [orderedLine('sync', 'other')],
-      ]);
+      const parameters = [0, ['sync\tother'], [orderedLine('sync', 'other')]];
+      // The function plans its statement in the first call, and those pages would count too.
+      await client.query(text, parameters);
+      const { rows } = await client.query(`explain (analyze, buffers, format json) ${text}`, parameters);
       const plan: Record<`Shared ${'Hit' | 'Read'} Blocks`, number> = rows[0]['QUERY PLAN'][0].Plan;
       expect(plan['Shared Hit Blocks'] + plan['Shared Read Blocks']).toBeLessThan(maxPages);
     },

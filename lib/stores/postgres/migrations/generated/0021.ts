@@ -1103,7 +1103,7 @@ create or replace function $schema$.current_cursors() returns table (
          least(c.changes_from, (select min(t.value::timestamptz) from jsonb_each_text(c.open_transactions) t
                                  where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
          c.holders || c.new_holders, c.unconfirmed_starts
-    from (select * from $schema$.admission_cursor c order by c.no desc limit 1) c
+    from (select * from admission_cursor c order by c.no desc limit 1) c
 $ratchet$;
 
 create or replace function $schema$.dead_entries_read() returns bigint language sql stable as $ratchet$
@@ -1115,15 +1115,15 @@ $ratchet$;
 create or replace function $schema$.first_queue_of_each_stream(streams bigint[], due_times timestamptz[])
 returns table (stream bigint, due_at timestamptz, name text, lane text, priority smallint) language sql stable as $ratchet$
   with recursive firsts as (
-    (select l.stream, l.due_at, l.name, l.lane, l.priority from $schema$.line l where streams is null order by l.stream, l.due_at limit 1)
+    (select l.stream, l.due_at, l.name, l.lane, l.priority from line l where streams is null order by l.stream, l.due_at limit 1)
     union all
     select l.* from firsts f cross join lateral (
-      select l.stream, l.due_at, l.name, l.lane, l.priority from $schema$.line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
+      select l.stream, l.due_at, l.name, l.lane, l.priority from line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
   )
   select * from firsts
   union all
   select l.* from unnest(streams, due_times) as c (stream, due_at) cross join lateral (
-    select l.stream, l.due_at, l.name, l.lane, l.priority from $schema$.line l
+    select l.stream, l.due_at, l.name, l.lane, l.priority from line l
      where l.stream = c.stream and l.due_at >= c.due_at order by l.stream, l.due_at limit 1) l
 $ratchet$;
 
@@ -1949,6 +1949,23 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.has_waiting_jobs(clock timestamptz, permits text[], lines uuid[], max_queues integer)
+returns boolean language plpgsql stable set search_path = $schema$, pg_temp as $ratchet$
+begin
+  return (
+    with cursors as materialized (select c.streams, c.due_times, c.changes_from from (select) one left join current_cursors() c on true)
+    select count(*) = max_queues or bool_or(q.turns && permits) is true from (
+      select l.turns from line l where l.id = any (lines)
+      union all
+      select l.turns from cursors c, first_queue_of_each_stream(c.streams, c.due_times) s, lateral (
+        select l.turns from line l where l.stream = s.stream and l.due_at between s.due_at and clock order by l.stream, l.due_at) l
+      union all
+      (select (select j.turns from job j where j.line = c.line and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1)
+         from line_change c where c.at >= (select coalesce(changes_from, '-infinity') from cursors) order by c.at)
+      limit max_queues) q);
+end
+$ratchet$;
+
 create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz)
 returns void language plpgsql as $ratchet$
 begin
@@ -2105,7 +2122,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,skip_gaps,find_free_permits,is_current_row,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{block_breakers,choose_in_fair_order,claim_in_fair_order,claim_only_job,move_cursors,place_cursors,read_cursors,save_cursors,skip_gaps,find_free_permits,is_current_row,choose_for_rival,rank_against_rivals,current_cursors,dead_entries_read,first_queue_of_each_stream,held_permits,permit_holders,insert_jobs,job_statuses,has_waiting_jobs}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;

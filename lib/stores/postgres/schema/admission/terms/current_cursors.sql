@@ -1,5 +1,5 @@
 -- The cursors of admissions, as they apply in the snapshot of the statement. See place_cursors. Without cursors, there is either
--- no row, or a row in which only "no" and may_renew are set. This function names its schema, because the store also calls it.
+-- no row, or a row in which only "no" and may_renew are set.
 create or replace function "ratchet".current_cursors() returns table (
   no bigint, may_renew boolean, streams bigint[], due_times timestamptz[], changes_from timestamptz, holders uuid[], unconfirmed_starts tid[]
 ) language sql stable as $ratchet$
@@ -7,5 +7,5 @@ create or replace function "ratchet".current_cursors() returns table (
          least(c.changes_from, (select min(t.value::timestamptz) from jsonb_each_text(c.open_transactions) t
                                  where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
          c.holders || c.new_holders, c.unconfirmed_starts
-    from (select * from "ratchet".admission_cursor c order by c.no desc limit 1) c
+    from (select * from admission_cursor c order by c.no desc limit 1) c
 $ratchet$;
