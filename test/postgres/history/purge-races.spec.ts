@@ -123,7 +123,11 @@ describe('a query whose plan includes a dropped partition', () => {
         asked += 1;
         return left-- > 0 ? Promise.reject(error) : real.query(statement, parameters);
       },
-      transaction: (work, options) => real.transaction(work, options),
+      // A query by filter has a transaction of its own.
+      transaction: (work, options) => {
+        asked += 1;
+        return left-- > 0 ? Promise.reject(error) : real.transaction(work, options);
+      },
       close: () => real.close(),
     };
     const made = createStore(database.url, { client });
@@ -154,6 +158,7 @@ describe('a query whose plan includes a dropped partition', () => {
           () => shaky.ended([id]),
           () => shaky.find({ ids: [id] }, { limit: 1 }),
           () => shaky.count({ ids: [id] }),
+          () => shaky.count({}),
           () => shaky.get(id),
         ]) {
           asked();
