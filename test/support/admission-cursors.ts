@@ -7,8 +7,8 @@ export async function useAdmissionCursors(database: {
   await database.query(`
 select set_config('search_path', 'ratchet', true);
 delete from ratchet.admission_cursor;
-insert into ratchet.admission_cursor (no, renew_at, streams, due_times, changes_from, holders, new_holders, unconfirmed_starts)
-select 1, 'infinity', coalesce(array_agg(stream), '{}'), coalesce(array_agg(due_at), '{}'), '-infinity',
+insert into ratchet.admission_cursor (no, renew_at, queues, changes_from, holders, new_holders, unconfirmed_starts)
+select 1, 'infinity', coalesce(jsonb_object_agg(stream, due_at), '{}'), '-infinity',
        array(select id from ratchet.job where status = 1 and line is not null), '{}', array(select ctid from ratchet.limit_start)
-  from ratchet.first_queue_of_each_stream(null, null)`);
+  from ratchet.first_queue_of_each_stream(null)`);
 }

@@ -273,7 +273,7 @@ export const SECTIONS: Sections = {
         no: 'Rises with each update, so that the live version of the row is the last entry of the index.',
         renew_at:
           'From this time on, an admission may read the indexes from their start, and place or drop the cursors.',
-        streams: 'The streams of the table line that have rows. due_times has the first due_at of each.',
+        queues: 'For each stream of the table line that has rows, the first due_at.',
         changes_from: 'The older rows of line_change are applied, except for those of open_transactions.',
         open_transactions: 'For the id of each open transaction, a time before which it has written nothing.',
         holders:

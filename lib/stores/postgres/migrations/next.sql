@@ -50,11 +50,8 @@ drop function if exists "ratchet".held_permits("ratchet".admission_state);
 drop function if exists "ratchet".claim_in_fair_order("ratchet".admission_state);
 drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state, jsonb, uuid[], jsonb, smallint);
 
-alter type "ratchet".admission_state add attribute cursor_streams bigint[], add attribute cursor_times timestamptz[],
-  add attribute changes_from timestamptz, add attribute holders uuid[], add attribute cursor_snapshot pg_snapshot;
-
-create table "ratchet".admission_cursor (
-  no bigint primary key, renew_at timestamptz not null, streams bigint[], due_times timestamptz[], changes_from timestamptz,
+create table if not exists "ratchet".admission_cursor (
+  no bigint primary key, renew_at timestamptz not null, queues jsonb, changes_from timestamptz,
   open_transactions jsonb, holders uuid[], new_holders uuid[], unconfirmed_starts tid[]
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
 
@@ -73,6 +70,7 @@ drop function "ratchet".grant_cursors();
 
 -- <changed functions and views>
 
--- An admission that has waited for this migration continues with the old text of "admit". It usually fails once, because its state
--- lacks the new attributes. If it does not fail, it must not meet cursors, because it would not record its claims in them.
-insert into "ratchet".admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from "ratchet".node limit 1;
+-- An admission that has waited for this migration continues with the old text of "admit". That text would not record its claims in
+-- cursors, so no cursors are placed for a few seconds.
+insert into "ratchet".admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from "ratchet".node limit 1
+on conflict do nothing;

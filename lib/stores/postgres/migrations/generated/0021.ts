@@ -46,11 +46,8 @@ drop function if exists $schema$.held_permits($schema$.admission_state);
 drop function if exists $schema$.claim_in_fair_order($schema$.admission_state);
 drop function if exists $schema$.rank_against_rivals($schema$.admission_state, jsonb, uuid[], jsonb, smallint);
 
-alter type $schema$.admission_state add attribute cursor_streams bigint[], add attribute cursor_times timestamptz[],
-  add attribute changes_from timestamptz, add attribute holders uuid[], add attribute cursor_snapshot pg_snapshot;
-
-create table $schema$.admission_cursor (
-  no bigint primary key, renew_at timestamptz not null, streams bigint[], due_times timestamptz[], changes_from timestamptz,
+create table if not exists $schema$.admission_cursor (
+  no bigint primary key, renew_at timestamptz not null, queues jsonb, changes_from timestamptz,
   open_transactions jsonb, holders uuid[], new_holders uuid[], unconfirmed_starts tid[]
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
 
@@ -93,6 +90,10 @@ declare
   has_left boolean := false;
   dead_before constant bigint := dead_entries_read();
   has_cursors boolean;
+  cursors record;
+  -- Null unless this admission uses cursors.
+  cursor_snapshot pg_snapshot;
+  changes_from timestamptz;
   moved_queues uuid[];
   start_rows tid[];
 begin
@@ -151,11 +152,13 @@ begin
     cut_off := shared.cut_off;
   else
     -- A check that has met many dead entries is the first sign of an old snapshot.
-    a := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    cursors := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    a := cursors.a;
+    cursor_snapshot := cursors.snapshot;
     shortcut := claim_only_job(a);
     if shortcut.jobs is not null then
       jobs := shortcut.jobs;
-      if a.holders is not null then perform save_cursors(a, jobs, null, null); end if;
+      if cursor_snapshot is not null then perform save_cursors(a, cursor_snapshot, jobs, null, null); end if;
       clock := shortcut.clock;
       next_at := clock;
       return;
@@ -203,12 +206,13 @@ begin
 
   -- Only a few expired starts are deleted at a time, because other admissions wait for the lock. With cursors, the search begins
   -- with the starts that have expired since the last admission, and reads the older ones only after a renewal.
-  if counted or a.holders is not null then
+  if counted or cursor_snapshot is not null then
+    changes_from := a.limits #>> '{cursors,changes_from}';
     delete from limit_start s where s.ctid = any (array(
-      select o.ctid from limit_start o where o.keep_until >= coalesce(a.changes_from, '-infinity') and o.keep_until < least(clock, now())
-       order by o.keep_until limit case when a.changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
+      select o.ctid from limit_start o where o.keep_until >= coalesce(changes_from, '-infinity') and o.keep_until < least(clock, now())
+       order by o.keep_until limit case when changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
   end if;
-  if a.holders is not null then a := save_cursors(a, jobs, moved_queues, start_rows); end if;
+  if cursor_snapshot is not null then a := save_cursors(a, cursor_snapshot, jobs, moved_queues, start_rows); end if;
   if a.has_rivals or a.reported_slots = 0 or a.offered_at is not null then
     a := update_contender(a, jobs, more, has_left);
     pending_at := a.pending_at;
@@ -247,7 +251,7 @@ declare
 begin
   with noted as (
     delete from line_change c where c.ctid = any (array(
-      select o.ctid from line_change o where o.at >= coalesce(a.changes_from, '-infinity') order by o.at limit 50000))
+      select o.ctid from line_change o where o.at >= coalesce((a.limits #>> '{cursors,changes_from}')::timestamptz, '-infinity') order by o.at limit 50000))
     returning c.line
   )
   select array_agg(distinct n.line) filter (where n.line is not null), bool_or(n.line is null), count(*) = 50000
@@ -259,7 +263,7 @@ begin
     lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > a.clock));
   end if;
   if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
-  if cardinality(lines) > 0 and a.holders is not null then a := move_cursors(a, lines); end if;
+  if cardinality(lines) > 0 and a.limits ? 'cursors' then a := move_cursors(a, lines); end if;
 end
 $ratchet$;
 
@@ -372,7 +376,7 @@ begin
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
                 -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
                 and j.ctid = case
-                      when a.among is null and not a.more_changes and a.holders is null
+                      when a.among is null and not a.more_changes and not a.limits ? 'cursors'
                        and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                       then f.head_row
                       else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
@@ -597,7 +601,7 @@ begin
            where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns)
              and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
              and (j.id = f.head or a.among is not null) and j.ctid = case
-                   when a.among is null and not a.more_changes and a.holders is null
+                   when a.among is null and not a.more_changes and not a.limits ? 'cursors'
                     and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                    then f.head_row
                    else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
@@ -659,7 +663,8 @@ declare
 begin
   if a.free = 0 or a.among is not null or a.breakers is not null then return; end if;
   select array_agg(c.ctid), array_agg(c.line) into change_rows, lines
-    from (select c.ctid, c.line from line_change c where c.at >= coalesce(a.changes_from, '-infinity') order by c.at limit 2) c;
+    from (select c.ctid, c.line from line_change c
+           where c.at >= coalesce((a.limits #>> '{cursors,changes_from}')::timestamptz, '-infinity') order by c.at limit 2) c;
   a.clock := clock_timestamp() + a.offset_ms * interval '1 millisecond';
   clock := a.clock;
   if cardinality(lines) is distinct from 1 or a.pending_at <= a.clock then return; end if;
@@ -717,18 +722,19 @@ begin
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
          coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
     into a.running, a.full_permits
-    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (select h.turn collate "C" from held_permits(a.holders, a.clock) h) h group by 1 offset 0) t;
+    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (
+      select h.turn collate "C" from held_permits((a.limits #>> '{cursors,holders}')::uuid[], a.clock) h) h group by 1 offset 0) t;
 end
 $ratchet$;
 
 create or replace function $schema$.move_cursors(inout a $schema$.admission_state, lines uuid[]) language plpgsql as $ratchet$
+declare
+  lowered constant jsonb := coalesce((
+    select jsonb_object_agg(l.stream, least(l.due_at, (a.limits #>> array['cursors', 'queues', l.stream::text])::timestamptz))
+      from (select l.stream, min(l.due_at) as due_at from line l where l.id = any (lines) group by l.stream) l), '{}');
 begin
-  select array_agg(c.stream), array_agg(c.due_at) into a.cursor_streams, a.cursor_times from (
-    select c.stream, min(c.due_at) as due_at from (
-      select * from unnest(a.cursor_streams, a.cursor_times) union all select l.stream, l.due_at from line l where l.id = any (lines)
-    ) c (stream, due_at) group by c.stream) c;
-  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}') into a.cursor_streams, a.cursor_times
-    from first_queue_of_each_stream(coalesce(a.cursor_streams, '{}'), a.cursor_times) l;
+  select jsonb_set(a.limits, '{cursors,queues}', coalesce(jsonb_object_agg(l.stream, l.due_at), '{}')) into a.limits
+    from first_queue_of_each_stream(a.limits #> '{cursors,queues}' || lowered) l;
 end
 $ratchet$;
 
@@ -740,11 +746,11 @@ declare
   placed admission_cursor;
   last_no bigint;
 begin
-  perform skip_gaps(s.stream, s.due_at) from current_cursors() c, unnest(c.streams, c.due_times) as s (stream, due_at);
-  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
+  perform skip_gaps(q.key::bigint, q.value::timestamptz) from current_cursors() c, jsonb_each_text(c.queues) q;
+  select coalesce(jsonb_object_agg(l.stream, l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
          array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
-    into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
-    from first_queue_of_each_stream(null, null) l;
+    into placed.queues, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
+    from first_queue_of_each_stream(null) l;
   perform from line_change c order by c.at limit 1;
   delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions
     into last_no, placed.open_transactions;
@@ -756,19 +762,23 @@ begin
 end
 $ratchet$;
 
-create or replace function $schema$.read_cursors(inout a $schema$.admission_state, is_wanted boolean) language plpgsql as $ratchet$
+create or replace function $schema$.read_cursors(inout a $schema$.admission_state, is_wanted boolean, out snapshot pg_snapshot)
+language plpgsql as $ratchet$
+declare
+  cursors jsonb;
 begin
   if is_wanted then
     if (select c.may_renew from current_cursors() c) is not false then perform place_cursors(); end if;
   end if;
-  select c.streams, c.due_times, c.changes_from, c.holders, pg_current_snapshot(), 'infinity'
-    into a.cursor_streams, a.cursor_times, a.changes_from, a.holders, a.cursor_snapshot, a.first_due_at
-    from current_cursors() c where c.holders is not null;
+  select jsonb_build_object('queues', c.queues, 'changes_from', c.changes_from, 'holders', c.holders::text), pg_current_snapshot(), 'infinity'
+    into cursors, snapshot, a.first_due_at from current_cursors() c where c.holders is not null;
+  if found then a.limits := jsonb_set(a.limits, '{cursors}', cursors); end if;
 end
 $ratchet$;
 
-create or replace function $schema$.save_cursors(inout a $schema$.admission_state, jobs $schema$.job[], lines uuid[], start_rows tid[])
-language plpgsql as $ratchet$
+create or replace function $schema$.save_cursors(
+  inout a $schema$.admission_state, snapshot pg_snapshot, jobs $schema$.job[], lines uuid[], start_rows tid[]
+) language plpgsql as $ratchet$
 declare
   -- Each new version of the row also stays until the old snapshot ends. PostgreSQL does not copy a long list that is unchanged,
   -- so "holders" is only rewritten when "new_holders" has reached this length.
@@ -776,22 +786,22 @@ declare
 begin
   a := move_cursors(a, lines || array(select j.line from unnest(jobs) j));
   update admission_cursor c
-     set no = c.no + 1, streams = a.cursor_streams, due_times = a.cursor_times,
+     set no = c.no + 1, queues = a.limits #> '{cursors,queues}',
          holders = case when cardinality(c.new_holders) < max_new_holders then c.holders
-                        else array(select j.id from permit_holders(a.holders) j) end,
+                        else array(select j.id from permit_holders(c.holders || c.new_holders) j) end,
          new_holders = case when cardinality(c.new_holders) < max_new_holders then c.new_holders else '{}' end
                        || array(select j.id from unnest(jobs) j),
          -- After 5 seconds, a confirmation changes nothing (see confirm_starts).
          unconfirmed_starts = start_rows || array(select s.ctid from limit_start s where s.ctid = any (c.unconfirmed_starts)
                                                      and (s.bucket is not null and s.at > a.clock - interval '5 seconds') is true),
          -- A change from before this transaction began is either applied by now, or belongs to one of the open transactions.
-         changes_from = case when a.more_changes then a.changes_from else now() end,
+         changes_from = case when a.more_changes then (a.limits #>> '{cursors,changes_from}')::timestamptz else now() end,
          -- A snapshot does not list the open transactions from its xmax on. Those with a higher id than ours began to write after now().
          open_transactions = (
            select jsonb_object_agg(t.id, coalesce(c.open_transactions -> t.id, to_jsonb(c.changes_from))) from (
-             select pg_snapshot_xip(a.cursor_snapshot)::text
+             select pg_snapshot_xip(snapshot)::text
              union all
-             select generate_series(pg_snapshot_xmax(a.cursor_snapshot)::text::bigint, pg_current_xact_id()::text::bigint - 1)::text) t (id))
+             select generate_series(pg_snapshot_xmax(snapshot)::text::bigint, pg_current_xact_id()::text::bigint - 1)::text) t (id))
    where c.no = (select o.no from current_cursors() o);
 end
 $ratchet$;
@@ -857,14 +867,14 @@ declare
   free_at timestamptz;
   next_at timestamptz;
 begin
-  select c.streams, c.due_times, c.holders, c.may_renew and c.holders is not null as needs_renewal,
+  select c.queues, c.holders, c.may_renew and c.holders is not null as needs_renewal,
          (select true from line_change o where o.at >= coalesce(c.changes_from, '-infinity') order by o.at limit 1) as has_changes
     into cursors from (select) one left join current_cursors() c on true;
   if cursors.has_changes or cursors.needs_renewal then return 0; end if;
 
   -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
   <<streams>>
-  for queue in select * from first_queue_of_each_stream(cursors.streams, cursors.due_times) loop
+  for queue in select * from first_queue_of_each_stream(cursors.queues) loop
     continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
     -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
     next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);
@@ -1027,13 +1037,30 @@ begin
     into r.clock, r.is_fair_round, r.more_changes, r.lane, r.priorities, r.handlers, r.versions, r.features, r.boost_ms,
          r.limits, r.knows_hashed_keys, r.breakers,
          r.streams, r.want, r.free, r.suspect, r.alone, r.has_rivals, r.has_open_breakers, r.spent_rates;
-  select a.cursor_streams, a.cursor_times, a.first_due_at, a.holders into r.cursor_streams, r.cursor_times, r.first_due_at, r.holders;
+  if a.limits ? 'cursors' then select jsonb_set(r.limits, '{cursors}', a.limits -> 'cursors'), a.first_due_at into r.limits, r.first_due_at; end if;
   select min(l.due_at) into first_due_at from first_key_queues(r, 'all') l;
   if first_due_at is null then return null; end if;
   if first_due_at <= r.clock then r := find_free_permits(read_limits(r)); end if;
   if r.open_names is null then return '[]'; end if;
   r.pending_at := first_pending_at(r);
   return coalesce((choose_in_fair_order(r, true)).rival_jobs, '[]');
+end
+$ratchet$;
+
+create or replace function $schema$.find_rivals(inout a $schema$.admission_state) language plpgsql as $ratchet$
+begin
+  select c.kind, c.slots, c.offered_at, c.reserved_until into a.kind, a.reported_slots, a.offered_at, a.reserved_until
+    from contender c where c.bucket = a.bucket_id;
+  if not found and a.has_due_queues and a.limit_names is not null
+     and (select n.grace_ms > 0 from bucket b join node n on n.id = b.node_id where b.id = a.bucket_id) then
+    delete from contender c where c.bucket = any (array(
+      select o.bucket from contender o where (select true from bucket b where b.id = o.bucket) is null order by o.bucket));
+    insert into contender as c (bucket, kind, lane, ranks, job_names, job_versions, declared, declared_names, features, aging_ms, slots)
+    values (a.bucket_id, hashtextextended(row(a.lane, a.priorities, a.handlers, a.versions, a.limits - 'cursors', a.features, a.boost_ms)::text, 0),
+            a.lane, a.priorities, a.handlers, a.versions, a.limits - 'cursors', a.limit_names, a.features, a.boost_ms, 0)
+    returning c.kind, c.slots into a.kind, a.reported_slots;
+  end if;
+  a.has_rivals := a.kind is not null and (select true from active_rivals(a) limit 1) is true;
 end
 $ratchet$;
 
@@ -1097,9 +1124,9 @@ end
 $ratchet$;
 
 create or replace function $schema$.current_cursors() returns table (
-  no bigint, may_renew boolean, streams bigint[], due_times timestamptz[], changes_from timestamptz, holders uuid[], unconfirmed_starts tid[]
+  no bigint, may_renew boolean, queues jsonb, changes_from timestamptz, holders uuid[], unconfirmed_starts tid[]
 ) language sql stable as $ratchet$
-  select c.no, clock_timestamp() not between coalesce(c.changes_from, '-infinity') and c.renew_at, c.streams, c.due_times,
+  select c.no, clock_timestamp() not between coalesce(c.changes_from, '-infinity') and c.renew_at, c.queues,
          least(c.changes_from, (select min(t.value::timestamptz) from jsonb_each_text(c.open_transactions) t
                                  where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
          c.holders || c.new_holders, c.unconfirmed_starts
@@ -1112,19 +1139,19 @@ create or replace function $schema$.dead_entries_read() returns bigint language 
        + pg_stat_get_xact_tuples_returned(to_regclass('job_turns')) - pg_stat_get_xact_tuples_fetched(to_regclass('job_turns'))
 $ratchet$;
 
-create or replace function $schema$.first_queue_of_each_stream(streams bigint[], due_times timestamptz[])
+create or replace function $schema$.first_queue_of_each_stream(queues jsonb)
 returns table (stream bigint, due_at timestamptz, name text, lane text, priority smallint) language sql stable as $ratchet$
   with recursive firsts as (
-    (select l.stream, l.due_at, l.name, l.lane, l.priority from line l where streams is null order by l.stream, l.due_at limit 1)
+    (select l.stream, l.due_at, l.name, l.lane, l.priority from line l where queues is null order by l.stream, l.due_at limit 1)
     union all
     select l.* from firsts f cross join lateral (
       select l.stream, l.due_at, l.name, l.lane, l.priority from line l where l.stream > f.stream order by l.stream, l.due_at limit 1) l
   )
   select * from firsts
   union all
-  select l.* from unnest(streams, due_times) as c (stream, due_at) cross join lateral (
+  select l.* from jsonb_each_text(queues) c cross join lateral (
     select l.stream, l.due_at, l.name, l.lane, l.priority from line l
-     where l.stream = c.stream and l.due_at >= c.due_at order by l.stream, l.due_at limit 1) l
+     where l.stream = c.key::bigint and l.due_at >= c.value::timestamptz order by l.stream, l.due_at limit 1) l
 $ratchet$;
 
 create or replace function $schema$.held_permits(holders uuid[], clock timestamptz) returns table (turn text) language sql stable as $ratchet$
@@ -1139,7 +1166,7 @@ $ratchet$;
 create or replace function $schema$.is_handler_queue(a $schema$.admission_state, l $schema$.line, job_name text, handler_version integer, stream_no integer)
 returns boolean language sql stable as $ratchet$
   select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no)
-     and l.due_at >= coalesce(a.cursor_times[array_position(a.cursor_streams, hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no))],
+     and l.due_at >= coalesce((a.limits #>> array['cursors', 'queues', hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no)::text])::timestamptz,
                               a.first_due_at, '-infinity')
      and l.name = job_name and l.lane = a.lane and l.priority = stream_no % 5 and fits_version(a, l.version, handler_version)
      and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(a.features, l.turns))
@@ -1953,11 +1980,11 @@ create or replace function $schema$.has_waiting_jobs(clock timestamptz, permits 
 returns boolean language plpgsql stable set search_path = $schema$, pg_temp as $ratchet$
 begin
   return (
-    with cursors as materialized (select c.streams, c.due_times, c.changes_from from (select) one left join current_cursors() c on true)
+    with cursors as materialized (select c.queues, c.changes_from from (select) one left join current_cursors() c on true)
     select count(*) = max_queues or bool_or(q.turns && permits) is true from (
       select l.turns from line l where l.id = any (lines)
       union all
-      select l.turns from cursors c, first_queue_of_each_stream(c.streams, c.due_times) s, lateral (
+      select l.turns from cursors c, first_queue_of_each_stream(c.queues) s, lateral (
         select l.turns from line l where l.stream = s.stream and l.due_at between s.due_at and clock order by l.stream, l.due_at) l
       union all
       (select (select j.turns from job j where j.line = c.line and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1)
@@ -2129,9 +2156,10 @@ $ratchet$;
 select $schema$.carry_grants();
 drop function $schema$.carry_grants();
 
--- An admission that has waited for this migration continues with the old text of "admit". It usually fails once, because its state
--- lacks the new attributes. If it does not fail, it must not meet cursors, because it would not record its claims in them.
-insert into $schema$.admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from $schema$.node limit 1;
+-- An admission that has waited for this migration continues with the old text of "admit". That text would not record its claims in
+-- cursors, so no cursors are placed for a few seconds.
+insert into $schema$.admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from $schema$.node limit 1
+on conflict do nothing;
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_21($schema$.job) returns boolean language sql immutable return true;

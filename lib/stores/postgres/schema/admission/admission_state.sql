@@ -1,6 +1,7 @@
 -- What one call of "admit" knows so far. Each step takes this state as its argument "a".
 create type "ratchet".admission_state as (
-  -- The arguments of "admit".
+  -- The arguments of "admit". read_cursors adds the key "cursors" to "limits". This type must get no further attribute, because an
+  -- admission that has waited for that migration would continue with a state that lacks the attribute.
   offset_ms float8, bucket_id uuid, priorities smallint[], floors timestamptz[], want integer, free integer, handlers text[],
   versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean, among uuid[],
   -- Facts about the bucket and its node. "streams" has each priority twice, because 5 is added for the queues of woken jobs.
@@ -27,7 +28,5 @@ create type "ratchet".admission_state as (
   -- to the streams that have no cursor.
   first_due_at timestamptz,
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
-  has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz,
-  -- From read_cursors, with the snapshot in which they were read. "holders" is null if there are no cursors.
-  cursor_streams bigint[], cursor_times timestamptz[], changes_from timestamptz, holders uuid[], cursor_snapshot pg_snapshot
+  has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
 );

@@ -48,6 +48,10 @@ declare
   has_left boolean := false;
   dead_before constant bigint := dead_entries_read();
   has_cursors boolean;
+  cursors record;
+  -- Null unless this admission uses cursors.
+  cursor_snapshot pg_snapshot;
+  changes_from timestamptz;
   moved_queues uuid[];
   start_rows tid[];
 begin
@@ -106,11 +110,13 @@ begin
     cut_off := shared.cut_off;
   else
     -- A check that has met many dead entries is the first sign of an old snapshot.
-    a := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    cursors := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    a := cursors.a;
+    cursor_snapshot := cursors.snapshot;
     shortcut := claim_only_job(a);
     if shortcut.jobs is not null then
       jobs := shortcut.jobs;
-      if a.holders is not null then perform save_cursors(a, jobs, null, null); end if;
+      if cursor_snapshot is not null then perform save_cursors(a, cursor_snapshot, jobs, null, null); end if;
       clock := shortcut.clock;
       next_at := clock;
       return;
@@ -158,12 +164,13 @@ begin
 
   -- Only a few expired starts are deleted at a time, because other admissions wait for the lock. With cursors, the search begins
   -- with the starts that have expired since the last admission, and reads the older ones only after a renewal.
-  if counted or a.holders is not null then
+  if counted or cursor_snapshot is not null then
+    changes_from := a.limits #>> '{cursors,changes_from}';
     delete from limit_start s where s.ctid = any (array(
-      select o.ctid from limit_start o where o.keep_until >= coalesce(a.changes_from, '-infinity') and o.keep_until < least(clock, now())
-       order by o.keep_until limit case when a.changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
+      select o.ctid from limit_start o where o.keep_until >= coalesce(changes_from, '-infinity') and o.keep_until < least(clock, now())
+       order by o.keep_until limit case when changes_from = '-infinity' then 20000 else 2 * want + 100 end for update skip locked));
   end if;
-  if a.holders is not null then a := save_cursors(a, jobs, moved_queues, start_rows); end if;
+  if cursor_snapshot is not null then a := save_cursors(a, cursor_snapshot, jobs, moved_queues, start_rows); end if;
   if a.has_rivals or a.reported_slots = 0 or a.offered_at is not null then
     a := update_contender(a, jobs, more, has_left);
     pending_at := a.pending_at;

@@ -7,7 +7,7 @@ declare
 begin
   with noted as (
     delete from line_change c where c.ctid = any (array(
-      select o.ctid from line_change o where o.at >= coalesce(a.changes_from, '-infinity') order by o.at limit 50000))
+      select o.ctid from line_change o where o.at >= coalesce((a.limits #>> '{cursors,changes_from}')::timestamptz, '-infinity') order by o.at limit 50000))
     returning c.line
   )
   select array_agg(distinct n.line) filter (where n.line is not null), bool_or(n.line is null), count(*) = 50000
@@ -19,6 +19,6 @@ begin
     lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > a.clock));
   end if;
   if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
-  if cardinality(lines) > 0 and a.holders is not null then a := move_cursors(a, lines); end if;
+  if cardinality(lines) > 0 and a.limits ? 'cursors' then a := move_cursors(a, lines); end if;
 end
 $ratchet$;

@@ -99,7 +99,7 @@ begin
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
                 -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
                 and j.ctid = case
-                      when a.among is null and not a.more_changes and a.holders is null
+                      when a.among is null and not a.more_changes and not a.limits ? 'cursors'
                        and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                       then f.head_row
                       else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)

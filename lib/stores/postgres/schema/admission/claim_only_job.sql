@@ -9,7 +9,8 @@ declare
 begin
   if a.free = 0 or a.among is not null or a.breakers is not null then return; end if;
   select array_agg(c.ctid), array_agg(c.line) into change_rows, lines
-    from (select c.ctid, c.line from line_change c where c.at >= coalesce(a.changes_from, '-infinity') order by c.at limit 2) c;
+    from (select c.ctid, c.line from line_change c
+           where c.at >= coalesce((a.limits #>> '{cursors,changes_from}')::timestamptz, '-infinity') order by c.at limit 2) c;
   a.clock := clock_timestamp() + a.offset_ms * interval '1 millisecond';
   clock := a.clock;
   if cardinality(lines) is distinct from 1 or a.pending_at <= a.clock then return; end if;

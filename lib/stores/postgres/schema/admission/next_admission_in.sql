@@ -30,14 +30,14 @@ declare
   free_at timestamptz;
   next_at timestamptz;
 begin
-  select c.streams, c.due_times, c.holders, c.may_renew and c.holders is not null as needs_renewal,
+  select c.queues, c.holders, c.may_renew and c.holders is not null as needs_renewal,
          (select true from line_change o where o.at >= coalesce(c.changes_from, '-infinity') order by o.at limit 1) as has_changes
     into cursors from (select) one left join current_cursors() c on true;
   if cursors.has_changes or cursors.needs_renewal then return 0; end if;
 
   -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
   <<streams>>
-  for queue in select * from first_queue_of_each_stream(cursors.streams, cursors.due_times) loop
+  for queue in select * from first_queue_of_each_stream(cursors.queues) loop
     continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
     -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
     next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);

@@ -5,11 +5,11 @@ create or replace function "ratchet".has_waiting_jobs(clock timestamptz, permits
 returns boolean language plpgsql stable set search_path = "ratchet", pg_temp as $ratchet$
 begin
   return (
-    with cursors as materialized (select c.streams, c.due_times, c.changes_from from (select) one left join current_cursors() c on true)
+    with cursors as materialized (select c.queues, c.changes_from from (select) one left join current_cursors() c on true)
     select count(*) = max_queues or bool_or(q.turns && permits) is true from (
       select l.turns from line l where l.id = any (lines)
       union all
-      select l.turns from cursors c, first_queue_of_each_stream(c.streams, c.due_times) s, lateral (
+      select l.turns from cursors c, first_queue_of_each_stream(c.queues) s, lateral (
         select l.turns from line l where l.stream = s.stream and l.due_at between s.due_at and clock order by l.stream, l.due_at) l
       union all
       (select (select j.turns from job j where j.line = c.line and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1)

@@ -17,11 +17,11 @@ declare
   placed admission_cursor;
   last_no bigint;
 begin
-  perform skip_gaps(s.stream, s.due_at) from current_cursors() c, unnest(c.streams, c.due_times) as s (stream, due_at);
-  select coalesce(array_agg(l.stream), '{}'), coalesce(array_agg(l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
+  perform skip_gaps(q.key::bigint, q.value::timestamptz) from current_cursors() c, jsonb_each_text(c.queues) q;
+  select coalesce(jsonb_object_agg(l.stream, l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
          array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
-    into placed.streams, placed.due_times, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
-    from first_queue_of_each_stream(null, null) l;
+    into placed.queues, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
+    from first_queue_of_each_stream(null) l;
   perform from line_change c order by c.at limit 1;
   delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions
     into last_no, placed.open_transactions;

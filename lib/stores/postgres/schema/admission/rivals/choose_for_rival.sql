@@ -13,7 +13,7 @@ begin
     into r.clock, r.is_fair_round, r.more_changes, r.lane, r.priorities, r.handlers, r.versions, r.features, r.boost_ms,
          r.limits, r.knows_hashed_keys, r.breakers,
          r.streams, r.want, r.free, r.suspect, r.alone, r.has_rivals, r.has_open_breakers, r.spent_rates;
-  select a.cursor_streams, a.cursor_times, a.first_due_at, a.holders into r.cursor_streams, r.cursor_times, r.first_due_at, r.holders;
+  if a.limits ? 'cursors' then select jsonb_set(r.limits, '{cursors}', a.limits -> 'cursors'), a.first_due_at into r.limits, r.first_due_at; end if;
   select min(l.due_at) into first_due_at from first_key_queues(r, 'all') l;
   if first_due_at is null then return null; end if;
   if first_due_at <= r.clock then r := find_free_permits(read_limits(r)); end if;

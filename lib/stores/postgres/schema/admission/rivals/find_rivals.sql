@@ -13,8 +13,8 @@ begin
     delete from contender c where c.bucket = any (array(
       select o.bucket from contender o where (select true from bucket b where b.id = o.bucket) is null order by o.bucket));
     insert into contender as c (bucket, kind, lane, ranks, job_names, job_versions, declared, declared_names, features, aging_ms, slots)
-    values (a.bucket_id, hashtextextended(row(a.lane, a.priorities, a.handlers, a.versions, a.limits, a.features, a.boost_ms)::text, 0),
-            a.lane, a.priorities, a.handlers, a.versions, a.limits, a.limit_names, a.features, a.boost_ms, 0)
+    values (a.bucket_id, hashtextextended(row(a.lane, a.priorities, a.handlers, a.versions, a.limits - 'cursors', a.features, a.boost_ms)::text, 0),
+            a.lane, a.priorities, a.handlers, a.versions, a.limits - 'cursors', a.limit_names, a.features, a.boost_ms, 0)
     returning c.kind, c.slots into a.kind, a.reported_slots;
   end if;
   a.has_rivals := a.kind is not null and (select true from active_rivals(a) limit 1) is true;
