@@ -174,7 +174,8 @@ export function Confirmations() {
  * back" button, traps the focus, closes on Escape, and then restores the focus.
  */
 function Confirmation({ action: wish, about, fields: given, onDone }: Question) {
-  const fields = given ?? (wish.kind === 'move' ? MOVE_FIELDS : []);
+  // The advice of a finding already names the lane.
+  const fields = given ?? (wish.kind === 'move' && !('toLane' in wish) ? MOVE_FIELDS : []);
   const dialog = useRef<HTMLDialogElement>(null);
   const [typed, setTyped] = useState<Query>({});
   const [previewed, setPreviewed] = useState<{
