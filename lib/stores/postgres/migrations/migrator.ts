@@ -71,7 +71,7 @@ interface Versions {
 
 const isCurrent = ({ found, recorded }: Versions): boolean => found >= SCHEMA_VERSION && found === recorded;
 
-/** What one call of `migrate` knows so far. */
+/** The state that the tries of one call of `migrate` share. */
 interface Run {
   /** The connection that finds the blockers. It is not taken from the app's pool, which may have only one. */
   readonly observer: SqlClient;
