@@ -101,6 +101,34 @@ it('does not leave the job locked after the server has refused the commit of a s
   await expectNoBlame(apps, await openApp(), trouble, { operations: ['record of a transactional step'] });
 });
 
+it('does not leave the job locked after the commit of a step has never reached the server', async () => {
+  const trouble = failWrites({ closeConnection: true, failCommands: ['commitTransaction'] });
+  await expectNoBlame(apps, await openApp(), trouble, { operations: ['record of a transactional step'] });
+});
+
+it('frees the documents of a transactional handler whose rollback has never reached the server', async () => {
+  const Order = defineJob('order', { maxRetries: 0 });
+  const app = await openApp();
+  const entries = client.db().collection<{ _id: string }>('entry');
+  class Orders {
+    @Job(Order, { transactional: true })
+    async order(_: unknown, ctx: JobTransactionContext<ClientSession>): Promise<void> {
+      await entries.insertOne({ _id: 'order' }, { session: ctx.transaction });
+      // The driver sends the rollback twice, so the third failure hits Ratchet's first attempt to end the session.
+      const failCommands = ['abortTransaction', 'killSessions'];
+      await failPoint({ times: 3 }, { closeConnection: true, failCommands });
+      throw new Error('declined');
+    }
+  }
+  const module = RatchetModule.forRoot(app.options);
+  const scheduler = (await apps.boot({ imports: [module], providers: [Orders] })).get(JobScheduler);
+  await expect((await scheduler.enqueue(Order)).result()).rejects.toThrow('declined');
+
+  // The server would hold the document for at least a minute.
+  const inserted = await entries.insertOne({ _id: 'order' }, { maxTimeMS: 20_000 });
+  expect(inserted.insertedId).toBe('order');
+});
+
 it('recognizes a write conflict on a client with promoteValues: false', async () => {
   const log = await expectNoBlame(
     apps,

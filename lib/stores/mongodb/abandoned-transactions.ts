@@ -1,14 +1,15 @@
 /**
- * Aborts the transactions that a killed or frozen process has left open. The server keeps their documents locked
- * for a minute, even if the connection is closed, and a schedule or a key would be blocked for that long.
+ * Aborts the transactions that a killed or frozen process, or a lost connection, has left open. The server keeps their
+ * documents locked for a minute, even if the connection is closed, and a schedule or a key would be blocked for that long.
  * `Database.transaction` calls this class after a write conflict, and a rescue calls it for the claims of a dead node.
  * The server can only abort a whole session, so Ratchet's transactions use server sessions that the app never gets.
  */
 import { createHash } from 'node:crypto';
-import type { ClientSession, Db, Document, MongoClient, Timestamp } from 'mongodb';
+import type { ClientSession, Db, Document, MongoClient, ServerSession, Timestamp } from 'mongodb';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import { at } from '../../support/input/shapes.js';
 import { inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
+import { faultDelayMs } from '../../support/timing/retry.js';
 
 /**
  * The server shows no name or comment of an idle transaction, but it shows the `afterClusterTime` of its read concern.
@@ -27,11 +28,8 @@ const CONFIRM_MS = 300;
 const CHECK_EVERY_MS = 1_000;
 /** A server session is not reused for this long, so that a late abort does not hit the session's next transaction. */
 const REST_MS = 2_000;
-
-/** The driver's pool of server sessions, which is not part of its public types. */
-interface SessionPool {
-  release(serverSession: unknown): void;
-}
+/** These tries take at least a minute, after which the server ends a transaction by itself. */
+const MAX_DISCARD_TRIES = 40;
 
 export class AbandonedTransactions {
   #Timestamp: typeof Timestamp | undefined;
@@ -57,17 +55,28 @@ export class AbandonedTransactions {
     if (oldest && realTime.monotonicMs() - oldest.sinceMs > REST_MS) this.#resting.shift()?.putBack();
     // In the context of a job, the session would count as a session of the handler.
     const session = inOwnContext(() => this.client.startSession({ causalConsistency: true }));
-    const pool = at(session, 'sessionPool') as SessionPool;
-    const release = (serverSession: unknown): void =>
-      void this.#resting.push({
-        sinceMs: realTime.monotonicMs(),
-        putBack: () => pool.release(serverSession),
-      });
+    // The driver's pool of server sessions is not part of its public types.
+    const pool = at(session, 'sessionPool') as { release(ended: ServerSession): void };
+    const release = (ended: ServerSession): void => {
+      // The driver marks a session that has lost a connection, and does not report whether its rollback has arrived.
+      if (ended.isDirty) void this.discard(ended);
+      else this.#resting.push({ sinceMs: realTime.monotonicMs(), putBack: () => pool.release(ended) });
+    };
     // The commit would otherwise inherit `timeoutMS` from the app's client.
     Object.assign(session, { sessionPool: { release }, timeoutMS: undefined });
     const tag = this.#tagOf(kind, claim);
     if (tag) session.advanceOperationTime(tag);
     return session;
+  }
+
+  /** Ends a session whose transaction may still be open, as soon as the server answers. Never rejects. */
+  async discard(session: ServerSession): Promise<void> {
+    // A marked session is never reused, so a late abort cannot hit another transaction.
+    session.isDirty = true;
+    for (let tries = 1; this.#Timestamp && tries <= MAX_DISCARD_TRIES; tries += 1) {
+      if (await this.admin.command({ killSessions: [session.id] }).catch(() => undefined)) return;
+      await sleep(realTime, faultDelayMs(tries), undefined, { background: true });
+    }
   }
 
   /** Aborts the idle short transactions. Never rejects. If the server refuses the commands, the transactions end by the server's own time limit. */
@@ -87,13 +96,11 @@ export class AbandonedTransactions {
   /**
    * Aborts the transactions of these claims: those of their handlers and steps, and the inserts of their children. Never
    * rejects, because the server's own time limit ends the transactions too.
-   *
-   * @param session - Aborts only the transaction of this session.
    */
-  async abortOfClaims(claims: readonly ClaimRef[], session?: ClientSession): Promise<void> {
+  async abortOfClaims(claims: readonly ClaimRef[]): Promise<void> {
     if (!this.#Timestamp || claims.length === 0) return;
     const tags = claims.flatMap((claim) => [this.#tagOf('short', claim), this.#tagOf('long', claim)]);
-    await this.find({ [TAG_FIELD]: { $in: tags }, ...(session && { 'lsid.id': session.id?.id }) })
+    await this.find({ [TAG_FIELD]: { $in: tags } })
       .then((found) => this.#kill(found))
       .catch(() => undefined);
   }

@@ -18,7 +18,7 @@ import { CODE, codeOf, driverErrorOf, hasLabel, toStoreError } from '../faults.j
 import { JoinedTransaction } from './joined-transaction.js';
 import { proxySession } from './session-view.js';
 
-/** A rollback without a reply is given up after this long. The rescue of the job, or the server, then ends the transaction. */
+/** A rollback without a reply is no longer awaited after this long. `AbandonedTransactions` or the server then ends the transaction. */
 const ROLLBACK_MS = 2_000;
 const COMMIT_MS = 20_000;
 const ENDING_METHODS = [
@@ -110,8 +110,8 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
         hasLabel(error, 'TransientTransactionError') ||
         at(this.original, 'transaction', 'state') === 'TRANSACTION_ABORTED';
       if (isRolledBack) throw this.#explain(toStoreError(error));
-      // The driver sends no abort after a commit. If the server has refused the commit, the job would stay locked for a minute.
-      if (codeOf(error) !== undefined) await within(realTime, ROLLBACK_MS, this.settings.abortOnServer());
+      // The driver sends no abort after a commit. If the commit was refused or lost, the job would stay locked for a minute.
+      await within(realTime, ROLLBACK_MS, this.settings.abortOnServer());
       return { inDoubt: toStoreError(error) };
     }
   }

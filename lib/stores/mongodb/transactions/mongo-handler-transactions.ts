@@ -74,7 +74,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
         if (!(await database.jobs.findOne(fenceOf(claim), { projection: { _id: 1 }, session })))
           return undefined;
         const onEnd = (): void => void this.#endedAtMs.set(electionId, realTime.monotonicMs());
-        const abortOnServer = (): Promise<void> => database.abandoned.abortOfClaims([claim], session);
+        const abortOnServer = (): Promise<void> => database.abandoned.discard(session.serverSession);
         return (transaction = new HandlerTransaction(session, { owner, lifetimeMs, onEnd, abortOnServer }));
       } finally {
         if (!transaction) await session.endSession();
