@@ -110,6 +110,8 @@ async function measure({ job, singleJob = job, run, blocksKey }, holdsSnapshot) 
       await untilEnded(first + length - JOBS_PER_CALL);
     }
     await untilEnded(jobCount);
+    // Autovacuum does this within a minute. Its statistics change the plans, so no run may depend on its timing.
+    await admin.query('vacuum analyze');
     const [buffersBefore, microsBefore] = [await readBuffers(), server.cpuMicros()];
     for (let no = jobCount; no < jobCount + SINGLE_JOBS; no += 1) {
       if (blocksKey && no % 10 === 0) await scheduler.enqueue(job, { blocks: true });

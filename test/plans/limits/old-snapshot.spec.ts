@@ -80,7 +80,7 @@ async function behindDump(shape: LimitShape = ORDERED, beforeJobs?: Parameters<t
 }
 
 /** Returns the number of index entries that one job's admission reads, together with the two questions that follow it. */
-async function entriesReadForJob(limited: Limited, { concurrency, rateLimit }: LimitShape): Promise<number> {
+async function entriesReadForJob(limited: Limited, { concurrency, rateLimit }: LimitShape, prefix = ''): Promise<number> {
   const { id, epoch } = scene.node.bucket;
   const limits = {
     rules: [{ name: LIMIT, concurrency, max: rateLimit?.max, ms: rateLimit?.durationMs }],
@@ -95,7 +95,7 @@ async function entriesReadForJob(limited: Limited, { concurrency, rateLimit }: L
   // The first call plans the statements, which also reads indexes.
   let entries = 0;
   for (const key of ['first', 'second']) {
-    await limited.insert(1, key);
+    await limited.insert(1, prefix + key);
     await client.query('begin');
     const before = await readSoFar();
     const { rows } = await client.query(
@@ -122,6 +122,9 @@ describe('behind an old snapshot', () => {
     async (shape) => {
       const limited = await behindDump(shape);
       expect(await entriesReadForJob(limited, shape)).toBeLessThan(MAX_ENTRIES);
+      // After autovacuum, the planner takes the tables to be empty, and a scan of a whole index to be free.
+      await created.database.query('vacuum analyze');
+      expect(await entriesReadForJob(limited, shape, 'analyzed')).toBeLessThan(MAX_ENTRIES);
 
       // This is the negative control.
       await created.database.query(

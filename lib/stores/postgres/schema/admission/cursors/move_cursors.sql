@@ -3,7 +3,9 @@ create or replace function "ratchet".move_cursors(inout a "ratchet".admission_st
 declare
   lowered constant jsonb := coalesce((
     select jsonb_object_agg(l.stream, least(l.due_at, (a.limits #>> array['cursors', 'queues', l.stream::text])::timestamptz))
-      from (select l.stream, min(l.due_at) as due_at from line l where l.id = any (lines) group by l.stream) l), '{}');
+      from (select l.stream, min(l.due_at) as due_at
+              -- Without this order, the planner would read all of line_due for the groups while the table seems empty.
+              from (select l.stream, l.due_at from line l where l.id = any (lines) order by l.id) l group by l.stream) l), '{}');
 begin
   select jsonb_set(a.limits, '{cursors,queues}', coalesce(jsonb_object_agg(l.stream, l.due_at), '{}')) into a.limits
     from first_queue_of_each_stream(a.limits #> '{cursors,queues}' || lowered) l;
