@@ -144,7 +144,9 @@ describe('with limitHungHandlers', () => {
     await until(() => snapshotOf(app).buckets[0]!.buffered > 2);
     await scheduler.cancel(jobs[0]!.id);
     await stopped(scheduler, jobs.at(-1)!.id);
-    expect([started, await scheduler.count({ status: 'running' })]).toEqual([startedAtAbort, 0]);
+    // The heartbeat that `explain` reads can reach the store before the release does.
+    await until(async () => (await scheduler.count({ status: 'running' })) === 0);
+    expect(started).toBe(startedAtAbort);
     fix();
     await until(() => started === 600);
   });
