@@ -80,7 +80,11 @@ async function behindDump(shape: LimitShape = ORDERED, beforeJobs?: Parameters<t
 }
 
 /** Returns the number of index entries that one job's admission reads, together with the two questions that follow it. */
-async function entriesReadForJob(limited: Limited, { concurrency, rateLimit }: LimitShape, prefix = ''): Promise<number> {
+async function entriesReadForJob(
+  limited: Limited,
+  { concurrency, rateLimit }: LimitShape,
+  prefix = '',
+): Promise<number> {
   const { id, epoch } = scene.node.bucket;
   const limits = {
     rules: [{ name: LIMIT, concurrency, max: rateLimit?.max, ms: rateLimit?.durationMs }],
