@@ -20,6 +20,7 @@ export type {
   RatchetOptionsFactory,
   RatchetOptionsInput,
 } from './nest/root-options.js';
+export { RatchetExceptionFilter } from './nest/ratchet-exception.filter.js';
 export type { RatchetSettings } from './nest/options.js';
 export type { LaneOptions } from './nest/lane-options.js';
 export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
