@@ -8,6 +8,7 @@
  */
 import type { Store } from '../../store/store.js';
 import { MemoryStore } from './memory-store.js';
+import { isProduction } from '../../support/input/environment.js';
 
 /**
  * Creates a store that keeps jobs in memory and needs no database, for tests and development. All jobs are lost when
@@ -22,8 +23,7 @@ export function memoryStore(): Store {
   const store = new MemoryStore();
   return {
     connect(context) {
-      if (process.env['NODE_ENV'] === 'production')
-        context.events.logger.named('RatchetStore').warn('MEMORY_STORE_IN_PRODUCTION');
+      if (isProduction()) context.events.logger.named('RatchetStore').warn('MEMORY_STORE_IN_PRODUCTION');
       return store.connect(context);
     },
   };

@@ -40,6 +40,7 @@ import type { MemoryJob } from './memory-job.js';
 import { type MemorySession, viewOf } from './memory-session.js';
 import { retain } from './retention.js';
 import { countWorkflows, failedWorkflows, isLeftOut, isSuperseded } from './steps/workflows.js';
+import { isProduction } from '../../support/input/environment.js';
 
 /**
  * The maximum number of jobs that one call of `control` changes. This cap does not apply to a redrive or to a query by
@@ -258,7 +259,7 @@ export class MemoryJobRecords implements Required<
   }
 
   travel(offsetMs: number): void {
-    if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
+    if (isProduction()) throw new TravelRefusedError();
     this.session.offsetMs = offsetMs;
   }
 

@@ -26,6 +26,7 @@ import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
 import { countJobs, findPage } from './query/find-jobs.js';
 import type { PostgresSession } from './session.js';
 import { progressOfBatches } from './steps/batches.js';
+import { isProduction } from '../../support/input/environment.js';
 
 /** `retain` also reports the partitions that it has dropped, as `JobStore` requires. */
 export type PostgresJobRecords = Required<Omit<JobRecords<StoreTransaction>, 'retain'>> &
@@ -91,7 +92,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
 
     now: () => session.now(),
     travel(offsetMs) {
-      if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
+      if (isProduction()) throw new TravelRefusedError();
       session.offsetMs = offsetMs;
     },
   };

@@ -23,6 +23,7 @@ import { allOf, controllableFilterOf, filterOf, type JobFilter } from './job-fil
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, inSnapshot } from './scan-jobs.js';
 import { declareScopes, withScopes } from '../insert/job-scopes.js';
+import { isProduction } from '../../../support/input/environment.js';
 
 export function mongoJobRecords(
   database: Database,
@@ -111,7 +112,7 @@ export function mongoJobRecords(
         return database.now;
       }),
     travel(offsetMs) {
-      if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
+      if (isProduction()) throw new TravelRefusedError();
       database.clock.offsetMs = offsetMs;
     },
   };

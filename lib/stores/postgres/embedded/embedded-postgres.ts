@@ -17,6 +17,7 @@ import type { EmbeddedDatabaseOptions } from '../options.js';
 import { DataFolder } from './data-folder.js';
 import { findPostmaster, LOGIN, type Postmaster } from './postmaster.js';
 import { findBinaries, type ProgramEnd, Programs } from './programs.js';
+import { isProduction } from '../../../support/input/environment.js';
 
 /** A running PostgreSQL server for development and tests, as returned by {@link startEmbeddedPostgres}. */
 export interface EmbeddedPostgres {
@@ -57,7 +58,7 @@ export async function startServer(
   engineLogger: EngineLogger,
 ): Promise<EmbeddedPostgres> {
   const logger = engineLogger.named('RatchetEmbedded');
-  if (process.env['NODE_ENV'] === 'production') throw new EmbeddedInProductionError();
+  if (isProduction()) throw new EmbeddedInProductionError();
   const folder = new DataFolder(options.dataDir ?? DEFAULTS.embedded.dataDir);
   const programs = await Programs.of(await findBinaries(), await folder.lastUid());
   await folder.prepare(programs, logger);
