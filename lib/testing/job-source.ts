@@ -121,7 +121,7 @@ export class JobSource {
   }
 
   async holdSchedules(): Promise<void> {
-    await this.shared?.holdSchedules(() => this.#registeredNode());
+    await this.shared?.schedules.hold(() => this.#registeredNode());
   }
 
   /**
@@ -207,8 +207,8 @@ export class JobSource {
     const { schedules, handlers, events } = this.parts;
     const startedAt = await this.store.jobs.now();
     await this.declareHandlers();
-    await registerSchedules(schedules, handlers, events);
-    await this.shared?.begin(startedAt);
+    const register = (): Promise<void> => registerSchedules(schedules, handlers, events);
+    await (this.shared?.begin(startedAt, () => this.#registeredNode(), register) ?? register());
   }
 
   #handlers(): HandlerFilter[] {

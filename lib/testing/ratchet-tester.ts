@@ -328,7 +328,10 @@ export class RatchetTester {
     await this.#runExclusive(() => this.#parts.source.register());
   }
 
-  /** Releases the running jobs and aborts their handlers. `app.close()` calls this for you. */
+  /**
+   * Releases the running jobs and aborts their handlers. With `manualRatchet`, it also removes the `@Recurring` schedules
+   * that only tests have declared, and resets the other schedules that it used. `app.close()` calls this for you.
+   */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;

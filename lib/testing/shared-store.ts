@@ -3,9 +3,9 @@
  * and undoes the effects of moving the clock, so that no test inherits times from the future. Only `manualRatchet` uses
  * it, because `RatchetTestingModule` has a private store.
  */
-import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import type { JobView } from '../store/jobs/job-control.js';
 import type { NodeRef } from '../store/nodes/membership.js';
+import { SharedSchedules } from './shared-schedules.js';
 import type { Traces } from './traces.js';
 import type { Services } from '../nest/services.js';
 
@@ -31,22 +31,16 @@ export interface SharedStoreParts extends Services<['store', 'schedules', 'handl
 
 export class SharedStore {
   readonly traces: Traces;
-  /** The ids of the schedules that this application has created, changed or triggered. */
-  readonly #usedSchedules = new Set<string>();
+  readonly schedules: SharedSchedules;
   readonly #unsubscribes: readonly (() => void)[];
-  /**
-   * The ids of the `@Recurring` schedules to reset. Moving the clock in a test pushes their due times into the future,
-   * so those times are recalculated from the real clock.
-   */
-  #rewoundIds: readonly string[] = [];
-  #holder: NodeRef | undefined;
   #startedAt = EARLIEST_DATE;
   #offsetMs = 0;
 
   constructor(private readonly parts: SharedStoreParts) {
     this.traces = parts.traces;
+    this.schedules = new SharedSchedules(parts);
     this.#unsubscribes = [
-      parts.events.on('schedule_used', ({ scheduleId }) => void this.#usedSchedules.add(scheduleId)),
+      parts.events.on('schedule_used', ({ scheduleId }) => void this.schedules.usedIds.add(scheduleId)),
       parts.events.on('schedule_fired', ({ scheduleId, jobId }) => {
         if (jobId !== undefined && this.firesFrom(scheduleId)) this.traces.noteJob(jobId);
       }),
@@ -69,28 +63,14 @@ export class SharedStore {
     const { ownOnly, handlers } = this.parts;
     if (!ownOnly) return EARLIEST_DATE;
     const isOwn =
-      this.#usedSchedules.has(scheduleId) || handlers.schedules().some(({ spec }) => spec.id === scheduleId);
+      this.schedules.usedIds.has(scheduleId) ||
+      handlers.schedules().some(({ spec }) => spec.id === scheduleId);
     return isOwn ? this.#startedAt : undefined;
   }
 
-  /**
-   * Resets the due times of the `@Recurring` schedules to real time, in case an earlier test moved the clock and was
-   * killed before it could clean up.
-   */
-  async begin(startedAt: Date): Promise<void> {
-    const { store, handlers } = this.parts;
+  async begin(startedAt: Date, node: () => Promise<NodeRef>, register: () => Promise<void>): Promise<void> {
     this.#startedAt = startedAt;
-    if (!store.testing?.rewindSchedules || process.env['NODE_ENV'] === 'production') return;
-    this.#rewoundIds = handlers.schedules().map(({ spec }) => spec.id);
-    await this.#rewindSchedules([]);
-  }
-
-  /** Prevents other tests from resetting the due times of the `@Recurring` schedules while this test uses them. */
-  async holdSchedules(node: () => Promise<NodeRef>): Promise<void> {
-    if (this.#rewoundIds.length === 0) return;
-    this.#holder = await node();
-    const other = await this.parts.store.testing?.holdSchedules?.(this.#holder, this.#rewoundIds);
-    if (other) this.parts.events.logger.named('RatchetTester').warn('TEST_SCHEDULE_SHARED', other);
+    await this.schedules.begin(node, register);
   }
 
   /** Returns the jobs that this application enqueued, in the order in which they were enqueued. */
@@ -136,26 +116,9 @@ export class SharedStore {
     const { testing } = this.parts.store;
     const { jobIds, limitKeys, signals } = this.traces;
     for (const off of this.#unsubscribes) off();
-    if (this.#holder) {
-      // Mark the schedules as unused before resetting their due times. If two tests end at the same time, the later
-      // test is then free to reset them.
-      await testing?.holdSchedules?.(this.#holder, []);
-      await this.#rewindSchedules(jobIds);
-    }
+    await this.schedules.close(jobIds, this.#offsetMs);
     await testing?.erase?.({ limitKeys });
     // A signal that was sent after the clock moved has a time in the future, so it would reach the next test's jobs.
     if (signals.length > 0 && this.#offsetMs > 0) await testing?.rewindSignals?.(signals);
-  }
-
-  async #rewindSchedules(ownJobIds: readonly string[]): Promise<void> {
-    if (this.#rewoundIds.length === 0) return;
-    const { now: travelled, schedules } = await this.parts.schedules.byIds(this.#rewoundIds);
-    const now = new Date(travelled.getTime() - this.#offsetMs);
-    const rules = new RuleCache();
-    const plans = schedules.map((row) => {
-      const rule = row.enabled && row.scope === 'cluster' && !row.fault ? rules.of(row) : undefined;
-      return { id: row.id, nextAt: rule?.next(now, row.anchor) };
-    });
-    await this.parts.store.testing?.rewindSchedules?.(plans, ownJobIds);
   }
 }

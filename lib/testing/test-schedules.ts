@@ -155,6 +155,8 @@ export class TestSchedules {
   }
 
   async #fire(store: ScheduleStore, due: readonly Timed[], now: Date): Promise<void> {
+    // With `jobs: 'all'`, the schedule may belong to another application, and must still be reset at the end.
+    for (const { id } of due) this.parts.source.shared?.schedules.usedIds.add(id);
     const firings = due.map((schedule) => this.#plan(schedule, now));
     const outcomes = await store.fire(firings);
     outcomes.forEach((outcome, index) => {

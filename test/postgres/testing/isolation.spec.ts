@@ -1,6 +1,6 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { Injectable } from '@nestjs/common';
+import { Injectable, type Type } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
@@ -35,6 +35,12 @@ describe('manualRatchet on a shared database', () => {
   });
   afterAll(() => kit.close());
 
+  const storeAsApp = async (provider: Type): Promise<void> => {
+    const imports = [RatchetModule.forRoot({ connection: kit.database.url })];
+    await workers.boot({ imports, providers: [provider] });
+    await workers.closeAll();
+  };
+
   it('runs only its own jobs, their children and their failure handlers, behind 500 jobs of another app', async () => {
     const other = await kit.boot(PROVIDERS);
     await other.scheduler.enqueueMany(
@@ -64,7 +70,7 @@ describe('manualRatchet on a shared database', () => {
   });
 
   it('does not catch up on occurrences that were missed since an earlier test run', async () => {
-    await (await kit.boot([Hourly])).app.close();
+    await storeAsApp(Hourly);
     await kit.database.query(
       `update ratchet.schedule set next_at = next_at - interval '24 hours', anchor_at = anchor_at - interval '24 hours'`,
     );
@@ -73,6 +79,7 @@ describe('manualRatchet on a shared database', () => {
   });
 
   it('starts its schedules from now, however far an earlier app travelled', async () => {
+    await storeAsApp(Daily);
     for (let run = 0; run < 2; run += 1) {
       const { app, tester } = await kit.boot([Daily]);
       await tester.fire('daily');
@@ -91,7 +98,7 @@ describe('manualRatchet on a shared database', () => {
   });
 
   it('keeps the schedule state and jobs that a stopped application has left', async () => {
-    await (await kit.boot([Daily])).app.close();
+    await storeAsApp(Daily);
     const other = await workers.boot({
       imports: [RatchetModule.forRoot({ connection: kit.database.url, worker: false })],
     });
