@@ -18,6 +18,8 @@ export interface Command {
   readonly ownFlags?: Partial<Record<FlagName, Flag>>;
   /** The maximum number of positional arguments after the command's name. The default is 0. */
   readonly maxWords?: number;
+  /** True if the positional argument selects data, and is not trimmed. */
+  readonly hasExactWord?: boolean;
   /** True if the command runs on the default instance when no instance is chosen. Other commands then ask for a choice. */
   readonly usesDefaultInstance?: boolean;
   /** The reason why the command cannot run on a group. All other commands run on every member. */
@@ -81,6 +83,8 @@ export interface CommandResult {
   /** The numbers that are added up over a group. */
   readonly counts?: Readonly<Record<string, number | undefined>>;
   readonly isEstimated?: boolean;
+  /** True if nothing has matched the user's values. If this is left out, `counts` or `page` decide. */
+  readonly isEmpty?: boolean;
   /** The rows that are merged over a group, with the hints that still apply to the merged page. */
   readonly page?: Page & { readonly list: List; readonly hints?: readonly string[] };
 }

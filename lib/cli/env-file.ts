@@ -8,6 +8,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { describeError } from '../errors/describe-error.js';
 import { Failure } from './failure.js';
+import { decodeFile } from './text.js';
 
 /**
  * Matches one `NAME=value` assignment. A quoted value may span several lines. In an unquoted value, white space
@@ -66,7 +67,6 @@ export function hasDotEnv(): boolean {
   return statSync('.env', { throwIfNoEntry: false })?.isFile() ?? false;
 }
 
-/** Reads a file as UTF-8, or as UTF-16, which Windows PowerShell writes. The decoder removes the byte order mark. */
 function readText(file: string): string {
   let bytes: Buffer;
   try {
@@ -76,6 +76,5 @@ function readText(file: string): string {
     const problem = code === 'ENOENT' ? 'does not exist.' : `cannot be read: ${message}`;
     throw new Failure('usage', `--env-file: The file ${resolve(file)} ${problem}`);
   }
-  const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
-  return new TextDecoder(isUtf16 ? 'utf-16le' : 'utf-8').decode(bytes).replace(/\r\n?/g, '\n');
+  return decodeFile(bytes).replace(/\r\n?/g, '\n');
 }

@@ -239,6 +239,12 @@ export class Arguments {
     return this.read('limit', accept.integer(1, 1_000));
   }
 
+  /** The values that select data and are not trimmed. The items of a list are trimmed. */
+  get exactValues(): (string | undefined)[] {
+    const names = NAMES.filter((name) => FLAGS[name].isExact && FLAGS[name].value !== 'LIST');
+    return names.flatMap((name) => this.#values(name));
+  }
+
   get hasFilter(): boolean {
     return FILTER_FLAGS.some((name) => this.has(name));
   }

@@ -11,6 +11,7 @@ import { type InstanceConfig, loadInstances } from './config-file.js';
 import { type Exit, Failure, failureOf, incompleteFields } from './failure.js';
 import { formatFlag } from './flags.js';
 import { addCounts, checkMembersDiffer, type InstanceResult, mergePages, readCursors } from './groups.js';
+import { hasMatchedNothing } from './padded-values.js';
 import { keyWarnings, pickMember } from './pick.js';
 import type { Session } from './session.js';
 import { findLooseMatch, instanceTitle, notFoundMessage, paragraphs, section } from './text.js';
@@ -207,6 +208,7 @@ async function runOnAll(
     hints: results
       .flatMap(({ name, hints, page }) => section(instanceTitle(name), merged && page ? page.hints : hints))
       .concat(merged?.hints ?? []),
+    isEmpty: results.every(hasMatchedNothing),
     exit: WORST_FIRST.find((exit) => results.some((result) => result.exit === exit)) ?? 'done',
   };
 }

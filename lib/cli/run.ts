@@ -38,6 +38,7 @@ import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf, incompleteFields } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
 import { runOnInstances } from './instances.js';
+import { describePadded, hasMatchedNothing } from './padded-values.js';
 import { Progress } from './progress.js';
 import { Session } from './session.js';
 import { aligned, instanceTitle, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
@@ -176,9 +177,10 @@ async function runCommand(
   if (warning && !flags.has('url')) warn(warning);
   // The members of a group share one signal, so that Ctrl-C also stops a member that connects late.
   let interrupted: AbortSignal | undefined;
-  return await runOnInstances(command, {
+  const exactWords = flags.exactWords.slice(1);
+  const result = await runOnInstances(command, {
     words,
-    exactWords: flags.exactWords.slice(1),
+    exactWords,
     flags,
     cursor: flags.text('cursor'),
     session,
@@ -186,6 +188,10 @@ async function runCommand(
     progress,
     interruption: () => (interrupted ??= interruption()),
   });
+  const padded = describePadded([...flags.exactValues, ...(command.hasExactWord ? exactWords : [])]);
+  if (padded.length === 0 || flags.has('cursor') || !hasMatchedNothing(result)) return result;
+  const { hints = [], exit = 'done' } = result;
+  return { ...result, hints: [...hints, ...padded], exit: exit === 'done' ? 'refused' : exit };
 }
 
 function helpResult(lines: readonly string[]): CommandResult {

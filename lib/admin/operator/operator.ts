@@ -60,6 +60,7 @@ import { tenantField, type TenantId, tenantText } from '../../jobs/tenants.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';
+import { checkSignalScope } from './signal-action.js';
 
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
@@ -139,6 +140,11 @@ export class Operator {
    */
   preview(action: Action, { exact = false } = {}): Promise<ActionOutcome> {
     return previewAction(this.#parts, action, exact);
+  }
+
+  /** True if the action is a signal for which a job is waiting now. */
+  async isAwaited(action: Action): Promise<boolean> {
+    return action.kind === 'signal' && (await checkSignalScope(this.#parts.steps, action)).isAwaited === true;
   }
 
   /**

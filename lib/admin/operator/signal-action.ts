@@ -6,6 +6,7 @@ import type { Input } from '../../support/input/reader.js';
 import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
 import { readTenant } from '../../jobs/tenants.js';
 import { OPERATOR, type SignalScope, type StepStore } from '../../store/steps/step-store.js';
+import { findJsonMistake } from '../../support/input/json-position.js';
 
 export type AwaitedSignals = Pick<StepStore, 'isAwaited' | 'isAwaitedPerTenant'>;
 
@@ -65,7 +66,10 @@ export function readPayload(input: Input): unknown {
   try {
     payload = JSON.parse(input.value);
   } catch {
-    return input.refuse('valid JSON, such as {"by":"ann"}. To send a string, put it in double quotes.');
+    const mistake = `The first mistake is at ${findJsonMistake(input.value)}.`;
+    return input.refuse(
+      `valid JSON, such as {"by":"ann"}. ${mistake} To send a string, put it in double quotes.`,
+    );
   }
   const inexact = findInexactNumber(input.value);
   return inexact === undefined

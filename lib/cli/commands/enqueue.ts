@@ -6,6 +6,7 @@ import { createReadStream } from 'node:fs';
 import { timeAt } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { readPayload } from '../../admin/operator/signal-action.js';
+import { JobScheduler } from '../../client/job-scheduler.js';
 import { versionOn } from '../../client/reasons/nodes.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import { InvalidActionError } from '../../errors/control-errors.js';
@@ -25,7 +26,8 @@ import type { Command, CommandContext } from '../command.js';
 import { loadEnqueueOptions } from '../config-file.js';
 import { Failure, failureOf } from '../failure.js';
 import { type Arguments, type FlagName, formatFlag } from '../flags.js';
-import { notFoundMessage } from '../text.js';
+import { refusePadded } from '../padded-values.js';
+import { decodeFile, notFoundMessage } from '../text.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
 
 const ADD_YES = 'To enqueue the job anyway, add --yes.';
@@ -82,6 +84,8 @@ export const enqueue: Command = {
         `${showValue(name)} is a schedule. Run: ${session.suggest('trigger', name)}`,
         ADD_YES,
       );
+    const tenant = flags.text('tenant');
+    await refusePadded(call, [tenant], async () => (await reader.get(JobScheduler).count({ tenant })) > 0);
     const { hints, tenantField, ...settings } = settingsOf(name, flags, nodes, resolved);
     const context = tenantField === undefined ? undefined : { ...NO_CONTEXT, tenant: tenantField };
     // The remaining overrides need the real definition. A key of another job name must not look like a repeated enqueue.
@@ -183,18 +187,22 @@ async function payloadOf({ flags, throwUsageError }: CommandContext, maxBytes: n
 
 async function readText(file: string, maxBytes: number): Promise<string> {
   const chunks: Buffer[] = [];
-  let bytes = 0;
+  // UTF-16 needs at most twice the bytes of UTF-8, and a byte order mark.
+  let bytesLeft = 2 * maxBytes + 2;
   try {
     for await (const chunk of (file === '-'
       ? process.stdin
       : createReadStream(file)) as AsyncIterable<Buffer>) {
-      if ((bytes += chunk.length) > maxBytes) break;
+      if ((bytesLeft -= chunk.length) < 0) break;
       chunks.push(chunk);
     }
     // Without `fatal`, the letters of a file in another encoding would be replaced silently.
-    if (bytes <= maxBytes) return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks));
+    const text = bytesLeft < 0 ? undefined : decodeFile(Buffer.concat(chunks), { fatal: true });
+    if (text !== undefined && Buffer.byteLength(text) <= maxBytes) return text;
   } catch (error) {
-    throw new Failure('usage', `--payload-file cannot be read: ${describeError(error).message}`);
+    const { code, message } = describeError(error);
+    const fix = code === 'ERR_ENCODING_INVALID_ENCODED_DATA' ? '. Save the file as UTF-8.' : '';
+    throw new Failure('usage', `--payload-file cannot be read: ${message}${fix}`);
   }
   const fix = 'If your app allows more, export its option "limits" from your --config file.';
   throw new Failure('usage', `--payload-file is larger than the limit of ${maxBytes} bytes. ${fix}`);

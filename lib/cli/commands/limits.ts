@@ -10,6 +10,7 @@ import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limits/limit-store.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
+import { refusePadded } from '../padded-values.js';
 import { type Cell, facts, findLooseMatch, paragraphs, section, table } from '../text.js';
 import { act, ACTION_APP_OPTIONS } from './actions.js';
 
@@ -48,6 +49,7 @@ async function showLimit({ flags, session }: CommandContext, typed: string): Pro
   const keyFlags = asFlags({ tenant: options.tenant, 'limit-key': options.key });
   return {
     json: { limit, keys },
+    isEmpty: !keys.some(isInUse),
     lines: paragraphs(
       limitTable([limit]),
       facts({
@@ -69,6 +71,9 @@ async function showLimit({ flags, session }: CommandContext, typed: string): Pro
         : [],
   };
 }
+
+const isInUse = ({ running, waiting, heldUntil, heldBy, changed, breaker }: LimitKeyInfo): boolean =>
+  running + waiting > 0 || (heldUntil ?? heldBy ?? changed ?? breaker) !== undefined;
 
 const targetOf = (flags: CommandContext['flags']) => ({
   key: flags.text('key'),
@@ -205,14 +210,17 @@ async function actOnLimit(
   const app = await session.app(ACTION_APP_OPTIONS);
   return withLimitName(typed, async (limit) => {
     const action = readAction({ ...request, limit });
-    const keyFlags = asFlags({ tenant: request.tenant, key: request.key });
+    const { key, tenant } = request;
+    const read = () => app.get(Operator).limit(limit, { key, tenant, limit: 1 });
+    await refusePadded(call, [key, tenant], async () => (await read()).keys.some(isInUse));
+    const keyFlags = asFlags({ tenant, key });
     const hints = undo
       ? [`To undo this, run: ${session.suggestFor(call.group, undo, ...keyFlags, ...asPositional(limit))}`]
       : [];
     if (action.kind === 'set_limit') {
-      const { numbers, key, tenant } = action;
+      const { numbers } = action;
       const isWhole = (key ?? tenant) === undefined;
-      const { limit: info, keys } = await app.get(Operator).limit(limit, { key, tenant, limit: 1 });
+      const { limit: info, keys } = await read();
       const { keyed } = info;
       const concurrency = (isWhole ? undefined : keys[0]?.changed?.concurrency) ?? info.concurrency;
       if (concurrency === 1 && (numbers.concurrency ?? 1) > 1 && !call.flags.has('yes'))
@@ -226,7 +234,7 @@ async function actOnLimit(
             `To see its keys, run: ${session.suggest('limits', ...asPositional(limit))}`,
         );
     }
-    return { ...(await act(call, app, action)), hints };
+    return { ...(await act(call, app, action)), hints, isEmpty: false };
   });
 }
 

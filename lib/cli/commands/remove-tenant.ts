@@ -11,6 +11,7 @@ export const removeTenant: Command = {
   flags: ['yes', 'tenantField'],
   ownFlags: { yes: { short: 'y', help: 'confirm; without this flag, nothing is changed' } },
   maxWords: 1,
+  hasExactWord: true,
   async run({ exactWords: [tenant], flags, session, throwUsageError, progress }) {
     if (!tenant) return throwUsageError('Specify the tenant to remove.');
     const app = await session.app(ACTION_APP_OPTIONS);
@@ -27,7 +28,8 @@ export const removeTenant: Command = {
         scope,
         'This is a preview, and nothing was changed. Add --yes to remove the tenant.',
       ];
-      return { json: { jobs, preview: true }, counts: { jobs }, lines, exit: 'unconfirmed' };
+      // The preview counts only jobs, and the tenant may have other data.
+      return { json: { jobs, preview: true }, counts: { jobs }, isEmpty: false, lines, exit: 'unconfirmed' };
     }
     const by = { actor: await session.actor(), via: 'cli' } as const;
     const json = await app.get(Operator).removeTenant(tenant, by, field);

@@ -2,12 +2,12 @@
  * The commands for jobs with steps, which run.ts registers. `steps` shows the steps of a job, `batch` shows the
  * progress of a batch, and `signal` sends a signal to waiting jobs.
  */
-import { showValue } from '../../errors/wording.js';
 import { readAction } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { countsText } from '../../admin/operator/step-words.js';
 import type { Command } from '../command.js';
 import { lookupOf } from '../lookups.js';
+import { refusePadded } from '../padded-values.js';
 import { timelineLines } from '../step-text.js';
 import { facts } from '../text.js';
 import { act, ACTION_APP_OPTIONS } from './actions.js';
@@ -54,7 +54,7 @@ export const signal: Command = {
   usages: [
     ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
   ],
-  flags: ['key', 'id', 'payload', 'tenant', 'pick'],
+  flags: ['key', 'id', 'payload', 'tenant', 'pick', 'yes'],
   ownFlags: {
     key: {
       value: 'KEY',
@@ -62,6 +62,7 @@ export const signal: Command = {
     },
     tenant: { value: 'ID', isExact: true, help: 'the tenant, if the signal is perTenant' },
     id: { value: 'ID', help: 'an id for deduplication; signals with the same key and id count only once' },
+    yes: { short: 'y', help: 'send even if no job waits, and a value starts or ends with white space' },
   },
   maxWords: 1,
   needsOneMember: 'The signal belongs on the member that has the job, which "jobs" shows.',
@@ -82,12 +83,8 @@ export const signal: Command = {
       payload,
       tenant: flags.text('tenant'),
     });
-    const hints = [name, key, flags.text('tenant')].flatMap((text) =>
-      text?.endsWith('\r')
-        ? `${showValue(text)} ends with a carriage return, and the signal was sent with it. ` +
-          'Check whether your script has Windows line endings.'
-        : [],
-    );
-    return { ...(await act(call, await session.app(ACTION_APP_OPTIONS), action)), hints };
+    const app = await session.app(ACTION_APP_OPTIONS);
+    await refusePadded(call, [name, key, flags.text('tenant')], () => app.get(Operator).isAwaited(action));
+    return { ...(await act(call, app, action)), isEmpty: false };
   },
 };
