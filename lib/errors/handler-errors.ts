@@ -40,13 +40,21 @@ export class DuplicateHandlerError extends RatchetError {
    * @param first - The method that was found first, such as `MailJobs.send`.
    * @param second - The other method.
    * @param options - `hint` is extra text that starts with "and". The message shows it after "… is already handled by
-   * MailJobs.send,". `ofFailure` is true if both methods are `@OnJobFailure` methods.
+   * MailJobs.send,". `ofFailure` is true if both methods are `@OnJobFailure` methods. `fix` replaces the last sentence.
    */
   constructor(
     job: string,
     first: string,
     second: string,
-    { hint, ofFailure = false }: { readonly hint?: string | undefined; readonly ofFailure?: boolean } = {},
+    {
+      hint,
+      ofFailure = false,
+      fix,
+    }: {
+      readonly hint?: string | undefined;
+      readonly ofFailure?: boolean;
+      readonly fix?: string | undefined;
+    } = {},
   ) {
     const [what, handlerKind] = ofFailure
       ? [`The failure of job "${job}"`, 'failure handler']
@@ -54,7 +62,7 @@ export class DuplicateHandlerError extends RatchetError {
     super(
       `DUPLICATE_HANDLER: ${second}: ${what} is already handled by ` +
         `${withFullStop(hint ? `${first}, ${hint}` : first)} ` +
-        `A job can have only one ${handlerKind}.`,
+        (fix ?? `A job can have only one ${handlerKind}.`),
     );
   }
 }

@@ -100,10 +100,11 @@ export class DuplicateScheduleError extends RatchetError {
     second: string,
     /** The decorator that the advice in the message names: `@Recurring` or `@Cron`. */
     decorator = '@Recurring',
+    /** The advice at the end of the message. */
+    fix = decorator === '@Cron' ? 'Give each @Cron a unique name.' : 'Give each @Recurring a unique id.',
   ) {
     super(
-      `DUPLICATE_SCHEDULE: ${second}: The schedule id ${showValue(scheduleId, 200)} is already used by ${first}. ` +
-        (decorator === '@Cron' ? 'Give each @Cron a unique name.' : 'Give each @Recurring a unique id.'),
+      `DUPLICATE_SCHEDULE: ${second}: The schedule id ${showValue(scheduleId, 200)} is already used by ${first}. ${fix}`,
     );
   }
 }

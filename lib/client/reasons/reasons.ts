@@ -377,6 +377,7 @@ function noHandler(context: WorkCase): Obstacle | undefined {
     sentence: `No live node has a handler for job ${quoted(name)}.${hint}`,
     fix:
       'Check that the class with the @Job or @Recurring method is in the "providers" of a module, and deploy a worker that has that class. ' +
+      'A lazily loaded module must call RatchetHandlers.register, because its decorators are not read. ' +
       `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
       `If the jobs have steps to undo, run ${command('abandon', `--name=${listItem(name)}`)} instead, because an undo needs the handler.`,
     name,

@@ -218,6 +218,7 @@ export function describeLocation({ owner, host }: Located, other: Located): stri
 export function duplicateHandlerError(
   earlier: RegisteredHandler,
   later: RegisteredHandler,
+  fix?: string,
 ): DuplicateHandlerError {
   const one = earlier.failureOf ?? earlier.definition;
   const other = later.failureOf ?? later.definition;
@@ -229,6 +230,7 @@ export function duplicateHandlerError(
     {
       hint: differs && `and the two definitions of that name differ in ${String(differs)}`,
       ofFailure: later.failureOf !== undefined,
+      fix,
     },
   );
 }

@@ -247,6 +247,7 @@ function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): v
       describeLocation(earlier, scheduled),
       describeLocation(scheduled, earlier),
       decorator,
+      fixForSecondInstance(earlier, scheduled),
     );
   }
   schedules.set(id, scheduled);
@@ -255,8 +256,20 @@ function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): v
 function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler): void {
   const earlier = handlers.get(handler.definition.name);
   if (earlier && isSameMethod(earlier, handler)) return;
-  if (earlier) throw duplicateHandlerError(earlier, handler);
+  if (earlier) throw duplicateHandlerError(earlier, handler, fixForSecondInstance(earlier, handler));
   handlers.set(handler.definition.name, handler);
+}
+
+/** Returns the advice for one method that was found twice, because Nest has created two instances of its class. */
+function fixForSecondInstance(one: MethodLocation, other: MethodLocation): string | undefined {
+  const prototype = prototypeOf(one.instance);
+  const isSameClass = prototype !== null && prototype === prototypeOf(other.instance);
+  if (!isSameClass || one.instance === other.instance || one.key !== other.key) return undefined;
+  const name = classNameOf(prototype);
+  return one.host === other.host
+    ? `${one.host} creates ${name} twice. Provide the class once, and use "useExisting" for further tokens.`
+    : `Both modules list ${name} in their "providers", so Nest creates it twice. List it in one module only. ` +
+        'If the other module needs it, add it to the "exports" of the first module, and import that module.';
 }
 
 /**

@@ -54,7 +54,8 @@ export const SET_UP_WARNINGS = {
     fallback bucket. <fix> <near:guess> (runbook: ${DOCS}/operations.md#lane_fallback)`,
   JOBS_WITHOUT_HANDLER: `[once for each <lane> and <jobName>] Lane "<lane>" has due jobs that this node skips, because
     it has no handler for them or only an older version of the handler: <jobName> (<jobs> or more skipped jobs in the
-    lane). Check that the class of the handler is in the "providers" of a module. Otherwise, run a node that has the
+    lane). Check that the class of the handler is in the "providers" of a module. A @Job in a lazily loaded module is not
+    registered, so import that module at the start, or call RatchetHandlers.register. Otherwise, run a node that has the
     handler, move the jobs to a lane of their own, or cancel them.`,
 
   /** A job waits, because this node lacks the option `context` or `context.tenant`. Set it in every worker. */

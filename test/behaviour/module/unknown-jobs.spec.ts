@@ -1,5 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { type JobPriority, type JobScheduler } from 'nestjs-ratchet';
+import { Module } from '@nestjs/common';
+import { LazyModuleLoader } from '@nestjs/core';
+import { defineJob, Job, type JobPriority, type JobScheduler, RatchetHandlers } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { isVirtualTime, monotonicMs } from '../../support/time.js';
@@ -35,6 +37,29 @@ describe('jobs that a node has no handler for', () => {
     await burst(scheduler, 'high');
     const own = await scheduler.enqueueNamed('own', {}, { priority: 'high' });
     expect(await own.result()).toBe('done');
+  });
+
+  it('are explained by a lazily loaded module, and run once that module registers its handler', async () => {
+    const Lazy = defineJob<void, string>('lazy');
+    class LazyJobs {
+      @Job(Lazy)
+      run(): string {
+        return 'ran';
+      }
+    }
+    @Module({ providers: [LazyJobs] })
+    class LazyModule {}
+    const { app, scheduler } = await apps.boot({ own: () => {} }, options);
+    const loaded = await app.get(LazyModuleLoader).load(() => LazyModule);
+    await burst(scheduler);
+    const job = await scheduler.enqueue(Lazy);
+    await told('lazy');
+    const advice = /lazily loaded module.*RatchetHandlers\.register/;
+    expect(apps.lines(/this node skips.*: lazy/)).toEqual([expect.stringMatching(advice)]);
+    expect((await scheduler.explain(job.id)).fix).toMatch(advice);
+
+    await app.get(RatchetHandlers).register(Lazy, () => loaded.get(LazyJobs).run());
+    expect(await job.result()).toBe('ran');
   });
 
   it('are logged once for each name, even behind a thousand other jobs', async () => {

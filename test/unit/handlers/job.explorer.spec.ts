@@ -322,7 +322,17 @@ describe('handler discovery', () => {
       @Module({ providers: [Mailer, MailJobs] })
       class Invoices {}
       await expect(discover({ imports: [Orders, Invoices] })).rejects.toEqual(
-        refusal('DUPLICATE_HANDLER', /MailJobs\.send \(in Invoices\): .*MailJobs\.send \(in Orders\)/),
+        refusal(
+          'DUPLICATE_HANDLER',
+          /MailJobs\.send \(in Invoices\): .*MailJobs\.send \(in Orders\)\. Both modules list MailJobs in their "providers"/,
+        ),
+      );
+    });
+
+    it('a class that one module creates twice, and names useExisting', async () => {
+      const providers = [Mailer, MailJobs, { provide: 'jobs', useClass: MailJobs }];
+      await expect(discover({ providers })).rejects.toEqual(
+        refusal('DUPLICATE_HANDLER', /creates MailJobs twice\. .*"useExisting"/),
       );
     });
 

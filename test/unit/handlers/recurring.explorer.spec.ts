@@ -446,7 +446,7 @@ describe('the same id in two @Recurring decorators', () => {
     await expect(discover({ imports: [OneModule, OtherModule] })).rejects.toEqual(
       refusal(
         'DUPLICATE_SCHEDULE',
-        /Jobs\.run \(in O\w+Module\): The schedule id "digest" is already used by Jobs\.run \(in O\w+Module\)/,
+        /Jobs\.run \(in O\w+Module\): The schedule id "digest" is already used by Jobs\.run \(in O\w+Module\)\. Both modules list Jobs in their "providers"/,
       ),
     );
   });
