@@ -1,5 +1,5 @@
 /**
- * Makes `dist/` from the compiler's output in `build/`. This is the last step of `npm run build`.
+ * Makes `dist/` from the compiler's output in `build/`. `npm run build` runs this script before commonjs-copy.mjs.
  *
  * Node needs about a millisecond for each module that it loads, so the files of `lib/` are joined into a few chunks. The entries share
  * these chunks, so that every class exists only once. Nothing is minified, every function keeps its name, and a comment above each part of a
@@ -38,7 +38,7 @@ const sourceOf = (target) => join(LIB, relative('dist', target)).replace(/\.js$/
 const importersOfMain = new Set([
   ...entries
     .filter(([name]) => name !== '.' && !STANDALONE.includes(name))
-    .map(([, entry]) => sourceOf(entry.default)),
+    .map(([, entry]) => sourceOf(entry.import)),
   ...LOADED_ON_DEMAND.map((file) => join(ROOT, file)),
 ]);
 
@@ -107,7 +107,7 @@ async function copyTypings() {
 }
 
 await bundle({
-  entryPoints: [...entries.map(([, entry]) => entry.default), bin].map(sourceOf),
+  entryPoints: [...entries.map(([, entry]) => entry.import), bin].map(sourceOf),
   splitting: true,
   outbase: LIB,
   outdir: DIST,

@@ -147,6 +147,22 @@ import { OrderService } from './order.service';`;
   await writeFile(join(src, 'quick-start.spec.ts'), imports + test + test);
 }
 
+/** Runs Jest with the configuration of the fixture's package.json, and with these further arguments. */
+async function checkJest(what, folder, env, ...parameters) {
+  const jest = ['node_modules/jest/bin/jest.js', '--testTimeout=20000', '--json', ...parameters];
+  checks.equal(
+    what,
+    await node(folder, [...jest, `--cacheDirectory=${join(home, 'jest')}`], env),
+    /^\{.*"success":true/,
+  );
+}
+
+async function tryUntouchedJest(name, folder, env) {
+  const spec = 'untouched-jest.spec.ts';
+  await cp(join(ROOT, 'test', 'fixtures', spec), join(folder, 'src', spec));
+  await checkJest(`${name}: jest needs no setup`, folder, { ...env, RATCHET_SCHEMA: `${name}_jest` }, spec);
+}
+
 async function toolsOfNest11(folder, env) {
   checks.equal(
     'nest11: the dashboard',
@@ -163,28 +179,24 @@ async function toolsOfNest11(folder, env) {
   );
 
   const [, recipe] = /## Jest and ESM.*?```json(.*?)```/s.exec(page);
-  const config = {
-    ...(await manifestOf(folder)).jest,
-    ...JSON.parse(recipe),
-    cacheDirectory: join(home, 'jest'),
-  };
-  const jest = [
-    'node_modules/jest/bin/jest.js',
+  const config = JSON.stringify({ ...(await manifestOf(folder)).jest, ...JSON.parse(recipe) });
+  await checkJest(
+    'nest11: jest, by the recipe of the docs for ES modules of Nest',
+    folder,
+    env,
     '--config',
-    JSON.stringify(config),
-    '--testTimeout=20000',
-    '--json',
-  ];
-  checks.equal(
-    'nest11: jest, by the recipe of the docs',
-    await node(folder, jest, env),
-    /^\{.*"success":true/,
+    config,
   );
+  await tryUntouchedJest('nest11', folder, env);
 }
 
 async function toolsOfNest12(folder, env) {
   const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--testTimeout=20000', '--reporter=json'];
-  checks.equal('nest12: vitest, with fake timers', await node(folder, vitest, env), /^\{.*"success":true/);
+  checks.equal(
+    'nest12: vitest, with fake timers and one copy of the package',
+    await node(folder, vitest, env),
+    /^\{.*"success":true/,
+  );
 
   checks.equal('packages external: bundles', await node(folder, ['bundle.js', 'external', folder]), '');
   checks.equal('packages external: runs without a warning', await node(folder, ['main.cjs'], env), '2030');
@@ -213,6 +225,9 @@ try {
     tryFixture('nest11', tarball, server.url, toolsOfNest11),
     tryFixture('nest12', tarball, server.url, toolsOfNest12),
     tryClients(tarball, server.url),
+    install('jest29', tarball).then((folder) =>
+      tryUntouchedJest('jest29', folder, { DATABASE_URL: server.url }),
+    ),
   ]);
   await server.stop();
   for (const end of ends) if (end.status === 'rejected') throw end.reason;

@@ -8,6 +8,8 @@ import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeF
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { transform } from '@swc/core';
+import { publint } from 'publint';
+import { formatMessage } from 'publint/utils';
 import ts from 'typescript';
 import { Checks, pack, peerConflicts, ROOT, run } from './packed.mjs';
 import { typingsOf } from './typings.mjs';
@@ -23,7 +25,8 @@ const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validato
 const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
 /** Node needs about a millisecond for each module. */
 const MAX_LOADED_FILES = 20;
-const MAX_UNPACKED_BYTES = 9_000_000;
+/** The CommonJS copy takes 3.3 MB of this. */
+const MAX_UNPACKED_BYTES = 12_300_000;
 
 async function install() {
   await rm(home, { recursive: true, force: true });
@@ -37,8 +40,12 @@ async function install() {
 }
 
 async function resolutions(tarball) {
-  // `require` loads ES modules on every Node that the package runs on.
-  const parameters = [tarball, '--ignore-rules', 'cjs-resolves-to-esm'];
+  // `require` loads the ES modules on every Node that the package runs on, so their typings are right for it too.
+  // Neither of these tools knows the condition `module-sync`, and both take the CommonJS copy for what `require` gets.
+  const { messages, pkg } = await publint({ pkgDir: installed, pack: false, strict: true });
+  const findings = messages.filter(({ code }) => code !== 'EXPORTS_TYPES_INVALID_FORMAT');
+  checks.equal('publint finds nothing', findings.map((found) => formatMessage(found, pkg)).join('\n'), '');
+  const parameters = [tarball, '--ignore-rules', 'cjs-resolves-to-esm', 'false-esm'];
   const problems = await run(join(ROOT, 'node_modules', '.bin', 'attw'), parameters).then(
     () => '',
     ({ stdout, message }) => stdout || message,
