@@ -3,6 +3,7 @@
  * user's app.
  */
 import { existsSync, readFileSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { InvalidOptionError } from '../errors/boot-errors.js';
@@ -16,6 +17,7 @@ import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js
 import type { RatchetPorts } from '../nest/ports.js';
 import { DATA_FIELDS } from '../admin/operator/redaction.js';
 import { Failure } from './failure.js';
+import { decodeFile, utf16KindOf } from '../support/input/decode-file.js';
 
 /** The options of the app's `RatchetModule` that the command line also uses. */
 export interface Config extends Pick<RatchetPorts, 'coordinator'> {
@@ -61,6 +63,8 @@ async function importLevels(file: string): Promise<Record<string, unknown>[]> {
   const path = resolve(file);
   const refuse = refusalFor(file);
   if (!existsSync(path)) refuse('does not exist.');
+  if (await readFile(path).then(utf16KindOf, () => undefined))
+    refuse('is UTF-16, which Node cannot load. Save it as UTF-8.');
   let exported: unknown = await import(pathToFileURL(path).href).catch((error: unknown) =>
     refuse(
       `cannot be loaded: ${messageWithoutKeys(error)}`,
@@ -123,7 +127,7 @@ export async function loadInstances(
 
 function mentionsInstances(file: string): boolean {
   try {
-    return /\binstances\b/.test(readFileSync(file, 'utf8'));
+    return /\binstances\b/.test(decodeFile(readFileSync(file)));
   } catch {
     return false;
   }

@@ -8,7 +8,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { describeError } from '../errors/describe-error.js';
 import { Failure } from './failure.js';
-import { decodeFile } from './text.js';
+import { decodeFile } from '../support/input/decode-file.js';
 
 /**
  * Matches one `NAME=value` assignment. A quoted value may span several lines. In an unquoted value, white space

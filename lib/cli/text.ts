@@ -120,9 +120,3 @@ export function facts(named: Readonly<Record<string, Cell>>): string[] {
 export function nextPage(cursor: string | undefined): string[] {
   return cursor === undefined ? [] : [`To see the next page, add --cursor=${shellWord(cursor)}`];
 }
-
-/** Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. The result has no such mark. */
-export function decodeFile(bytes: Buffer, options?: { readonly fatal: boolean }): string {
-  const mark = bytes.toString('hex', 0, 2);
-  return new TextDecoder({ fffe: 'utf-16le', feff: 'utf-16be' }[mark] ?? 'utf-8', options).decode(bytes);
-}

@@ -27,8 +27,9 @@ import { loadEnqueueOptions } from '../config-file.js';
 import { Failure, failureOf } from '../failure.js';
 import { type Arguments, type FlagName, formatFlag } from '../flags.js';
 import { refusePadded } from '../padded-values.js';
-import { decodeFile, notFoundMessage } from '../text.js';
+import { notFoundMessage } from '../text.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
+import { decodeFile } from '../../support/input/decode-file.js';
 
 const ADD_YES = 'To enqueue the job anyway, add --yes.';
 const OWN_FLAGS = {

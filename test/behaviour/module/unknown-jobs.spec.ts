@@ -40,7 +40,7 @@ describe('jobs that a node has no handler for', () => {
   });
 
   it('are explained by a lazily loaded module, and run once that module registers its handler', async () => {
-    const Lazy = defineJob<void, string>('lazy');
+    const Lazy = defineJob<undefined, string>('lazy');
     class LazyJobs {
       @Job(Lazy)
       run(): string {
@@ -52,7 +52,7 @@ describe('jobs that a node has no handler for', () => {
     const { app, scheduler } = await apps.boot({ own: () => {} }, options);
     const loaded = await app.get(LazyModuleLoader).load(() => LazyModule);
     await burst(scheduler);
-    const job = await scheduler.enqueue(Lazy);
+    const job = await scheduler.enqueue(Lazy, undefined);
     await told('lazy');
     const advice = /lazily loaded module.*RatchetHandlers\.register/;
     expect(apps.lines(/this node skips.*: lazy/)).toEqual([expect.stringMatching(advice)]);

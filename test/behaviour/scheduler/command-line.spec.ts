@@ -170,6 +170,11 @@ describe('the command enqueue', () => {
     await done(`${large} ${config({ limits: { payloadBytes: 2e6 } })}`);
   });
 
+  it('names the encoding of a --config file that PowerShell has written, and does not skip its instances', async () => {
+    const path = file(Buffer.from('\ufeffexport const instances = {};', 'utf16le'));
+    await fails(`migrate --config ${path}`, 2, 'Save it as UTF-8');
+  });
+
   it('says that no job was created if a key is taken', async () => {
     const { scheduler } = await boot();
     const { jobId } = await done('enqueue report --delay 1h --idempotency-key a --business-key b');

@@ -27,7 +27,7 @@ async function tlsServer(options: Parameters<typeof createTlsProxy>[1] = {}, tar
   return { url: proxy.url.replace('127.0.0.1', 'localhost'), ca: proxy.ssl.cert, key: proxy.ssl.key };
 }
 
-function fileWith(content: string): string {
+function fileWith(content: string | Buffer): string {
   const path = join(mkdtempSync(join(folder, 'file-')), 'tls.pem');
   writeFileSync(path, content);
   return path;
@@ -97,6 +97,12 @@ describe('the option ssl combined with TLS parameters in the URL', () => {
     expect(await connect(`${url}?sslrootcert=${fileWith(ca)}`, hidden)).toEqual(['connected']);
     const files = `sslcert=${fileWith(ca)}&sslkey=${fileWith(key)}`;
     expect(await connect(`${url}?${files}`, { ca })).toEqual(['connected']);
+  });
+
+  it('reads a certificate with a byte order mark and Windows line ends', async () => {
+    const { url, ca } = await tlsServer();
+    const file = fileWith(`\ufeff${ca.replaceAll('\n', '\r\n')}`);
+    expect(await connect(`${url}?sslmode=verify-full&sslrootcert=${file}`)).toEqual(['connected']);
   });
 
   it('lets the URL decide whether TLS is used, and warns if the two contradict each other', async () => {
@@ -176,6 +182,11 @@ describe('the check of the TLS options at boot', () => {
       new RegExp(`^INVALID_OPTION: .*${name}="no-such.pem".*TLS file cannot be read`),
     );
     expect(() => read(`${url}?${name}=${fileWith('')}`)).not.toThrow();
+  });
+
+  it('rejects a TLS file in UTF-16, in which Node.js would find no certificate', () => {
+    const file = fileWith(Buffer.from('\ufeff-----BEGIN', 'utf16le'));
+    expect(() => read(`${url}?sslrootcert=${file}`)).toThrow('Save it as UTF-8');
   });
 
   it.each(['sslmode=require&ssl=maybe', 'sslrootcert=system', 'sslcert=', 'ssl=true#note'])(

@@ -7,6 +7,7 @@ import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
 import { defined } from '../../../support/collections/defined.js';
 import { describeError } from '../../../errors/describe-error.js';
+import { utf16KindOf } from '../../../support/input/decode-file.js';
 
 const FILE_PARAMETERS = ['sslrootcert', 'sslcert', 'sslkey'];
 
@@ -70,7 +71,8 @@ export function findTlsProblems(query: URLSearchParams): string[] {
     const path = url[name];
     if (path === undefined || (name === 'sslrootcert' && path === 'system')) continue;
     try {
-      readFileSync(path);
+      if (utf16KindOf(readFileSync(path)))
+        problems.push(`has ${name}=${JSON.stringify(path)}, but that TLS file is UTF-16. Save it as UTF-8.`);
     } catch (error) {
       problems.push(
         `has ${name}=${JSON.stringify(path)}, but that TLS file cannot be read (${describeError(error).message}). ` +

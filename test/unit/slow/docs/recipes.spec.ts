@@ -301,7 +301,7 @@ describe('the recipe for CPU-heavy work', () => {
        if (workerData.scene === 'broken') throw new Error('no such scene');
        parentPort.postMessage('rendered');`,
     );
-    const Other = defineJob<void, string>('other');
+    const Other = defineJob<undefined, string>('other');
     class Others {
       @Job(Other)
       run(): string {
@@ -313,7 +313,7 @@ describe('the recipe for CPU-heavy work', () => {
     const render = (scene: string) => scheduler.enqueue(Render, { scene }, { maxRetries: 0 });
     const endless = [await render('endless'), await render('endless')];
     await until(async () => (await scheduler.count({ status: 'running' })) === 2);
-    expect(await (await scheduler.enqueue(Other)).result()).toBe('ran');
+    expect(await (await scheduler.enqueue(Other, undefined)).result()).toBe('ran');
 
     for (const { id } of endless) await scheduler.cancel(id);
     expect(await (await render('small')).result()).toBe('rendered');
