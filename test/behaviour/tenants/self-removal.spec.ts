@@ -253,10 +253,14 @@ describe('removeTenant spares nothing', () => {
 
 describe('the recipe for closing an account', () => {
   async function bootRecipe(undo: () => Promise<unknown>) {
-    const files = writeSnippets(snippetsOf('docs/tenants.md', 'ts'), `close-account-${TEST_STORE}`);
-    const { path } = files.find(({ fileName }) => fileName === 'close-account.ts')!;
-    const { Accounts, AccountClosing } = (await import(pathToFileURL(path).href)) as {
-      Accounts: Type;
+    const recipe = snippetsOf('docs/guide/tenants.md', 'ts').find(
+      ({ fileName }) => fileName === 'src/close-account.ts',
+    )!;
+    // The guide's own class needs Prisma.
+    const stub = { ...recipe, fileName: 'src/accounts.ts', source: 'export class Accounts {}' };
+    const [closingFile, stubFile] = writeSnippets([recipe, stub], `close-account-${TEST_STORE}`);
+    const { Accounts } = (await import(pathToFileURL(stubFile!.path).href)) as { Accounts: Type };
+    const { AccountClosing } = (await import(pathToFileURL(closingFile!.path).href)) as {
       AccountClosing: Type<{ request(): Promise<JobHandle> }>;
     };
     const [calls, mayLock] = [[] as string[], deferred()];

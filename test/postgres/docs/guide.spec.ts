@@ -6,6 +6,7 @@
 import { afterAll, describe, expect, it } from '@jest/globals';
 import { until } from '../../support/until.js';
 import { warningCodesIn } from '../../support/warnings.js';
+import { SECOND_PART } from '../../unit/docs/guide-files.mjs';
 import { applyBlock, blocksOf, GUIDE } from '../../unit/docs/guide.js';
 import { pages } from '../../unit/docs/markdown.js';
 import { linesOfShownLoggers, patternOf, tidy } from '../../unit/docs/shown-output.js';
@@ -20,12 +21,12 @@ describe('the app of the guide', () => {
 
   afterAll(() => reader.close());
 
-  it('is built from every page in docs/guide', () => {
+  it('is built from every page in docs/guide that tools/fixture-guide.mjs does not follow', () => {
     expect(
       pages()
         .filter((page) => page.startsWith('docs/guide/'))
         .toSorted(),
-    ).toEqual(GUIDE.toSorted());
+    ).toEqual([...GUIDE, ...SECOND_PART].toSorted());
   });
 
   it.each(GUIDE)(

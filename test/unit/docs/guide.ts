@@ -2,9 +2,10 @@
  * Reads the app that the guide builds. `snippets.spec.ts` compiles the app as it is after each page, and `guide.spec.ts` runs it.
  * A `ts` block is a whole file, and a `diff` block changes a file. Both name the file in their first line.
  */
+import { applyDiff } from './guide-files.mjs';
 import { type Snippet, snippetsOf } from './markdown.js';
 
-/** The pages, in the order in which a reader follows them. */
+/** The pages of the first part, in the order in which a reader follows them. */
 export const GUIDE = [
   'first-job',
   'transactions',
@@ -32,15 +33,7 @@ export function applyBlock(files: AppFiles, block: Snippet): void {
   }
   const file = files.get(block.fileName);
   if (!file) throw new Error(`${where} changes ${block.fileName}, which the guide has not created.`);
-  let { source } = file;
-  for (const hunk of block.code.replace(/^.*\n/, '').split('…\n')) {
-    const before = `\n${hunk.replaceAll(/^\+.*\n|^[ -]/gm, '')}`;
-    const after = `\n${hunk.replaceAll(/^-.*\n|^[ +]/gm, '')}`;
-    const parts = source.split(before);
-    if (parts.length !== 2)
-      throw new Error(`${where}: these lines must be in the file exactly once:${before}`);
-    source = parts.join(after);
-  }
+  const source = applyDiff(file.source, block.code, where);
   files.set(block.fileName, { ...file, source });
 }
 

@@ -4,6 +4,7 @@ import { dirname, join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { transform } from '@swc/core';
 import { beforeAll, describe, expect, it } from '@jest/globals';
+import { SECOND_PART } from '../../docs/guide-files.mjs';
 import { GUIDE, guideSnippets } from '../../docs/guide.js';
 import {
   pages,
@@ -20,7 +21,7 @@ const TSGO = join(ROOT, 'node_modules/@typescript/native-preview/bin/tsgo');
 
 const snippets = writeSnippets(
   [
-    ...pages().flatMap((page) => (GUIDE.includes(page) ? [] : snippetsOf(page, 'ts'))),
+    ...pages().flatMap((page) => ([...GUIDE, ...SECOND_PART].includes(page) ? [] : snippetsOf(page, 'ts'))),
     ...guideSnippets(),
     ...migrationSnippets(),
   ],
