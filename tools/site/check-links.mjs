@@ -26,6 +26,8 @@ function isDead(page, href) {
 const links = [...pages].flatMap(([page, html]) =>
   [...html.matchAll(/<a [^>]*?href="([^"]+)"/g)].map(([, href]) => ({ page, href })),
 );
+const listed = readFileSync(join(DIST, 'llms.txt'), 'utf8').matchAll(/\]\((?:https?:\/\/[^/]+)?(.+?)\)/g);
+links.push(...[...listed].map(([, href]) => ({ page: 'llms.txt', href })));
 const dead = links.filter(({ page, href }) => isDead(page, href));
 for (const { page, href } of dead) console.error(`${page} has a dead link: ${href}`);
 console.log(`${dead.length} of ${links.length} links on ${pages.size} pages are dead.`);

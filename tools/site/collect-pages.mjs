@@ -4,10 +4,9 @@
  */
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { readContents, ROOT, toSitePath } from './contents.mjs';
+import { PICTURES, readContents, ROOT, toSitePath } from './contents.mjs';
 
 const PAGES = join(import.meta.dirname, 'pages');
-const PICTURES = ['docs/dashboard.png'];
 const DOWNLOADS = ['docs/schema.sql', 'monitoring', 'LICENSE'];
 
 const copy = (from, to) => cpSync(join(ROOT, from), join(PAGES, to), { recursive: true });

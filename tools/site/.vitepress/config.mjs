@@ -3,10 +3,12 @@ import { defineConfig } from 'vitepress';
 import { readContents, toSitePath } from '../contents.mjs';
 import { search } from './search.mjs';
 
+const base = process.env.SITE_BASE ?? '/';
+
 export default defineConfig({
   title: 'Ratchet',
   description: 'Durable background jobs for NestJS on the PostgreSQL or MongoDB that your app already has.',
-  base: process.env.SITE_BASE ?? '/',
+  base,
   srcDir: 'pages',
   outDir: 'dist',
   // check-links.mjs checks the links instead, together with their anchors.
@@ -32,6 +34,8 @@ export default defineConfig({
     nav: [
       { text: 'Contents', link: '/docs/' },
       { text: 'API reference', link: '/api/', target: '_self' },
+      // VitePress adds the base only to links to pages.
+      { text: 'llms.txt', link: `${base}llms.txt`, target: '_self' },
     ],
     sidebar: readContents().map(({ title, pages }, index) => ({
       text: title,
