@@ -17,7 +17,7 @@ export async function tellStory(url: string, say: (line: string) => void): Promi
   @Module({
     imports: [
       RatchetModule.forRoot({
-        defaults: '0.3',
+        defaults: '0.4',
         connection: url,
         schema: ENGINE_SCHEMA,
         handlerTransactions: fromDrizzle(db),

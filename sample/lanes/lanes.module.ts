@@ -16,7 +16,7 @@ export class LanesModule {
       module: LanesModule,
       imports: [
         RatchetModule.forRoot({
-          defaults: '0.3',
+          defaults: '0.4',
           connection: databaseUrl,
           schema: LANES_SCHEMA,
           coordinator: coordinatorByUrl(),

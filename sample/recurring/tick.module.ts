@@ -14,7 +14,7 @@ export class TickModule {
       module: TickModule,
       imports: [
         RatchetModule.forRoot({
-          defaults: '0.3',
+          defaults: '0.4',
           connection: databaseUrl,
           schema: TICK_SCHEMA,
           coordinator: coordinatorByUrl(),
