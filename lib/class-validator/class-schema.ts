@@ -49,7 +49,7 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
   const { transformOptions, ...validatorOptions } = settings;
 
   async function validate(value: unknown): Promise<StandardSchemaV1.Result<Dto>> {
-    if (typeof value !== 'object' || value === null || Array.isArray(value)) {
+    if (!isObject(value)) {
       return { issues: [{ message: `must be an object with the properties of ${dto.name}`, path: [] }] };
     }
     const instance = peers.transformer.plainToInstance(dto, value, transformOptions);
@@ -132,22 +132,12 @@ const OPTION_TYPES: Readonly<Record<keyof ClassSchemaOptions, 'boolean' | 'array
  * @throws InvalidClassSchemaError if an option is unknown or invalid.
  */
 function readClassSchemaOptions(given: unknown): ClassSchemaOptions {
-  if (typeof given !== 'object' || given === null || Array.isArray(given)) {
-    throw new InvalidClassSchemaError(
-      'options',
-      given,
-      `an object. The options are ${Object.keys(OPTION_TYPES).join(', ')}.`,
-    );
-  }
+  const known = `The options are ${Object.keys(OPTION_TYPES).join(', ')}.`;
+  if (!isObject(given)) throw new InvalidClassSchemaError('options', given, `an object. ${known}`);
   const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   for (const [key, value] of Object.entries(options)) {
     const kind = Object.hasOwn(OPTION_TYPES, key) ? OPTION_TYPES[key as keyof ClassSchemaOptions] : undefined;
-    if (kind === undefined)
-      throw new InvalidClassSchemaError(
-        key,
-        value,
-        `is not a known option. The options are ${Object.keys(OPTION_TYPES).join(', ')}.`,
-      );
+    if (kind === undefined) throw new InvalidClassSchemaError(key, value, `is not a known option. ${known}`);
     if (!hasType(kind, value)) throw new InvalidClassSchemaError(key, value, TYPE_DESCRIPTIONS[kind]);
   }
   if (options['forbidNonWhitelisted'] === true && options['whitelist'] !== true) {
@@ -169,6 +159,10 @@ const TYPE_DESCRIPTIONS = {
 function hasType(kind: keyof typeof TYPE_DESCRIPTIONS, value: unknown): boolean {
   if (kind === 'boolean') return typeof value === 'boolean';
   if (kind === 'array') return Array.isArray(value) && value.every((item) => typeof item === 'string');
+  return isObject(value);
+}
+
+function isObject(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 

@@ -17,7 +17,7 @@ import type { JobDefinition } from '../jobs/job-definition.js';
 import { tenantInText } from '../jobs/job-extras.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import { handleOf, handleTo } from './job-handle.js';
+import { AwaitableHandle, handleOf } from './job-handle.js';
 import { type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
 import { andThen } from '../support/timing/maybe-promise.js';
 import type { Results } from './results/result-waiter.js';
@@ -85,7 +85,7 @@ export class SchedulerChildIntake extends ChildIntake {
   }
 
   override handleOf(child: SavedChild): JobHandle {
-    return handleTo(this.results, { ...child, name: child.foundName }, child);
+    return new AwaitableHandle(this.results, { ...child, name: child.foundName }, child);
   }
 
   override async isCommitted({ id }: SavedChild): Promise<boolean> {

@@ -30,7 +30,7 @@ import { type JobAction, LIVE_STATUSES, statusesFor, TERMINAL_STATUSES } from '.
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { readTenant } from '../jobs/tenants.js';
+import { readTenant, refuseUnsetTenant } from '../jobs/tenants.js';
 import {
   narrowedTo,
   type JobQuery,
@@ -161,7 +161,7 @@ function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefi
   const { id, status, name, lane, priority, tag, businessKey, errorGroup, ...sameName } = input
     .orEmpty()
     .fields(rules, forAction ? ALL_SET : {});
-  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
+  refuseUnsetTenant(input);
   const { limit, limitKey } = sameName;
   if (limitKey !== undefined && limit === undefined)
     input

@@ -34,6 +34,7 @@ import {
   type JobQuery,
   type JobView,
   type Move,
+  narrowedTo,
 } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { LIMITS_LANE } from '../store/limits/limit-store.js';
@@ -174,7 +175,7 @@ export class JobControl {
     options: unknown,
   ): Promise<BulkOutcome> {
     const { store } = this;
-    let query = requireSupported(store, 'cancel', readActionFilter('cancel', 'cancel', filter, this.route));
+    let query = this.#queryOf('cancel', 'cancel', filter);
     const { preview, signal } = readBulkOptions('cancel', options);
     requireNamedJobs(query, preview);
     refuseOwnJob(query, transaction);
@@ -201,11 +202,11 @@ export class JobControl {
 
   /** A transaction with a snapshot cannot cancel a job that was committed after that snapshot. */
   async #warnIfUnseen(query: JobQuery): Promise<void> {
-    const statuses = ACTS_ON.cancel.filter((status) => query.statuses?.includes(status) ?? true);
-    if (statuses.length === 0) return;
+    const cancelable = narrowedTo(ACTS_ON.cancel, query);
+    if (!cancelable.statuses?.length) return;
     // Ids rise with time, so a job that the caller enqueues after its cancel does not count.
     const idAtCancel = newId();
-    const { jobs } = await this.store.find({ ...query, statuses }, { limit: 1 });
+    const { jobs } = await this.store.find(cancelable, { limit: 1 });
     if (jobs.some(({ id }) => id < idAtCancel))
       this.events.logger.named('RatchetTransaction').warn('CANCEL_OUTSIDE_SNAPSHOT');
   }
@@ -245,7 +246,7 @@ export class JobControl {
     filter: unknown,
     options: unknown,
   ): Promise<BulkOutcome | BulkPreview> {
-    let query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter, this.route));
+    let query = this.#queryOf(call, action.kind, filter);
     const { preview, signal } = readBulkOptions(call, options);
     // `cancelTarget` has its own warning, which `transaction: false` turns off.
     if (!preview && call !== 'cancel') this.intake?.warnCannotJoin(`scheduler.${call}`);
@@ -276,6 +277,10 @@ export class JobControl {
       }
     }
     if (move.lane && !preview) warnIfUnserved(this.events.logger.named('RatchetBuckets'), move.lane, lanes);
+  }
+
+  #queryOf(call: string, action: ControlAction['kind'] | 'discard', filter: unknown): JobQuery {
+    return requireSupported(this.store, call, readActionFilter(call, action, filter, this.route));
   }
 
   #addUp(
@@ -341,11 +346,7 @@ export class JobControl {
 
   /** Deletes all ended jobs that match the filter. With `preview: true`, only counts those jobs. */
   async discardAll(filter: unknown, options: unknown, results: Results): Promise<BulkOutcome | BulkPreview> {
-    const given = requireSupported(
-      this.store,
-      'discard',
-      readActionFilter('discard', 'discard', filter, this.route),
-    );
+    const given = this.#queryOf('discard', 'discard', filter);
     const query = {
       statuses: TERMINAL_STATUSES,
       ...(this.keyFilter ? await this.keyFilter.narrow('discard', given) : given),

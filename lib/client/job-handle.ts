@@ -95,7 +95,7 @@ type HandleFields = Pick<JobHandle, 'id' | 'created' | 'spooled' | 'name' | 'sta
  * Implements `JobHandle`. An app may hold a hundred thousand handles, so a handle keeps only the job's id, name and
  * lane, and never its payload.
  */
-class AwaitableHandle implements JobHandle<never> {
+export class AwaitableHandle implements JobHandle<never> {
   readonly id: string;
   readonly created: boolean;
   declare readonly spooled?: true;
@@ -109,7 +109,7 @@ class AwaitableHandle implements JobHandle<never> {
     results: Pick<Results, 'result'>,
     { id, created, spooled, name, status }: HandleFields,
     about: KnownJob | undefined,
-    within: JobArrival | undefined,
+    within?: JobArrival,
     saved?: Promise<void>,
   ) {
     this.id = id;
@@ -164,17 +164,7 @@ function bufferedHandles(results: Results, jobs: readonly NewJob[], buffered: Bu
 
 /** Returns the handle for a job in the spool. `results` waits for the job's restore, and then for its result. */
 function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
-  return new AwaitableHandle(results, { id: job.id, created: true, spooled: true }, job, undefined);
-}
-
-/** Returns a handle for a job id. Pass `created: true` if the current call created the job. */
-export function handleTo(
-  results: Pick<Results, 'result'>,
-  fields: HandleFields,
-  about: KnownJob | undefined,
-  within?: JobArrival,
-): JobHandle<never> {
-  return new AwaitableHandle(results, fields, about, within);
+  return new AwaitableHandle(results, { id: job.id, created: true, spooled: true }, job);
 }
 
 /**

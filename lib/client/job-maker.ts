@@ -9,14 +9,7 @@ import { defined } from '../support/collections/defined.js';
 import { pick } from '../support/collections/pick.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import {
-  accept,
-  type Input,
-  type InputRefusal,
-  isPlainObject,
-  readInput,
-  type RulesFor,
-} from '../support/input/reader.js';
+import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../support/input/reader.js';
 import { hasMethods } from '../support/input/shapes.js';
 import { newId } from '../support/randomness.js';
 import { realTime } from '../support/timing/clock.js';
@@ -28,7 +21,7 @@ import type { HandlerRegistry, StepsAwareContext } from '../jobs/handler-registr
 import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import type { JobExtras } from '../jobs/job-extras.js';
-import { JOB_RULES } from '../jobs/job-rules.js';
+import { enqueueRefusal, JOB_RULES } from '../jobs/job-rules.js';
 import type { AllTags } from '../jobs/job-tags.js';
 import { encodeMetadata, encodePayload, encodePayloadNow, payloadText } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
@@ -142,9 +135,9 @@ export class JobMaker {
   }
 
   /** Throws if the definition's jobs belong to another instance. */
-  requireOwn(definition: JobDefinition, fix?: string): void {
+  requireOwn(definition: JobDefinition): void {
     this.#requireDefinition(definition);
-    this.route?.requireOwnJob(definition, fix);
+    this.route?.requireOwnJob(definition);
   }
 
   /** Checks that the argument is a definition, and returns it with the module option `overrides` applied. */
@@ -400,10 +393,6 @@ function refuseWithHint(input: Input, key: string): void {
   if (key === 'session')
     input.refuse('is not a known key. To enqueue in a transaction, pass transaction: session.');
   if (key === 'tenant') input.refuse('is not a known key. Use scheduler.forTenant(id).enqueue(…).');
-}
-
-function enqueueRefusal(jobName: string): InputRefusal {
-  return (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
 }
 
 function readIdempotencyKey(input: Input): { key: string; expiresIn?: number } {

@@ -23,10 +23,11 @@ export async function* iterateJobs(
 export async function* iteratePages(
   store: Pick<JobRecords, 'find'>,
   query: JobQuery,
+  limit = FIND_ALL_PAGE_SIZE,
 ): AsyncGenerator<readonly JobView[], undefined> {
   let before: string | undefined;
   for (;;) {
-    const { jobs, more } = await store.find(query, defined({ limit: FIND_ALL_PAGE_SIZE, before }));
+    const { jobs, more } = await store.find(query, defined({ limit, before }));
     yield jobs;
     if (!more) return undefined;
     before = jobs.at(-1)?.id;

@@ -58,7 +58,7 @@ import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
 import { controlOf, type JobSchedulerParts } from './job-scheduler-parts.js';
 import type { StepParts } from './step-parts.js';
-import { enqueueMany, enqueueOne, handleTo } from './job-handle.js';
+import { AwaitableHandle, enqueueMany, enqueueOne } from './job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/tenants.js';
@@ -276,8 +276,8 @@ export class JobScheduler {
   handle(...args: readonly unknown[]): JobHandle {
     const { id, about } = readHandleTarget(args, this.#parts.maker.route);
     const { results, scope } = this.#parts;
-    const fields = { id, created: false };
-    return handleTo({ result: (job, options) => results.result({ ...job, scope }, options) }, fields, about);
+    const result: typeof results.result = (job, options) => results.result({ ...job, scope }, options);
+    return new AwaitableHandle({ result }, { id, created: false }, about);
   }
 
   /**

@@ -176,11 +176,12 @@ export class RatchetBuckets {
     const drained = await this.#store.drainBucket(id);
     if (!drained) throw new BucketNotFoundError(id);
     if (drained.moved.length === 0) this.#logger.log(`Bucket ${id} is already closing.`);
-    this.#reportDrained(
-      drained.moved,
-      (where) =>
-        `Bucket ${id}${where} is draining. It claims no more jobs, and closes when its running jobs end.`,
-    );
+    this.#reportDrained(drained.moved);
+    for (const { lane, node } of drained.moved)
+      this.#logger.log(
+        `Bucket ${id} of lane ${showValue(lane)} on node ${showValue(node.id)} is draining. ` +
+          'It claims no more jobs, and closes when its running jobs end.',
+      );
     return drained.moved.length > 0;
   }
 
@@ -311,14 +312,12 @@ export class RatchetBuckets {
   }
 
   /**
-   * Emits an event for each bucket that started to drain, and also logs a line if `line` is given. Then wakes the
-   * lanes, so that the nodes notice the drain immediately.
+   * Emits an event for each bucket that started to drain. Then wakes the lanes, so that the nodes notice the drain
+   * immediately.
    */
-  #reportDrained(moved: readonly DrainedByHand[], line?: (where: string) => string): void {
-    for (const { id, lane, node } of moved) {
+  #reportDrained(moved: readonly DrainedByHand[]): void {
+    for (const { id, lane } of moved)
       this.#events.emit('bucket', { bucket: id, lane, from: 'active', to: 'completing' });
-      if (line) this.#logger.log(line(` of lane ${showValue(lane)} on node ${showValue(node.id)}`));
-    }
     this.#wake(moved.map(({ lane }) => lane));
   }
 

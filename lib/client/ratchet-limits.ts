@@ -38,7 +38,7 @@ import { changeWithin, isPassed, transactionRule } from './transaction-option.js
 import { type LimitTarget, storedKeyOf } from './limit-target.js';
 import { shownKey, tenantKey } from '../jobs/permits.js';
 import type { JobMaker } from './job-maker.js';
-import { readTenant, tenantField, type TenantId } from '../jobs/tenants.js';
+import { readTenant, refuseUnsetTenant, tenantField, type TenantId } from '../jobs/tenants.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };
@@ -87,18 +87,14 @@ export interface RatchetLimitsParts {
 
 const TARGET_RULES = { key: readLimitKey, tenant: readTenant };
 
-/** A tenant that is `undefined` by mistake must not select all tenants. */
-function targetOptions(input: Input): Input {
-  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
-  return input.orEmpty();
-}
-
-const readKeyOption = (input: Input): LimitTarget => targetOptions(input).fields(TARGET_RULES);
+const readKeyOption = (input: Input): LimitTarget => refuseUnsetTenant(input).orEmpty().fields(TARGET_RULES);
 
 /** A key that is `undefined` by mistake, such as a missing customer id, must not change the limit for all keys. */
 function readChange(input: Input, intake: RatchetLimitsParts['intake']) {
   const transaction = transactionRule(() => intake.inTransaction());
-  const options = targetOptions(input).fields({ ...TARGET_RULES, transaction });
+  const options = refuseUnsetTenant(input)
+    .orEmpty()
+    .fields({ ...TARGET_RULES, transaction });
   if (options.key === undefined && isPlainObject(input.value) && 'key' in input.value)
     input.at('key').refuse('is undefined. Pass a key, or leave out the option to change the whole limit.');
   return options;
@@ -178,7 +174,9 @@ export class RatchetLimits {
     options?: LimitKeyOption & { limit?: number | undefined },
   ): Promise<readonly LimitKeyInfo[]> {
     const { limit: most = DEFAULT_KEY_COUNT, ...target } = read('keys', 'options', options, (input) =>
-      targetOptions(input).fields({ ...TARGET_RULES, limit: accept.integer(1, MAX_KEY_COUNT) }),
+      refuseUnsetTenant(input)
+        .orEmpty()
+        .fields({ ...TARGET_RULES, limit: accept.integer(1, MAX_KEY_COUNT) }),
     );
     const { name, shape } = await this.#find('keys', limit);
     const keys = await this.#parts.store.keys(name, { most, key: storedKeyOf('keys', shape, target) });
@@ -190,7 +188,7 @@ export class RatchetLimits {
    * was already paused.
    */
   pause(limit: LimitName): Promise<boolean> {
-    return this.#change('pause', limit, { kind: 'pause' });
+    return this.#change(limit, { kind: 'pause' });
   }
 
   /**
@@ -266,7 +264,7 @@ export class RatchetLimits {
   }
 
   async #release(kind: 'resume' | 'unblock', limit: LimitName, target: LimitTarget): Promise<boolean> {
-    if (kind === 'resume' && !(target.key ?? target.tenant)) return await this.#change(kind, limit, { kind });
+    if (kind === 'resume' && !(target.key ?? target.tenant)) return await this.#change(limit, { kind });
     this.#parts.intake.warnCannotJoin(`limits.${kind}`);
     const { name, shape } = await this.#find(kind, limit);
     const release = async (key = ''): Promise<boolean> => {
@@ -282,12 +280,13 @@ export class RatchetLimits {
     return await release(storedKeyOf(kind, shape, target, [kind === 'resume' ? 'rateLimit' : 'concurrency']));
   }
 
-  async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
+  async #change(limit: LimitName, change: LimitChange): Promise<boolean> {
+    const call = change.kind;
     if (call !== 'set' && call !== 'clear') this.#parts.intake.warnCannotJoin(`limits.${call}`);
     const name = await this.#requireKnown(call, limit);
     await this.#warnOfAllTenants(call, name);
     if (!(await this.#parts.store.change(name, change))) return false;
-    this.#notifyChanged(name, change.kind);
+    this.#notifyChanged(name, call);
     return true;
   }
 
@@ -324,7 +323,7 @@ export class RatchetLimits {
       return await changeWithin(intake, transaction, change, notify);
     }
     if ((key ?? tenant) === undefined)
-      return await this.#change(call, name, numbers ? { kind: 'set', numbers } : { kind: 'clear' });
+      return await this.#change(name, numbers ? { kind: 'set', numbers } : { kind: 'clear' });
     let { shape } = await this.#find(call, name);
     if (!store.changeKey) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'values for single keys');
     if (numbers && !shape) {

@@ -62,7 +62,7 @@ export class AwaitedEnds {
   #remember(jobId: string): void {
     this.#untilMs.delete(jobId);
     this.#untilMs.set(jobId, this.#parts.clock.monotonicMs() + KEPT_MS);
-    if (this.#untilMs.size > MAX_JOBS) this.#untilMs.delete(this.#oldest() as string);
+    if (this.#untilMs.size > MAX_JOBS) this.#untilMs.delete(this.#untilMs.keys().next().value as string);
     this.#listen();
   }
 
@@ -70,21 +70,9 @@ export class AwaitedEnds {
     if (this.#untilMs.delete(jobId) && this.#untilMs.size === 0) this.#stopListening();
   }
 
-  #oldest(): string | undefined {
-    return this.#untilMs.keys().next().value;
-  }
-
   #listen(): void {
     if (this.#unsubscribes.length > 0) return;
-    const { events } = this.#parts;
-    this.#unsubscribes = [
-      events.on('settled', ({ jobId, outcome }) => {
-        if (outcome === 'succeeded' || outcome === 'failed') this.#ended(jobId);
-      }),
-      events.on('job_failed_in_rescue', ({ jobId }) => this.#ended(jobId)),
-      events.on('job_canceled', ({ jobId }) => this.#ended(jobId)),
-      events.on('execution_aborted', ({ jobId }) => this.#ended(jobId)),
-    ];
+    this.#unsubscribes = onJobEnd(this.#parts.events, (jobId) => this.#ended(jobId));
     this.#sweepLater();
   }
 
@@ -112,4 +100,15 @@ export class AwaitedEnds {
     for (const off of this.#unsubscribes.splice(0)) off();
     this.#nextSweep.clear();
   }
+}
+
+/** Calls `listener` when this process records or notices the end of a job. Returns the functions that unsubscribe. */
+export function onJobEnd(events: EngineEvents, listener: (jobId: string) => void): (() => void)[] {
+  const ends = ['job_failed_in_rescue', 'job_canceled', 'execution_aborted'] as const;
+  return [
+    events.on('settled', ({ jobId, outcome }) => {
+      if (outcome === 'succeeded' || outcome === 'failed') listener(jobId);
+    }),
+    ...ends.map((event) => events.on(event, ({ jobId }) => listener(jobId))),
+  ];
 }

@@ -3,7 +3,7 @@
  * The enqueue path, the maintenance tasks and `FallbackBuckets` call it. It must never delay or fail an enqueue.
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
-import { counted, listOf, nearest, showValue } from '../errors/wording.js';
+import { counted, listFirst, listOf, nearest, showValue } from '../errors/wording.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
@@ -12,6 +12,7 @@ import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { StarvingAnswer, StarvingStream } from '../store/upkeep/upkeep.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
+import { groupBy } from '../support/collections/group-by.js';
 
 /** How long the list of live nodes is cached before it is read again. */
 const CHECK_EVERY_MS = 30_000;
@@ -91,11 +92,12 @@ export class LaneWatch implements OnApplicationBootstrap {
   }
 
   #checkHandlers(handlers: readonly RegisteredHandler[]): void {
-    const owners = new Map<string, Set<string>>();
-    for (const { definition, owner } of handlers)
-      owners.set(definition.lane, (owners.get(definition.lane) ?? new Set<string>()).add(owner));
-    for (const [lane, names] of owners) {
-      this.#checkLane(lane, `Lane ${showValue(lane)} is set in the job definition of ${listed([...names])}`);
+    for (const [lane, own] of groupBy(handlers, ({ definition }) => definition.lane)) {
+      const names = new Set(own.map(({ owner }) => owner));
+      this.#checkLane(
+        lane,
+        `Lane ${showValue(lane)} is set in the job definition of ${listFirst([...names], MAX_LISTED_NAMES)}`,
+      );
     }
   }
 
@@ -208,17 +210,13 @@ export class LaneWatch implements OnApplicationBootstrap {
   #warnUnserved(lane: string, what: string): void {
     const served = [...this.served].sort();
     const near = nearest(lane, served);
+    const shown = served.map((name) => showValue(name));
     const others =
       served.length === 0
         ? 'The live nodes serve no lanes at all.'
-        : `Served lanes: ${listed(served.map((name) => showValue(name)))}.`;
+        : `Served lanes: ${listFirst(shown, MAX_LISTED_NAMES)}.`;
     this.#parts.logger.warn('LANE_UNSERVED', { lane, what, near, others });
   }
-}
-
-function listed(names: readonly string[]): string {
-  const more = names.length > MAX_LISTED_NAMES ? `, and ${names.length - MAX_LISTED_NAMES} more` : '';
-  return names.slice(0, MAX_LISTED_NAMES).join(', ') + more;
 }
 
 /** Says for a fallback bucket which jobs are waiting, for how long, and what the configuration lacks. */

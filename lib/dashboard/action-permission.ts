@@ -21,6 +21,7 @@ import {
   scheduleFacts,
 } from './guard-inquiry.js';
 import { type Call, Refusal } from './http.js';
+import { WORDING } from '../admin/operator/perform-action.js';
 
 /** An action that the guard has allowed. Its filter may be narrower than the filter of the request. */
 export interface Permit {
@@ -31,34 +32,7 @@ export interface Permit {
 type Kind = DashboardAction['kind'];
 type Described = Facts & { readonly action: DashboardAction };
 
-/** The words for each action in a refusal, and the kind of thing that the action applies to. */
-const WORDS: Readonly<Record<Kind, readonly [verb: string, thing: string]>> = {
-  cancel: ['cancel', 'job'],
-  abandon: ['abandon', 'job'],
-  redrive: ['redrive', 'job'],
-  pause: ['pause', 'job'],
-  resume: ['resume', 'job'],
-  run_now: ['bring forward', 'job'],
-  move: ['move', 'job'],
-  discard: ['discard', 'job'],
-  pause_schedule: ['pause', 'schedule'],
-  resume_schedule: ['resume', 'schedule'],
-  run_schedule: ['trigger', 'schedule'],
-  pause_lane: ['pause', 'lane'],
-  resume_lane: ['resume', 'lane'],
-  drain_lane: ['drain', 'lane'],
-  pause_limit: ['pause', 'limit'],
-  resume_limit: ['resume', 'limit'],
-  hold_limit: ['hold', 'limit'],
-  set_limit: ['set', 'limit'],
-  clear_limit: ['clear', 'limit'],
-  unblock_limit: ['unblock', 'limit'],
-  drain_node: ['drain', 'node'],
-  undrain_node: ['resume', 'node'],
-  drain_bucket: ['drain', 'bucket'],
-  signal: ['send', 'signal'],
-};
-const KINDS = Object.keys(WORDS) as Kind[];
+const KINDS = Object.keys(WORDING) as Kind[];
 
 /** The maximum number of jobs that are checked one by one. A filter cannot list more ids than this. */
 const MAX_CHECKED_JOBS = 10_000;
@@ -179,7 +153,7 @@ export class ActionPermission {
 
   async #loadJob(action: Action): Promise<DashboardJob> {
     const { id } = action as Extract<Action, { readonly id: string }>;
-    if (WORDS[action.kind][1] === 'schedule') {
+    if (WORDING[action.kind].thing === 'schedule') {
       const schedule = await this.lookups.recurring.get(id);
       if (!schedule) throw new Refusal(404, `There is no schedule with the id ${showValue(id)}.`);
       return scheduleFacts(schedule);
@@ -246,7 +220,7 @@ export class ActionPermission {
       job !== undefined ||
       (['kind', 'target', 'key', 'bulk'] as const).some((field) => this.#inquiry.hasRead(field));
     if (decision.is === 'refused' && (decision.refusal.status !== 403 || !isSpecific)) throw decision.refusal;
-    const [verb, thing] = WORDS[kind];
+    const { verb, thing } = WORDING[kind];
     const refused = `You are not allowed to ${verb}`;
     const forKey = key !== undefined && this.#inquiry.hasRead('key') ? ` for the key ${showValue(key)}` : '';
     if (target !== undefined)
@@ -274,7 +248,7 @@ function readsMoreThanName(inquiry: GuardInquiry): boolean {
 }
 
 function targetOf(action: Action): string | undefined {
-  if ('filter' in action || WORDS[action.kind][1] === 'job') return undefined;
+  if ('filter' in action || WORDING[action.kind].thing === 'job') return undefined;
   if (action.kind === 'signal') return action.signal;
   if ('limit' in action) return action.limit;
   return 'lane' in action ? action.lane : action.id;
@@ -282,12 +256,12 @@ function targetOf(action: Action): string | undefined {
 
 /** Returns the fields that are the same for every action of this kind. */
 function factsOf(kind: Kind): Partial<DashboardAction> {
-  const [, thing] = WORDS[kind];
+  const { thing } = WORDING[kind];
   if (thing === 'job') return { kind, target: undefined, key: undefined };
   return { kind, bulk: false, ...(thing !== 'limit' && thing !== 'signal' && { key: undefined }) };
 }
 
 /** Returns a job whose fields are all unknown, or `undefined` if this kind of action has no job. */
 function unknownJobOf(kind: Kind): Partial<DashboardJob> | undefined {
-  return ['job', 'schedule'].includes(WORDS[kind][1]) ? {} : undefined;
+  return ['job', 'schedule'].includes(WORDING[kind].thing) ? {} : undefined;
 }

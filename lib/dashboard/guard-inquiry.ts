@@ -10,6 +10,7 @@ import type { JobScheduler } from '../client/job-scheduler.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { type DashboardAction, type DashboardJob, type Gate, GuardFailure, type Question } from './guard.js';
 import { type Call, Refusal } from './http.js';
+import { pick } from '../support/collections/pick.js';
 
 /**
  * What Ratchet knows about a request when it asks the guard. A missing field of `action` or `job` is not known yet.
@@ -130,15 +131,8 @@ export class GuardInquiry {
   }
 }
 
-export function jobFacts({
-  id,
-  name,
-  lane,
-  tags,
-  tenant,
-  parentId,
-}: DashboardJob & KnownJob): DashboardJob & KnownJob {
-  return { id, name, lane, tags, tenant, parentId };
+export function jobFacts(job: DashboardJob & KnownJob): DashboardJob & KnownJob {
+  return pick(job, ['id', 'name', 'lane', 'tags', 'tenant', 'parentId']);
 }
 
 /** Returns the facts about the job that a schedule creates. */

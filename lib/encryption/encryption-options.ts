@@ -9,6 +9,8 @@ import type { OptionSection } from '../support/input/option-section.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { KEY_BYTES } from './aes-gcm.js';
+import { isObjectLiteral } from '../jobs/lazy-values.js';
+import { hasMethods } from '../support/input/shapes.js';
 
 /**
  * The module option `encryption`. Set either `keys`, or `wrap` and `unwrap`. Your key or KMS never encrypts jobs. It
@@ -120,12 +122,8 @@ type KmsService = Record<'wrap' | 'unwrap', (argument: unknown) => unknown>;
 
 /** True for an instance of a class with both methods, such as a provider of the app. Its other members are not options. */
 function isKmsService(given: Record<string, unknown>): given is KmsService {
-  const prototype = Object.getPrototypeOf(given) as object | null;
-  const isInstance = prototype !== null && Object.getPrototypeOf(prototype) !== null;
   const hasOptions = ['keys', 'current', 'write'].some((name) => Object.hasOwn(given, name));
-  return (
-    isInstance && !hasOptions && typeof given['wrap'] === 'function' && typeof given['unwrap'] === 'function'
-  );
+  return !isObjectLiteral(given) && !hasOptions && hasMethods(given, 'wrap', 'unwrap');
 }
 
 function readWrite(section: OptionSection): boolean {

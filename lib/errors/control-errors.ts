@@ -3,7 +3,7 @@
  * by the services in lib/client.
  */
 import { RatchetError } from './ratchet-error.js';
-import { counted, showValue, wrongValue } from './wording.js';
+import { counted, listFirst, showValue, wrongValue } from './wording.js';
 
 /**
  * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/finding.md#filters.
@@ -216,9 +216,7 @@ const MAX_NAMED_NODES = 5;
 
 function describeNodes(nodes: readonly string[]): string {
   if (nodes.length === 0) return 'every node that serves the lane';
-  const named = nodes.slice(0, MAX_NAMED_NODES).join(', ');
-  const more = nodes.length > MAX_NAMED_NODES ? `, and ${nodes.length - MAX_NAMED_NODES} more` : '';
-  return `every node that serves the lane (${counted(nodes.length, 'node')}: ${named}${more})`;
+  return `every node that serves the lane (${counted(nodes.length, 'node')}: ${listFirst(nodes, MAX_NAMED_NODES)})`;
 }
 
 /** `RatchetEvents.on` was called with an unknown event name. See docs/jobs/events.md. */

@@ -39,13 +39,9 @@ export class KeyRotationError extends RatchetError {
 }
 
 export function isKeyUnavailable(error: unknown): boolean {
-  return codeOf(error) === 'ENCRYPTION_KEY_UNAVAILABLE';
+  return describeError(error).code === 'ENCRYPTION_KEY_UNAVAILABLE';
 }
 
 export function isDecryptionFailure(error: unknown): boolean {
-  return codeOf(error) === 'DECRYPTION_FAILED';
-}
-
-function codeOf(error: unknown): string | undefined {
-  return describeError(error).code;
+  return describeError(error).code === 'DECRYPTION_FAILED';
 }

@@ -90,12 +90,15 @@ export function counted(count: number, singular: string, plural = `${singular}s`
 
 /** Lists each name once with its count, the most frequent name first: `send (18), print (2)`. */
 export function listWithCounts(names: readonly string[]): string {
+  return byFrequency(names)
+    .map(({ name, count }) => `${name} (${count})`)
+    .join(', ');
+}
+
+export function byFrequency(names: readonly string[]): { name: string; count: number }[] {
   const counts = new Map<string, number>();
   for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
-  return [...counts]
-    .sort(([, a], [, b]) => b - a)
-    .map(([name, count]) => `${name} (${count})`)
-    .join(', ');
+  return [...counts].map(([name, count]) => ({ name, count })).sort((a, b) => b.count - a.count);
 }
 
 /**
@@ -112,6 +115,11 @@ export function unknownKey(key: string, keys: readonly string[]): string {
 export function listOf(words: readonly string[], conjunction: 'and' | 'or'): string {
   const last = words.at(-1) ?? '';
   return words.length > 1 ? `${words.slice(0, -1).join(', ')} ${conjunction} ${last}` : last;
+}
+
+/** Lists the first `max` words, and counts the others: `a, b, and 3 more`. */
+export function listFirst(words: readonly string[], max: number): string {
+  return words.slice(0, max).join(', ') + (words.length > max ? `, and ${words.length - max} more` : '');
 }
 
 /** Shows a value together with its type, because quotes are easily overlooked: `the string "5"`, `the number 5`. */

@@ -300,15 +300,8 @@ function onOutcome(
   });
 }
 
-function executionOf({
-  jobId,
-  name,
-  lane,
-  node,
-  claimSeq,
-  execution,
-  tenant,
-}: ExecutionEvent): ExecutionEvent {
+function executionOf(event: ExecutionEvent): ExecutionEvent {
+  const { jobId, name, lane, node, claimSeq, execution, tenant } = event;
   return { jobId, name, lane, node, claimSeq, execution, ...(tenant && { tenant }) };
 }
 

@@ -124,8 +124,7 @@ const DEFAULT_WAIT_MS = 1_000;
 const CHUNK_RULES = {
   size: accept.integer(1, MAX_CHUNK_SIZE),
   wait: accept.duration,
-  key: accept.when(
-    (value): value is (payload: unknown) => unknown => typeof value === 'function',
+  key: accept.callable<(payload: unknown) => unknown>(
     'a function of the payload, such as (payload) => payload.tenantId',
   ),
   split: accept.flag,

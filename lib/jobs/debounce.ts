@@ -5,10 +5,10 @@
  * ordered limit lets the jobs of a key run one at a time, so the job with the last payload always runs last.
  * A job that has started never gets a new payload, because its handler may have used the job's id as an idempotency key.
  */
-import { accept, type Input, type RulesFor } from '../support/input/reader.js';
+import type { Input, RulesFor } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
-import { LIMIT_RULES, type LimitDefinition, type LimitKey, limitOf } from './limits.js';
+import { LIMIT_RULES, type LimitDefinition, type LimitKey, limitOf, readKeyFunction } from './limits.js';
 
 /** Merges the calls of `enqueue` that follow each other quickly into one job, which gets the last payload. */
 export interface DebounceOptions<Payload = unknown> {
@@ -38,10 +38,7 @@ export interface DebounceTimes {
 }
 
 const DEBOUNCE_RULES = {
-  key: accept.when(
-    (value): value is LimitKey<unknown> => typeof value === 'function',
-    'a function that takes the payload and returns a string',
-  ),
+  key: readKeyFunction,
   period: LIMIT_RULES.duration,
   maxWait: LIMIT_RULES.duration,
 } satisfies RulesFor<DebounceOptions>;

@@ -47,7 +47,7 @@ const POLICY_RULES = {
   ...LIMIT_POLICY_RULES,
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
-  upcast: accept.when(isUpcast, 'a function of the form (stored, fromVersion) => payload'),
+  upcast: accept.callable<JobDefinition['upcast']>('a function of the form (stored, fromVersion) => payload'),
   schema: accept.when(
     isStandardSchema,
     'a Standard Schema, such as a zod, valibot or arktype schema. For a class-validator DTO, use classSchema().',
@@ -88,7 +88,7 @@ export function defineJob<
 /** The untyped form of `defineJob`, for callers that have no payload type, such as `@Job('name', policy)`. */
 export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): JobDefinition {
   const refusal = definitionRefusal(typeof givenName === 'string' ? givenName : 'defineJob');
-  const name = readInput(givenName, 'name', refusal, readName);
+  const name = readInput(givenName, 'name', refusal, readJobName);
   return readInput(givenPolicy, 'policy', refusal, (input) => {
     const policy = input.fields(POLICY_RULES, { refuseUndefined: 'unknown keys' });
     const { maxRetries, backoff } = { ...policy, ...policy.retry };
@@ -176,8 +176,8 @@ export function definitionRefusal(jobName: string): InputRefusal {
   return (...fault) => new InvalidJobDefinitionError(jobName, ...fault);
 }
 
-function readName(input: Input): string {
-  const name = accept.text(JOB_LIMITS.nameLength)(input);
+export function readJobName(input: Input, maxLength: number = JOB_LIMITS.nameLength): string {
+  const name = accept.text(maxLength)(input);
   const suffix = reservedSuffixOf(name);
   return suffix ? input.refuse(`cannot end in "${suffix}", because Ratchet reserves that suffix.`) : name;
 }
@@ -187,10 +187,6 @@ function readName(input: Input): string {
  */
 export function reservedSuffixOf(name: string): string | undefined {
   return [FAILURE_SUFFIX, RECURRING_SUFFIX].find((suffix) => name.endsWith(suffix));
-}
-
-function isUpcast(value: unknown): value is JobDefinition['upcast'] {
-  return typeof value === 'function';
 }
 
 /** Accepts functions as well as objects, because arktype's schemas are functions. */

@@ -2,13 +2,14 @@
  * Defines the bounds of a job's settings, and the rules that validate them. Definitions, enqueue options, schedules and
  * filters all use these rules, so that they accept the same values.
  */
-import { accept, type Input } from '../support/input/reader.js';
+import { accept, type Input, type InputRefusal } from '../support/input/reader.js';
 import { MAX_DURATION_MS } from '../support/input/values.js';
 import { wallClockMs } from '../support/timing/clock.js';
 import { readBackoff } from './backoff.js';
 import type { PlainAttributes } from './job-attributes.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { SCOPE_PREFIX, unscoped } from './tenants.js';
+import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 
 /**
  * The maximum sizes of a job's strings and numbers. A larger value is probably a mistake, and a longer string might not
@@ -73,4 +74,8 @@ function readTags(input: Input): readonly string[] {
 function readRunAt(input: Input): Date {
   const allowed = 'a valid Date between 1970 and 100 years from now';
   return accept.dateUntil(wallClockMs() + MAX_DURATION_MS, allowed)(input);
+}
+
+export function enqueueRefusal(jobName: string): InputRefusal {
+  return (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
 }

@@ -4,9 +4,9 @@
  */
 import { describeError } from '../errors/describe-error.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
-import { type Input, type InputRefusal, readInput } from '../support/input/reader.js';
+import { type Input, readInput } from '../support/input/reader.js';
 import { contextFor, type SavedOrigin } from './job-extras.js';
-import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
+import { enqueueRefusal, JOB_LIMITS, JOB_RULES } from './job-rules.js';
 
 /** A list of tags, or a function that derives the tags from the handler's payload and the saved context. */
 export type JobTags<Payload = unknown> = readonly string[] | TagsMethod<Payload>['tags'];
@@ -71,13 +71,8 @@ function callTags(
   }
   // An async function returns a promise. Catch its rejection, which would otherwise be unhandled.
   if (!Array.isArray(value)) Promise.resolve(value).catch(() => undefined);
-  const refusal: InputRefusal = (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
-  return readInput(
-    value ?? null,
-    owner === 'definition' ? 'tags(payload)' : 'context.tags(saved)',
-    refusal,
-    JOB_RULES.tags,
-  );
+  const path = owner === 'definition' ? 'tags(payload)' : 'context.tags(saved)';
+  return readInput(value ?? null, path, enqueueRefusal(jobName), JOB_RULES.tags);
 }
 
 /**

@@ -8,6 +8,7 @@ import { describeError, propertyOf } from '../errors/describe-error.js';
 import { isStorableText } from '../support/input/reader.js';
 import { httpFormOf } from './http-values.js';
 import { mongoObjectOf } from './mongo-values.js';
+import { isObjectLiteral } from './lazy-values.js';
 
 /**
  * How the writer treats values that JSON or a database would reject or change.
@@ -327,11 +328,7 @@ export class JsonWriter {
   }
 
   #isPlain(value: object): boolean {
-    const prototype: unknown = Object.getPrototypeOf(value);
-    // Objects from another realm (jest, vm) have a different `Object.prototype`, so check the length of the prototype
-    // chain instead.
-    const plain = prototype === null || Object.getPrototypeOf(prototype) === null;
-    if (!plain || types.isNativeError(value) || types.isArgumentsObject(value)) return false;
+    if (!isObjectLiteral(value) || types.isNativeError(value) || types.isArgumentsObject(value)) return false;
     if (!this.#toJsonOf(value)) return true;
     if (this.mode === 'strict')
       this.#rejectOrReplace('has a toJSON method, which would change the value when it is stored.', 'null');

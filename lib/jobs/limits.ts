@@ -194,8 +194,7 @@ const MAX_LIMITS = 10;
 export const MAX_BREAKER_FAILURES = 1_000;
 export const YEAR_MS = 366 * 86_400_000;
 
-const readKey = accept.when(
-  (value): value is LimitKey<unknown> => typeof value === 'function',
+export const readKeyFunction = accept.callable<LimitKey<unknown>>(
   'a function that takes the payload and returns a string',
 );
 
@@ -327,7 +326,7 @@ function readName(input: Input): string {
 function readConcurrency(input: Input): NonNullable<LimitDefinition['concurrency']> {
   const rules = {
     limit: LIMIT_RULES.count,
-    key: readKey,
+    key: readKeyFunction,
     ordered: accept.flag,
     onFailure: accept.oneOf(['continue', 'hold']),
   } satisfies RulesFor<ConcurrencyLimit>;
@@ -351,7 +350,7 @@ function readRateLimit(input: Input): NonNullable<LimitDefinition['rateLimit']> 
   const rules = {
     max: LIMIT_RULES.count,
     duration: LIMIT_RULES.duration,
-    key: readKey,
+    key: readKeyFunction,
   } satisfies RulesFor<RateLimit>;
   const { max, duration, key } = input.fields(rules, { required: ['max', 'duration'] });
   return Object.freeze({ max, durationMs: duration, key });
@@ -362,7 +361,7 @@ function readBreaker(input: Input): NonNullable<LimitDefinition['breaker']> {
     failures: accept.integer(1, MAX_BREAKER_FAILURES),
     window: LIMIT_RULES.duration,
     hold: LIMIT_RULES.duration,
-    key: readKey,
+    key: readKeyFunction,
     scope: accept.oneOf(['key', 'all']),
   } satisfies RulesFor<BreakerOptions>;
   const { failures, window, hold, key, scope } = input.fields(rules, {

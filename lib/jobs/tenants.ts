@@ -33,6 +33,12 @@ export function readTenant(input: Input): string {
   return tenantText(input.value) ?? input.refuse(ALLOWED_TENANTS);
 }
 
+/** Rejects options that have the key `tenant` without a value. Such a mistake must not select all tenants, or none. */
+export function refuseUnsetTenant(input: Input): Input {
+  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
+  return input;
+}
+
 /** @throws `INVALID_TENANT`, with a message that starts with `subject`. */
 export function requireTenant(subject: string, value: unknown): string {
   const tenant = tenantText(value);

@@ -5,7 +5,7 @@
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { type EncryptionSettings, warnOfWeakKeys } from '../encryption/encryption-options.js';
-import { counted, escapeControls, showValue } from '../errors/wording.js';
+import { counted, escapeControls, listFirst, showValue } from '../errors/wording.js';
 import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
 import type { ConnectionCounts } from '../store/store.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
@@ -120,9 +120,7 @@ function encryptionNote(settings: EncryptionSettings | undefined): string {
 }
 
 function formatNames(names: readonly string[]): string {
-  if (names.length === 0) return '';
-  const shown = names.slice(0, 10).map(escapeControls).join(', ');
-  return ` (${shown}${names.length > 10 ? `, and ${names.length - 10} more` : ''})`;
+  return names.length === 0 ? '' : ` (${listFirst(names.map(escapeControls), 10)})`;
 }
 
 const MAX_ADOPTED_SHOWN = 20;
@@ -135,19 +133,18 @@ const MAX_ADOPTED_SHOWN = 20;
 function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 'drain'): string {
   const adopted = schedules.filter((schedule) => schedule.adopted);
   if (adopted.length === 0) return 'adoptCron is enabled, but no method in this app has a @Cron decorator.';
-  const shown = adopted.slice(0, MAX_ADOPTED_SHOWN).map(({ spec, adopted: adoption, override }) => {
+  const shown = adopted.map(({ spec, adopted: adoption, override }) => {
     const { id, owner, expression, timeZone, enabled } = spec;
     const method = owner === undefined || owner === id ? '' : `${owner}, `;
     const zone = `${timeZone}${adoption?.zoneOfProcess && !override?.timeZone ? ' as the time zone of this process' : ''}`;
     return `${showValue(id, 200)} (${method}${showValue(expression)}, ${zone}${enabled ? '' : ', disabled'})`;
   });
-  const more = adopted.length > MAX_ADOPTED_SHOWN ? `, and ${adopted.length - MAX_ADOPTED_SHOWN} more` : '';
   const run =
     worker === true
       ? 'Each occurrence runs once in the whole cluster.'
       : `This process runs no jobs (worker: ${worker === false ? 'false' : "'drain'"}). ` +
         'Worker nodes run each occurrence once in the whole cluster.';
-  return `adoptCron took over ${counted(adopted.length, '@Cron method')}: ${shown.join(', ')}${more}. ${run}`;
+  return `adoptCron took over ${counted(adopted.length, '@Cron method')}: ${listFirst(shown, MAX_ADOPTED_SHOWN)}. ${run}`;
 }
 
 /** Warns if an adopted `@Cron` runs at other times than its expression reads. */

@@ -2,7 +2,7 @@
  * Logs what the module option `overrides` sets, and warns about entries that have no effect. `BootReport` calls this
  * after the last bootstrap hook, because a hook can register handlers.
  */
-import { nearest, showValue } from '../errors/wording.js';
+import { listFirst, nearest, showValue } from '../errors/wording.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { pathOf } from '../settings/job-overrides.js';
 import { defined } from '../support/collections/defined.js';
@@ -17,10 +17,7 @@ export function overridesLine(overrides: Overrides): string | undefined {
   const all = entriesOf(overrides).map(
     ({ kind, name, keys }) => `${kind} ${showValue(name, 200)} (${keys.join(', ')})`,
   );
-  const more = all.length > MAX_SHOWN ? `, and ${all.length - MAX_SHOWN} more` : '';
-  return all.length > 0
-    ? `The option overrides has settings for: ${all.slice(0, MAX_SHOWN).join(', ')}${more}.`
-    : undefined;
+  return all.length > 0 ? `The option overrides has settings for: ${listFirst(all, MAX_SHOWN)}.` : undefined;
 }
 
 /** A handler can still be registered after the boot, so an unknown job or limit gets a log line, and no warning. */

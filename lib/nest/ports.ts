@@ -160,6 +160,27 @@ export interface RatchetExtrasInput extends Omit<RatchetExtras, 'isGlobal'> {
   isGlobal?: boolean | string | undefined;
 }
 
+/**
+ * The defaults of the extras, which are the options that shape the module graph. Every extra must be listed here,
+ * because Nest treats any other key as an ordinary option.
+ */
+export const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
+  name: undefined,
+  group: undefined,
+  isGlobal: true,
+  imports: [],
+  extraProviders: [],
+  coordinator: undefined,
+  jobStore: undefined,
+  lockStore: undefined,
+  scheduleStore: undefined,
+  bucketStore: undefined,
+  startupCoordinator: undefined,
+  nodeIdentity: undefined,
+  retryPolicy: undefined,
+  clock: undefined,
+};
+
 /** Maps the option name of each replaceable part (port), such as `jobStore`, to its injection token. */
 export const PORT_TOKENS = {
   coordinator: ClusterCoordinator,

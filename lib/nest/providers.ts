@@ -141,15 +141,9 @@ function portProviders(ports: RatchetPorts): Provider[] {
 function checkedNodeId(identity: NodeIdentityProvider): string {
   const id: unknown = identity.nodeId();
   const fault = textFault(id, NODE_ID_LENGTH);
-  if (fault) {
-    throw new InvalidOptionError([
-      {
-        option: 'nodeIdentity',
-        problem: `returned an invalid id. The result of nodeId() ${wrongValue(id, fault)}`,
-      },
-    ]);
-  }
-  return id as string;
+  if (!fault) return id as string;
+  const problem = `returned an invalid id. The result of nodeId() ${wrongValue(id, fault)}`;
+  throw new InvalidOptionError([{ option: 'nodeIdentity', problem }]);
 }
 
 /** Returns the providers that pass events and messages within Ratchet, to the app, and to other nodes. */
@@ -296,24 +290,17 @@ function enqueueProviders(): Provider[] {
     providerWithServices(
       JobMaker,
       ['options', 'handlers', 'store', 'features', 'route', 'events'],
-      ({
-        options: { engine, idempotencyExpiryMs, strictIdempotencyKeys, overrides },
-        handlers,
-        store,
-        features,
-        route,
-        events,
-      }) =>
+      ({ options, handlers, store, features, route, events }) =>
         new JobMaker({
           logger: events.logger.named('RatchetTenants'),
           route,
-          payloadBytes: engine.limits.payloadBytes,
-          idempotencyExpiryMs,
-          strictIdempotencyKeys,
+          payloadBytes: options.engine.limits.payloadBytes,
+          idempotencyExpiryMs: options.idempotencyExpiryMs,
+          strictIdempotencyKeys: options.strictIdempotencyKeys,
           handlers,
-          overrides: overrides.jobs,
+          overrides: options.overrides.jobs,
           refusesLimits: !acceptsLimits(store),
-          context: supportedContext(engine.context, store.jobs),
+          context: supportedContext(options.engine.context, store.jobs),
           features: features ?? undefined,
         }),
     ),
@@ -368,12 +355,7 @@ function enqueueProviders(): Provider[] {
           ...rest,
           buckets: unlessMissing(rest.buckets),
           cancelsSuperseded: options.engine.cancelSuperseded,
-          store: new DefinitionTags(
-            store.jobs,
-            handlers,
-            rest.events.logger,
-            options.engine.context?.tenant,
-          ).inRecords(),
+          store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
           keyFilter: mayHaveTenants(options)
             ? new KeyFilter(
                 store.jobs,
@@ -494,17 +476,17 @@ function mayHaveTenants({ engine, mayLackKeys, encryption }: Services<['options'
 }
 
 export function ratchetStatistics(
-  { statisticsStore, store, handlers, route, options, events }: Services<typeof STATISTICS_SERVICES>,
+  given: Services<typeof STATISTICS_SERVICES>,
   clock: Clock,
 ): RatchetStatistics {
-  return new RatchetStatistics(
-    new DefinitionTags(store.jobs, handlers, events.logger, options.engine.context?.tenant).inStatistics(
-      mayHaveTenants(options) ? withScopedKeys(statisticsStore) : statisticsStore,
-    ),
-    clock,
-    route,
-    store.jobs,
-  );
+  const { statisticsStore, store, route, options } = given;
+  const scoped = mayHaveTenants(options) ? withScopedKeys(statisticsStore) : statisticsStore;
+  return new RatchetStatistics(definitionTags(given).inStatistics(scoped), clock, route, store.jobs);
+}
+
+function definitionTags(given: Services<['store', 'handlers', 'events', 'options']>): DefinitionTags {
+  const { store, handlers, events, options } = given;
+  return new DefinitionTags(store.jobs, handlers, events.logger, options.engine.context?.tenant);
 }
 
 export function stepParts(
@@ -588,12 +570,7 @@ function operatorProvider(): Provider {
         limits,
         redact: options.redact,
         examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
-        store: new DefinitionTags(
-          store.jobs,
-          handlers,
-          rest.events.logger,
-          options.engine.context?.tenant,
-        ).inRecords(),
+        store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
         steps: store.steps,
         reasons: store.reasons,
         log: store.actions,

@@ -15,6 +15,7 @@ import { readingOptions, requireFactory, requireOptions } from './resolve-option
 import { refuseSecondCopy } from './boot-checks.js';
 import type { JobStore } from '../store/job-store.js';
 import {
+  EXTRAS,
   type PortOverride,
   RATCHET_OPTIONS,
   type RatchetExtras,
@@ -22,27 +23,6 @@ import {
   readExtras,
 } from './ports.js';
 import { RatchetCoreModule } from './ratchet-core.module.js';
-
-/**
- * The defaults of the extras, which are the options that shape the module graph. Every extra must be listed here,
- * because Nest treats any other key as an ordinary option.
- */
-const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
-  name: undefined,
-  group: undefined,
-  isGlobal: true,
-  imports: [],
-  extraProviders: [],
-  coordinator: undefined,
-  jobStore: undefined,
-  lockStore: undefined,
-  scheduleStore: undefined,
-  bucketStore: undefined,
-  startupCoordinator: undefined,
-  nodeIdentity: undefined,
-  retryPolicy: undefined,
-  clock: undefined,
-};
 
 /**
  * Builds a global module that wraps the non-global `RatchetCoreModule`. The providers cannot be in the global module,

@@ -12,7 +12,14 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { showValue, nearest, wrongValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
-import { accept, type Input, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
+import {
+  accept,
+  fieldsOf,
+  type Input,
+  type InputRefusal,
+  isPlainObject,
+  readInput,
+} from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
@@ -30,7 +37,7 @@ import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type ArchiveSettings, readArchive } from './archive-option.js';
 import { refuseGenerator } from './await-work.js';
 import type { RatchetOptionsInput } from './root-options.js';
-import { PORT_TOKENS } from './ports.js';
+import { EXTRAS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
 import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/instance-route.js';
 
@@ -75,19 +82,6 @@ export interface ResolvedOptions {
 }
 
 /**
- * The options that an options factory must not return. These options define providers, so Nest needs them before the
- * factory runs.
- */
-const EXTRAS = new Set([
-  'name',
-  'group',
-  'isGlobal',
-  'imports',
-  'extraProviders',
-  ...Object.keys(PORT_TOKENS),
-]);
-
-/**
  * Validates the options and fills in the defaults, for both `forRoot` and `forRootAsync`.
  *
  * @param hasJobStore - True if the app has a custom `jobStore`, and therefore needs no database.
@@ -104,7 +98,7 @@ export function resolveOptions(
     OptionSection.collect(raw, (reader) => {
       const resolved = read(reader, hasJobStore, instance);
       reader.refuseUnasked((key) =>
-        EXTRAS.has(key)
+        Object.hasOwn(EXTRAS, key)
           ? 'cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
             'Pass it to forRootAsync, next to useFactory, useClass or useExisting.'
           : undefined,
@@ -132,7 +126,7 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
  * `encryption` is in the wrong place.
  */
 export function requireFactory(given: unknown): void {
-  const options = isPlainObject(given) ? given : {};
+  const options = fieldsOf(given);
   const { useFactory, useClass, useExisting } = options;
   // Ignoring a misplaced or misspelled `encryption` would store values plain without any error.
   const misplaced = Object.keys(options).find(
@@ -173,18 +167,9 @@ export function namingInstance<T>(instance: string, read: () => T): T {
   }
 }
 
-const readRedact = accept.when(
-  (value): value is Redact => typeof value === 'function',
-  'a function that returns a value with its secrets hidden',
-);
-const readTransaction = accept.when(
-  (value): value is () => unknown => typeof value === 'function',
-  'a function that returns the current transaction',
-);
-const readOnError = accept.when(
-  (value): value is JobErrorHook => typeof value === 'function',
-  'a function such as (error, ctx) => report(error)',
-);
+const readRedact = accept.callable<Redact>('a function that returns a value with its secrets hidden');
+const readTransaction = accept.callable<() => unknown>('a function that returns the current transaction');
+const readOnError = accept.callable<JobErrorHook>('a function such as (error, ctx) => report(error)');
 
 function read(reader: OptionSection, hasJobStore: boolean, instance: string): ResolvedOptions {
   const defaults = readDefaults(reader);

@@ -107,8 +107,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
 type WorkerServices = Services<typeof WORKER_SERVICES>;
 
 function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts {
-  const { options, store, clock, events, handlers, coordinator, logs, transactions, intake, steps } =
-    services;
+  const { options, store, clock, events, coordinator, logs, transactions, intake, steps } = services;
   const settings = options.engine;
   const features = services.features ?? undefined;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
@@ -131,27 +130,11 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
   const resources = [...writers, ownCoordinator, store, disconnect];
   const outages = store.queue.features?.outages;
   return assembleWorker({
+    ...services,
     settings,
-    store,
     lateStore: lateStoreOf(services),
-    locks: services.locks,
-    schedules: services.schedules,
-    buckets: services.buckets,
-    limits: services.limits,
-    coordinator,
-    identity: services.identity,
-    messages: services.messages,
-    clock,
-    events,
-    debug: services.debug,
-    boot: services.boot,
-    handlers,
-    intake,
-    logs,
-    transactions,
     tally,
     features,
-    encryption: services.encryption,
     archive: options.archive,
     waker: steps?.waker,
     version: PACKAGE_VERSION,
@@ -161,18 +144,9 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
     createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs, events.logger),
     createExecutor: (holdLimit, breakers) =>
       new Executor({
+        ...services,
         settings,
-        handlers,
-        retryPolicy: services.retryPolicy,
-        clock,
-        children: services.children,
-        nodeId: services.nodeId,
-        route: services.route,
-        transactions,
-        logs,
-        events,
         outages,
-        schedules: services.schedules,
         holdLimit,
         breakers,
         steps: steps ? nodeSteps(steps) : undefined,

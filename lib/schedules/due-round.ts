@@ -28,6 +28,7 @@ import {
   createRefusedCounter,
 } from './schedule-reports.js';
 import { activateFeatures } from './template-extras.js';
+import { splitBySize } from '../support/collections/split-by-size.js';
 
 /**
  * The duration of the lease for firing schedules. If the node with the lease dies, other nodes wait at most this long.
@@ -176,7 +177,8 @@ export class DueRound {
     };
     const firings = await this.#plan(answer, findings, signal);
     const templates = new Map(due.map(({ id, template }) => [id, template]));
-    for (const batch of batchesOf(firings)) {
+    // The schedules are fired in groups, so that each request to the store stays small.
+    for (const batch of splitBySize(firings, ({ runs, missed }) => runs.length + missed.length, MAX_RUNS)) {
       signal.throwIfAborted();
       await this.#fire(batch, templates, findings);
     }
@@ -302,22 +304,6 @@ export class DueRound {
 function isOwnFault(error: unknown): boolean {
   const kind = faultKindOf(error);
   return kind === 'bad_row' || (kind === 'fatal' && !mayBeOneRow(error));
-}
-
-/** Splits the schedules to fire into groups, so that each request to the store stays small. */
-function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
-  const batches: Firing[][] = [];
-  let capacity = 0;
-  for (const firing of firings) {
-    const size = firing.runs.length + firing.missed.length;
-    if (size > capacity || batches.length === 0) {
-      batches.push([]);
-      capacity = MAX_RUNS;
-    }
-    batches.at(-1)?.push(firing);
-    capacity -= size;
-  }
-  return batches;
 }
 
 /**

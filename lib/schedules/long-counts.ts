@@ -4,10 +4,10 @@
  * other schedules.
  */
 import { setImmediate as nextTick } from 'node:timers/promises';
-import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DueAnswer, DueSchedule } from '../store/schedules/schedule-store.js';
-import { type Clock, within } from '../support/timing/clock.js';
+import { within } from '../support/timing/clock.js';
 import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
+import type { RecurringParts } from './recurring-parts.js';
 
 /**
  * Each check for due schedules waits up to `WAIT_MS` for one schedule's occurrences to be counted, and up to
@@ -23,9 +23,7 @@ const MAX_BACKGROUND_COUNTS = 2;
 /** A warning is logged if counting the occurrences of one schedule takes longer than this. */
 const WARN_AFTER_MS = 5_000;
 
-export interface LongCountsParts {
-  readonly clock: Clock;
-  readonly logger: EngineLogger;
+export interface LongCountsParts extends Pick<RecurringParts, 'clock' | 'logger'> {
   readonly planner: Pick<FiringPlanner, 'count'>;
   /** Stops counting the due runs of all schedules. */
   readonly signal: AbortSignal;

@@ -2,28 +2,22 @@
  * The entry point of `schedules/` for the worker. `WorkerNode` uses it to register, start and stop the recurring
  * schedules of this node.
  */
-import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { NodeRef } from '../store/nodes/membership.js';
-import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import { LEASE_MS } from './due-round.js';
 import type { NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';
 import { PostponedSchedules } from './postponed-schedules.js';
-import { RECURRING_LANE, type RecurringParts } from './recurring-parts.js';
+import { RECURRING_LANE } from './recurring-parts.js';
 import { RecurringRunner } from './recurring-runner.js';
-import { ScheduleAgreement } from './schedule-agreement.js';
+import { ScheduleAgreement, type ScheduleAgreementParts } from './schedule-agreement.js';
 import { requireExpressions } from './schedule-overrides.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts } from './schedule-registration.js';
 import { RuleCache } from './time/recurrence-rule.js';
 
-export interface NodeRecurringParts extends RecurringParts {
-  readonly annotated: readonly AnnotatedSchedule[];
+export interface NodeRecurringParts extends Omit<ScheduleAgreementParts, 'rules'> {
   /** Runs the handler for one occurrence of a schedule with the scope `node`. */
   readonly run: (job: ClaimedJob) => NodeRun;
-  readonly nodes: Pick<NodeRegistry, 'nodes' | 'setNodeState'>;
-  readonly graceMs: number;
-  readonly convergenceMs: number;
 }
 
 /**

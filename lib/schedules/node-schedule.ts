@@ -6,13 +6,12 @@ import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
-import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
-import type { EngineEvents } from '../events/engine-events.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { MOST_WAITING } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
 import { pick } from '../support/collections/pick.js';
+import type { RecurringParts } from './recurring-parts.js';
 
 /**
  * One run of a schedule with the scope `node`. It is like the execution of a job, but nothing is stored in the
@@ -31,9 +30,7 @@ const NO_CLAIM = '0';
 /** A run may hang if it has made this many runs skip, and was due at least this long ago. */
 const STUCK = { skips: 3, ms: 60_000 };
 
-export interface NodeScheduleParts {
-  readonly events: EngineEvents;
-  readonly logger: EngineLogger;
+export interface NodeScheduleParts extends Pick<RecurringParts, 'events' | 'logger'> {
   readonly run: (job: ClaimedJob) => NodeRun;
   /** Called when a run has ended and no queued occurrence is waiting to follow it. */
   readonly onEnded: () => void;

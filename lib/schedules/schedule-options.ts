@@ -15,7 +15,7 @@ import {
 } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import type { Backoff } from '../jobs/backoff.js';
-import { reservedSuffixOf } from '../jobs/define-job.js';
+import { readJobName } from '../jobs/define-job.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
@@ -201,9 +201,7 @@ export function scheduleRefusal(owner: string): InputRefusal {
  * Ratchet reserves for job names.
  */
 export function readScheduleId(input: Input): string {
-  const id = accept.text(SCHEDULE_LIMITS.idLength)(input);
-  const suffix = reservedSuffixOf(id);
-  return suffix ? input.refuse(`cannot end in "${suffix}", because Ratchet reserves that suffix.`) : id;
+  return readJobName(input, SCHEDULE_LIMITS.idLength);
 }
 
 /**

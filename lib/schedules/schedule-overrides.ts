@@ -32,7 +32,7 @@ export function readScheduleOverrides(schedules: OptionSection): ScheduleOverrid
   const read = (schedule: OptionSection): ReadOverride => ({
     expression: schedule.peek('expression'),
     timeZone: schedule.get('timeZone', SCHEDULE_RULES.timeZone),
-    enabled: schedule.get('enabled', accept.flagOr([], 'true or false')),
+    enabled: schedule.get('enabled', accept.flag),
   });
   const entries = schedules.keys().map((id) => [id, schedules.section(id, read)] as const);
   return new Map(entries.filter(([, each]) => Object.values(each).some((value) => value !== undefined)));

@@ -8,7 +8,6 @@ import { isDeepStrictEqual } from 'node:util';
 import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
-import type { FeatureGate } from '../jobs/features.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import {
   type AnnotatedSchedule,
@@ -17,13 +16,13 @@ import {
   type ScheduleSpec,
 } from '../jobs/recurrence.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
 import { beforeSuspension, warnOfRunsLeftOut } from './schedule-suspension.js';
 import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
+import type { RecurringParts } from './recurring-parts.js';
 
 /**
  * The maximum number of attempts to register. An attempt only fails if another node wrote the same schedule meanwhile.
@@ -34,12 +33,11 @@ const PAGE = 500;
 /** The maximum number of schedule ids that a log line lists. */
 const MAX_LISTED_IDS = 10;
 
-export interface ScheduleRegistrationParts {
-  readonly store: ScheduleStore;
+export interface ScheduleRegistrationParts extends Pick<
+  RecurringParts,
+  'store' | 'events' | 'logger' | 'features'
+> {
   readonly rules: RuleCache;
-  readonly events: EngineEvents;
-  readonly logger: EngineLogger;
-  readonly features?: FeatureGate | undefined;
   /** The ids of the schedules that must not be switched off here. See `ScheduleAgreement.yielded`. */
   readonly yielded?: ReadonlySet<string>;
   /** The module option `recurring.convergence`. Without it, a suspended schedule starts afresh. */

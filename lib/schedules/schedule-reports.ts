@@ -3,7 +3,7 @@
  * take place, and marks broken schedules. The schedule runners, `ScheduleControl` and the test kit use this file.
  */
 
-import { cleanText, counted, showValue } from '../errors/wording.js';
+import { cleanText, counted, listFirst, showValue } from '../errors/wording.js';
 import { withTenant } from '../jobs/job-extras.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
@@ -131,10 +131,8 @@ export class OccurrenceCounter {
    */
   flush(): void {
     if (this.#count === 0) return;
-    const ids = [...this.#ids];
-    const shown = ids.slice(0, MAX_LISTED_IDS).map((id) => showValue(id));
-    const more = ids.length > MAX_LISTED_IDS ? `, and ${ids.length - MAX_LISTED_IDS} more` : '';
-    if (!this.log(counted(this.#count, 'occurrence'), shown.join(', ') + more)) return;
+    const ids = [...this.#ids].map((id) => showValue(id));
+    if (!this.log(counted(this.#count, 'occurrence'), listFirst(ids, MAX_LISTED_IDS))) return;
     this.#count = 0;
     this.#ids.clear();
   }

@@ -36,6 +36,7 @@ import type { SharedStore } from './shared-store.js';
 import type { Services } from '../nest/services.js';
 import { declaredScopes } from '../store/rules/keys.js';
 import { EngineLogger } from '../support/logging/engine-logger.js';
+import { iteratePages } from '../client/job-reading.js';
 
 /** The maximum number of running jobs to read when searching for jobs that an earlier process left running. */
 const MAX_RUNNING = 1_000;
@@ -321,14 +322,8 @@ export class JobSource {
   /** Returns the matching jobs from all pages, newest first. */
   async #find(query: JobQuery): Promise<JobView[]> {
     const found: JobView[] = [];
-    for (;;) {
-      const { jobs, more } = await this.store.jobs.find(query, {
-        limit: PAGE_SIZE,
-        before: found.at(-1)?.id,
-      });
-      found.push(...jobs);
-      if (!more) return found;
-    }
+    for await (const page of iteratePages(this.store.jobs, query, PAGE_SIZE)) found.push(...page);
+    return found;
   }
 
   async #bucketOf(lane: string): Promise<OwnedBucket> {

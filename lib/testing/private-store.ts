@@ -51,7 +51,8 @@ export function privateConnection(
   const declare = async () => (declaring ??= limits.declare(declaredLimits(handlers.all())));
   const forget = () => (declaring = undefined);
   handlers.watch({ added: forget, removed: forget });
-  const register = once(() => registerSchedules(schedules, handlers, events));
+  let registering: Promise<void> | undefined;
+  const register = () => (registering ??= registerSchedules(schedules, handlers, events));
   const refuse = (what: string) => () => Promise.reject(new TestingNeedsDatabaseError(what));
   return withMembers<StoreConnection>(store, {
     // Unlike the other methods, `insert` does not first save the handlers' limits to the store. A provider may enqueue
@@ -78,11 +79,6 @@ export function privateConnection(
     tallies: undefined,
     actions: undefined,
   });
-}
-
-function once(work: () => Promise<void>): () => Promise<void> {
-  let done: Promise<void> | undefined;
-  return () => (done ??= work());
 }
 
 /** Wraps a store part so that each of its methods waits for `setUp` before it runs. A test's spy does not change `part`. */

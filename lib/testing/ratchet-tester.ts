@@ -21,6 +21,7 @@ import { type ScheduleFilter, TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 import { getRatchetToken } from '../nest/instances/instance-tokens.js';
 import { RatchetInstances } from '../nest/instances/ratchet-instances.js';
+import { byFrequency } from '../errors/wording.js';
 
 /**
  * While the test clock moves forward, it stops each time a recurring schedule is due, at most this many times per move.
@@ -395,8 +396,8 @@ export class RatchetTester {
   }
 
   #endless(limit: number, ran: readonly RanJob[]): EndlessDrainError {
-    const job = mostFrequent(ran.map(({ name }) => name));
-    const schedule = mostFrequent(ran.flatMap(({ id }) => this.#schedules.scheduleOf(id) ?? []));
+    const [job] = byFrequency(ran.map(({ name }) => name));
+    const [schedule] = byFrequency(ran.flatMap(({ id }) => this.#schedules.scheduleOf(id) ?? []));
     return new EndlessDrainError(limit, job ? `${job.name} (${job.count})` : 'no job', schedule);
   }
 
@@ -470,11 +471,4 @@ function instancesOf(app: AppUnderTest): RatchetInstances | undefined {
 function travelMs(call: string, duration: Duration): number {
   const refusal: InputRefusal = (_, value, allowed) => new InvalidTravelError(call, value, allowed);
   return readInput(duration, call, refusal, accept.duration);
-}
-
-function mostFrequent(names: readonly string[]): { name: string; count: number } | undefined {
-  const counts = new Map<string, number>();
-  for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
-  const [most] = [...counts].sort(([, one], [, other]) => other - one);
-  return most && { name: most[0], count: most[1] };
 }

@@ -24,7 +24,6 @@ import type { RatchetSettings } from '../nest/options.js';
 import {
   CONNECTION,
   factoryProvider,
-  NODE_ID,
   PORT_TOKENS,
   type RatchetExtras,
   readExtras,
@@ -246,7 +245,6 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
         return resolved;
       },
     ),
-    factoryProvider(NODE_ID, [], () => TESTING_NODE),
     factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
     ...[JobStore, LockStore, BucketStore].map(needsDatabase),

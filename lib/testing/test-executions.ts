@@ -222,8 +222,7 @@ export class TestExecutions {
    * @throws TestingNeedsDatabaseError if the handler reaches a transactional step and there is no database.
    */
   async start(job: ClaimedJob, standIn?: RegisteredHandler, gatheredMs = 0): Promise<RanJob> {
-    const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
-      this.parts;
+    const { source, settings, handlers, retryPolicy, transactions } = this.parts;
     const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
     let refusal: TestingNeedsDatabaseError | undefined;
     // Without a database, `begin` returns no transaction. A transactional step takes that to mean that the job's claim
@@ -243,18 +242,12 @@ export class TestExecutions {
       reports.push(this.runExclusive(() => source.report(report)).catch(() => undefined));
     };
     const executor = new Executor({
+      ...this.parts,
       breakers: this.#breakers,
-      schedules: this.parts.schedules,
       // A test must show changed steps at once, instead of leaving a job that is held.
       settings: { ...settings, holdChangedSteps: false },
       handlers: thrown.handlers,
-      clock,
-      children,
       retryPolicy: thrown.retryPolicy,
-      nodeId,
-      route: this.parts.route,
-      logs,
-      events: this.parts.events,
       transactions: transactions ?? noTransactions,
       steps: this.parts.steps?.node,
       outages: source.store.queue.features?.outages,

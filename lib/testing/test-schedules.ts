@@ -18,6 +18,7 @@ import type { Firing, PlannedRun, ScheduleRow, ScheduleStore } from '../store/sc
 import type { Input } from '../support/input/reader.js';
 import { newId } from '../support/randomness.js';
 import type { RatchetTesterParts } from './test-executions.js';
+import { schedulePages } from '../client/schedules/tenant-schedules.js';
 
 /**
  * The option `schedules` of the test kit: `false` for no schedule, a list of ids, or a function that is called with each
@@ -127,12 +128,8 @@ export class TestSchedules {
     const ids = this.parts.handlers.schedules().map(({ spec }) => spec.id);
     const { now, schedules } = await store.byIds(ids);
     const own = schedules.filter(({ origin }) => origin === 'annotation');
-    for (let after: string | undefined; ;) {
-      const page = await store.list({ after, limit: LIMIT, origin: 'api' });
+    for await (const page of schedulePages(store, { origin: 'api' }))
       own.push(...page.filter(({ id }) => !shared || shared.firesFrom(id)));
-      after = page.at(-1)?.id;
-      if (page.length < LIMIT) break;
-    }
     return {
       now,
       schedules: own.filter((row): row is Timed => row.nextAt !== undefined && this.parts.fires(row.id)),

@@ -109,22 +109,7 @@ type Recording = ReturnType<typeof assembleRecording>;
  * have not been discovered before that.
  */
 export function assembleWorker(input: WorkerInput): WorkerParts {
-  return {
-    lateStore: input.lateStore,
-    settings: input.settings,
-    handlers: input.handlers,
-    identity: input.identity,
-    coordinator: input.coordinator,
-    intake: input.intake,
-    logs: input.logs,
-    boot: input.boot,
-    drainsFirst: input.drainsFirst,
-    resources: input.resources,
-    clock: input.clock,
-    events: input.events,
-    debug: input.debug,
-    createNode: (logger) => assembleNode(input, planNode(input, logger)),
-  };
+  return { ...input, createNode: (logger) => assembleNode(input, planNode(input, logger)) };
 }
 
 function planNode({ settings, handlers, clock, events }: WorkerInput, logger: EngineLogger): NodePlan {

@@ -35,6 +35,7 @@ import {
 import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
 import { NodeStopping } from './basics/store-retries.js';
+import { instanceField } from '../jobs/instance-route.js';
 
 /**
  * The state of a {@link RatchetRuntime}. It becomes `draining` as soon as a drain begins, and never returns to an
@@ -186,12 +187,13 @@ export class RatchetRuntime
   snapshot(): RatchetSnapshot {
     const { identity, coordinator, settings, lateStore } = this.#parts;
     const waiting = lateStore?.waiting();
+    const startFault = this.#startFault ?? waiting?.fault;
     const own = {
-      instance: settings.instance,
+      ...instanceField(settings.instance),
       state: this.state,
-      running: this.running,
+      ...(startFault !== undefined && { startFault }),
       worker: settings.worker,
-      startFault: this.#startFault ?? waiting?.fault,
+      running: this.running,
     };
     const snapshot = snapshotOf(identity, coordinator, own, this.#node?.report());
     return waiting ? { ...snapshot, waitingForDatabaseMs: waiting.sinceMs } : snapshot;
@@ -377,10 +379,10 @@ export class RatchetRuntime
     if (this.#state !== 'running') return;
     node.serve();
     const lanes = node.lanes.map(({ lane }) => lane);
+    const who = `Node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''})`;
     if (this.#parts.settings.worker === 'drain') {
       this.#logger.log(
-        `Node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) has started. ` +
-          'It only rescues the jobs of stopped nodes, and runs no jobs itself.',
+        `${who} has started. It only rescues the jobs of stopped nodes, and runs no jobs itself.`,
       );
       return;
     }
@@ -388,10 +390,7 @@ export class RatchetRuntime
       this.#parts.clock.timer(NO_HANDLER_MS, () => this.#warnIfWithoutHandlers(node), true);
       return;
     }
-    this.#logger.log(
-      `Node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) serves the ` +
-        `${lanes.length === 1 ? 'lane' : 'lanes'} ${lanes.join(', ')}.`,
-    );
+    this.#logger.log(`${who} serves the ${lanes.length === 1 ? 'lane' : 'lanes'} ${lanes.join(', ')}.`);
   }
 
   #warnIfWithoutHandlers(node: WorkerNode): void {

@@ -68,7 +68,7 @@ interface Wording {
   readonly effect?: string;
 }
 
-const WORDING: Readonly<Record<Action['kind'], Wording>> = {
+export const WORDING: Readonly<Record<Action['kind'], Wording>> = {
   cancel: { verb: 'cancel', past: 'Canceled', thing: 'job' },
   abandon: {
     verb: 'abandon',
@@ -92,6 +92,14 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     thing: 'job',
     effect: 'This permanently deletes a job with its payload, result, steps, logs and failure jobs.',
   },
+  pause_schedule: {
+    verb: 'pause',
+    past: 'Paused',
+    thing: 'schedule',
+    effect: 'The schedule will create no jobs until it is resumed.',
+  },
+  resume_schedule: { verb: 'resume', past: 'Resumed', thing: 'schedule' },
+  run_schedule: { verb: 'trigger', past: 'Triggered', thing: 'schedule' },
   pause_lane: {
     verb: 'pause',
     past: 'Paused',
@@ -105,27 +113,6 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     thing: 'lane',
     effect: 'Running jobs will finish, and no other job will start until the lane is resumed.',
   },
-  drain_node: {
-    verb: 'drain',
-    past: 'Draining',
-    thing: 'node',
-    effect: 'Running jobs will finish, and the node will claim no new jobs until it is resumed or restarted.',
-  },
-  undrain_node: { verb: 'resume', past: 'Resumed', thing: 'node' },
-  drain_bucket: {
-    verb: 'drain',
-    past: 'Draining',
-    thing: 'bucket',
-    effect: "Running jobs will finish, and the bucket's node will open a new bucket.",
-  },
-  pause_schedule: {
-    verb: 'pause',
-    past: 'Paused',
-    thing: 'schedule',
-    effect: 'The schedule will create no jobs until it is resumed.',
-  },
-  resume_schedule: { verb: 'resume', past: 'Resumed', thing: 'schedule' },
-  run_schedule: { verb: 'trigger', past: 'Triggered', thing: 'schedule' },
   pause_limit: {
     verb: 'pause',
     past: 'Paused',
@@ -161,6 +148,19 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     past: 'Unblocked',
     thing: 'limit',
     effect: 'The waiting jobs will continue, and the failed job will stay in the dead letter.',
+  },
+  drain_node: {
+    verb: 'drain',
+    past: 'Draining',
+    thing: 'node',
+    effect: 'Running jobs will finish, and the node will claim no new jobs until it is resumed or restarted.',
+  },
+  undrain_node: { verb: 'resume', past: 'Resumed', thing: 'node' },
+  drain_bucket: {
+    verb: 'drain',
+    past: 'Draining',
+    thing: 'bucket',
+    effect: "Running jobs will finish, and the bucket's node will open a new bucket.",
   },
   signal: {
     verb: 'send',

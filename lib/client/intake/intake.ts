@@ -316,7 +316,7 @@ export class Intake {
     try {
       return handle === undefined ? undefined : this.transactions.join(handle, job);
     } catch (error) {
-      throw this.#explained(error, 'a call in a transaction');
+      throw this.#explained(error);
     }
   }
 
@@ -325,8 +325,8 @@ export class Intake {
     return given === false ? undefined : (given ?? this.ambientTransaction());
   }
 
-  #explained(error: unknown, what: string): unknown {
-    return this.#spool ? explainNotSpooled(error, what) : error;
+  #explained(error: unknown): unknown {
+    return this.#spool ? explainNotSpooled(error, 'a call in a transaction') : error;
   }
 
   async #commit(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Submitted[]> {
@@ -417,7 +417,7 @@ export class Intake {
       });
     } catch (error) {
       // The store may have sent the insert while joining, so `inTurn` itself can fail with the insert's error.
-      throw this.#explained(enqueueError(error, []), 'a call in a transaction');
+      throw this.#explained(enqueueError(error, []));
     }
   }
 

@@ -52,8 +52,6 @@ export class PortReasonStore extends ReasonStore {
         firstDueAt: own?.firstDueAt,
         expiresInMs: own?.expiresInMs,
         tenant: tenantOf(job.metadata),
-      }),
-      ...defined({
         isUndone: own?.isUndone,
         owesUndo: own?.owesUndo,
         steps: earlySignal && { records: [], earlySignal },

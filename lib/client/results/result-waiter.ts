@@ -57,6 +57,7 @@ import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-wat
 import { type KnownJob, LaneWaits } from './lane-waits.js';
 import { STALL_CHECK_MS, type StalledWaits } from './stalled-waits.js';
 import { WatchedBatches } from './watched-batches.js';
+import { onJobEnd } from '../../cluster/awaited-ends.js';
 
 export interface ResultWaiterParts {
   readonly store: Pick<JobRecords, 'get' | 'ended' | 'watched' | 'progressOfBatches'>;
@@ -362,14 +363,7 @@ export class ResultWaiter {
   #listen(): void {
     if (this.#unsubscribes.length > 0) return;
     const { events, messages } = this.#parts;
-    this.#unsubscribes = [
-      events.on('settled', ({ jobId, outcome }) => {
-        if (outcome === 'succeeded' || outcome === 'failed') this.#pollSoon(jobId);
-      }),
-      events.on('job_failed_in_rescue', ({ jobId }) => this.#pollSoon(jobId)),
-      events.on('job_canceled', ({ jobId }) => this.#pollSoon(jobId)),
-      events.on('execution_aborted', ({ jobId }) => this.#pollSoon(jobId)),
-    ];
+    this.#unsubscribes = onJobEnd(events, (jobId) => this.#pollSoon(jobId));
     this.#stopListeningToSignals ??= messages.onSignal((signal) => {
       // A cancel message also means that the job has ended. A running job is canceled at once, even if its handler
       // keeps running.

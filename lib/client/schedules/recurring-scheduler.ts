@@ -22,7 +22,7 @@ import { parsed } from '../../store/rules/claims.js';
 import { CANNOT_JOIN, type ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { accept } from '../../support/input/reader.js';
 import type { Intake } from '../intake/intake.js';
-import { handleTo } from '../job-handle.js';
+import { AwaitableHandle } from '../job-handle.js';
 import type { Results } from '../results/result-waiter.js';
 import { transactionRule } from '../transaction-option.js';
 import {
@@ -219,7 +219,7 @@ export class RecurringScheduler {
     return {
       outcome: 'enqueued',
       scheduledFor: at,
-      job: handleTo(results, { id: jobId, created: true }, { name, lane }, end),
+      job: new AwaitableHandle(results, { id: jobId, created: true }, { name, lane }, end),
     };
   }
 

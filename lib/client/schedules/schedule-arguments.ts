@@ -3,15 +3,15 @@ import { showValue } from '../../errors/wording.js';
 import { IF_BUSY } from '../../store/rules/occurrences.js';
 import {
   accept,
+  fieldsOf,
   type Input,
-  isPlainObject,
   type ReadFields,
   readInput,
   type RulesFor,
 } from '../../support/input/reader.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
-import { readTenant, type TenantId } from '../../jobs/tenants.js';
+import { readTenant, refuseUnsetTenant, type TenantId } from '../../jobs/tenants.js';
 import type { GivenDates } from '../../schedules/schedule-dates.js';
 import {
   readScheduleId,
@@ -194,11 +194,6 @@ export function readOptions<Rules extends RulesFor<Rules>>(
   });
 }
 
-/** With `tenant: undefined`, a list would show the schedules of all tenants, and a new schedule would have none. */
-function refuseUnsetTenant(input: Input): void {
-  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
-}
-
 /**
  * Validates a schedule id, business key or tag that was passed to a call.
  *
@@ -231,6 +226,6 @@ function sourceOf(input: Input, expression: unknown, every: unknown): RuleSource
 }
 
 function isDefinition(value: unknown): value is JobDefinition {
-  const { name, version, lane } = isPlainObject(value) ? value : {};
+  const { name, version, lane } = fieldsOf(value);
   return typeof name === 'string' && typeof version === 'number' && typeof lane === 'string';
 }

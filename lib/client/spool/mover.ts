@@ -54,7 +54,7 @@ export function moverHandler(
     const restoring = restore(propertyOf(payload, 'entry'), context.jobId);
     try {
       if (await within(realTime, MAX_RESTORE_MS, restoring)) return await restoring;
-      overdue ??= holdFor(restoring).then(() => (overdue = undefined));
+      overdue ??= within(realTime, MAX_HOLD_MS, restoring, true).then(() => (overdue = undefined));
     } catch (error) {
       const { code, message } = describeError(error);
       if (PERMANENT_ERROR_CODES.includes(code)) throw new UnrecoverableError(message, { cause: error });
@@ -70,16 +70,4 @@ export function moverHandler(
 function tryLater(context: JobContext): void {
   context.signal.throwIfAborted();
   context.snooze(SNOOZE_MS);
-}
-
-/** Resolves when the restore has settled, or after `MAX_HOLD_MS`. The timer does not keep the process alive. */
-function holdFor(restoring: Promise<void>): Promise<void> {
-  return new Promise((resolve) => {
-    const cancel = realTime.timer(MAX_HOLD_MS, resolve, true);
-    const end = (): void => {
-      cancel();
-      resolve();
-    };
-    restoring.then(end, end);
-  });
 }

@@ -7,15 +7,15 @@ import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
 import { permitsOf } from '../../jobs/permits.js';
 import { rankOf } from '../../jobs/priority.js';
-import type { FoundJobs, JobView } from '../../store/jobs/job-control.js';
+import type { JobView } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
-import { defined } from '../../support/collections/defined.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import { InsertBatcher } from '../intake/insert-batcher.js';
 import type { Intake } from '../intake/intake.js';
 import { measureOrigin, type ProcessOrigin, THIS_PROCESS } from './process-origin.js';
+import { iteratePages } from '../job-reading.js';
 
 export interface SpareParts {
   readonly definition: JobDefinition;
@@ -73,13 +73,10 @@ export class SpareEntries {
     const { jobs, definition } = await this.parts;
     const query = { names: [definition.name], statuses: [...LIVE_STATUSES, 'failed'] } as const;
     for (const tag of entryTagsOf(id)) {
-      let page: FoundJobs | undefined;
-      do {
-        const before = page?.jobs.at(-1)?.id;
-        page = await jobs.find({ ...query, tags: [tag] }, defined({ before, limit: 10 }));
-        const found = page.jobs.find((job) => holdsJob(job, id));
+      for await (const page of iteratePages(jobs, { ...query, tags: [tag] }, 10)) {
+        const found = page.find((job) => holdsJob(job, id));
         if (found) return found;
-      } while (page.more);
+      }
     }
     return undefined;
   }

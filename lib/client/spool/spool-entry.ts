@@ -9,7 +9,7 @@ import type { EntryCipher, EntryKey } from '../../encryption/entry-cipher.js';
 import { EntryTooNewError, InvalidEntryError } from '../../errors/spool-error.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { SpooledJob } from '../../store/jobs/spooled-job.js';
-import { isPlainObject } from '../../support/input/reader.js';
+import { fieldsOf, isPlainObject } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { ProcessOrigin } from './process-origin.js';
@@ -59,12 +59,7 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
   if (typeof entry !== 'string' && !types.isUint8Array(entry))
     throw invalid(`It must be a string or bytes, but its type is ${entry === null ? 'null' : typeof entry}.`);
   const outer = parse(typeof entry === 'string' ? entry : Buffer.from(entry).toString());
-  const {
-    ratchetSpool: format,
-    key,
-    checksum,
-    body,
-  } = isPlainObject(outer) ? outer : ({} as Record<string, unknown>);
+  const { ratchetSpool: format, key, checksum, body } = fieldsOf(outer);
   if (typeof format === 'number' && format > PACKED_FORMAT) {
     const problem = `The entry has the format ${format}, but this release reads only formats up to ${PACKED_FORMAT}.`;
     throw new EntryTooNewError(`SPOOL_ENTRY_TOO_NEW: ${problem} Keep the entry, and upgrade nestjs-ratchet.`);
@@ -75,9 +70,7 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
   const text = key ? await cipher.decrypt(key, body) : body;
   if (text === undefined) throw invalid('It cannot be decrypted, because it was changed.');
   const content = parse(format === PACKED_FORMAT ? unpack(text) : text);
-  const { instance, jobs, origin, isInDoubt, previousId } = isPlainObject(content)
-    ? content
-    : ({} as Record<string, unknown>);
+  const { instance, jobs, origin, isInDoubt, previousId } = fieldsOf(content);
   if (
     !Array.isArray(jobs) ||
     jobs.length === 0 ||

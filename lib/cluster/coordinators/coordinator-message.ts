@@ -16,6 +16,7 @@ import type {
 } from '../../store/nodes/cluster-coordinator.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 import { MAX_TICKET } from '../cluster-messages.js';
+import { fieldsOf } from '../../support/input/reader.js';
 
 /** A message that one process sends to the other processes. */
 export type CoordinatorMessage = ({ readonly kind: 'wakeup' } & Wakeup) | Notice;
@@ -98,10 +99,6 @@ export function readMessage(value: unknown): CoordinatorMessage | undefined {
   if (kind === 'hungry') return isText(lane, JOB_LIMITS.laneLength) ? { kind, source, lane } : undefined;
   if (!isSignalKind(kind) || !isText(jobId, ID_LENGTH)) return undefined;
   return { kind, source, jobId, ...(isText(claimSeq, ID_LENGTH) ? { claimSeq } : {}) };
-}
-
-function fieldsOf(value: unknown): Record<string, unknown> {
-  return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {};
 }
 
 function isSignalKind(kind: unknown): kind is JobSignal['kind'] {

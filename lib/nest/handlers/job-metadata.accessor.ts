@@ -70,11 +70,9 @@ export class JobMetadataAccessor {
 }
 
 function jobMark(location: MethodLocation): JobMark | undefined {
-  const onFunction = markOnFunction<JobMark>(JOB_MARK, location);
-  if (onFunction) return onFunction;
-  const onPrototype = markOnPrototype<JobMark>(JOB_MARK, location);
-  if (onPrototype) throw new HandlerHiddenError(onPrototype.owner, location.found, decoratorOf(onPrototype));
-  return undefined;
+  const { onFunction, onPrototype } = marksAt<JobMark>(JOB_MARK, location);
+  if (onFunction || !onPrototype) return onFunction;
+  throw new HandlerHiddenError(onPrototype.owner, location.found, decoratorOf(onPrototype));
 }
 
 /**
@@ -83,8 +81,7 @@ function jobMark(location: MethodLocation): JobMark | undefined {
  * separately.
  */
 function recurringMark(location: MethodLocation): RecurringMark | undefined {
-  const onFunction = markOnFunction<RecurringMark>(RECURRING_MARK, location);
-  const onPrototype = markOnPrototype<RecurringMark>(RECURRING_MARK, location);
+  const { onFunction, onPrototype } = marksAt<RecurringMark>(RECURRING_MARK, location);
   const hidden = onPrototype?.declarations.find(
     (declaration) => !onFunction?.declarations.includes(declaration),
   );
@@ -94,14 +91,10 @@ function recurringMark(location: MethodLocation): RecurringMark | undefined {
   return onFunction;
 }
 
-function markOnFunction<Mark>(mark: symbol, { method }: MethodLocation): Mark | undefined {
-  return typeof method === 'function'
-    ? (Reflect.getOwnMetadata(mark, method) as Mark | undefined)
-    : undefined;
-}
-
-function markOnPrototype<Mark>(mark: symbol, { prototype, key }: MethodLocation): Mark | undefined {
-  return Reflect.getMetadata(mark, prototype, key) as Mark | undefined;
+function marksAt<Mark>(mark: symbol, { method, prototype, key }: MethodLocation) {
+  const own: unknown = typeof method === 'function' ? Reflect.getOwnMetadata(mark, method) : undefined;
+  const onPrototype = Reflect.getMetadata(mark, prototype, key) as Mark | undefined;
+  return { onFunction: own as Mark | undefined, onPrototype };
 }
 
 /** Returns the class name of a prototype, for messages. */

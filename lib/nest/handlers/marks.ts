@@ -147,13 +147,8 @@ export function decoratedMethod(
   const className = isStatic ? target.name : target.constructor.name;
   const owner = `${className}.${String(key)}`;
   const method: unknown = descriptor?.value;
-  if (isStatic)
-    throw new JobDecoratorMisplacedError(
-      owner,
-      decorator,
-      'cannot be used on a static method. Move it to an instance method.',
-    );
-  if (typeof method !== 'function')
-    throw new JobDecoratorMisplacedError(owner, decorator, 'can only be used on a method.');
+  const misplaced = (problem: string) => new JobDecoratorMisplacedError(owner, decorator, problem);
+  if (isStatic) throw misplaced('cannot be used on a static method. Move it to an instance method.');
+  if (typeof method !== 'function') throw misplaced('can only be used on a method.');
   return { owner, method };
 }

@@ -2,9 +2,7 @@
  * Implements `RatchetHandlers`, through which an app registers functions as handlers. This file only validates the
  * arguments. A function is then built and registered by the same code as a decorated method.
  */
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import type { JobFailedError } from '../../errors/result-errors.js';
-import { wrongValue } from '../../errors/wording.js';
 import type { ChunkContext, ChunkItem, ChunkOptions, ChunkResults } from '../../jobs/chunks.js';
 import { makeDefinition, reservedSuffixOf } from '../../jobs/define-job.js';
 import { instanceField, type InstanceRoute } from '../../jobs/instance-route.js';
@@ -24,6 +22,7 @@ import { isPlainObject } from '../../support/input/reader.js';
 import type { DiscoveredHandlers, HandlerSpec } from './invoker.js';
 import { readJob } from './job-options.js';
 import { isDefinition } from './marks.js';
+import { argumentRefusal } from '../../support/input/option-section.js';
 
 /** A handler that was registered with {@link RatchetHandlers}. */
 export interface HandlerRegistration<Definition = JobDefinition> {
@@ -195,8 +194,8 @@ export class RatchetHandlers {
   async #add(call: string, spec: HandlerSpec, run: unknown): Promise<HandlerRegistration> {
     const name = this.#nameOf(call, spec.failureOf ?? spec.definition);
     if (reservedSuffixOf(name))
-      refuse(call, 'job', name, 'a job of the app, and not one that Ratchet defines');
-    if (typeof run !== 'function') refuse(call, 'handler', run, 'a function');
+      throw argumentRefusal(call)('job', name, 'a job of the app, and not one that Ratchet defines');
+    if (typeof run !== 'function') throw argumentRefusal(call)('handler', run, 'a function');
     const handler = await this.#registry.addFunction(`${call}(${JSON.stringify(name)})`, spec, run);
     return { definition: handler.definition, unregister: () => this.#registry.remove(handler) };
   }
@@ -204,7 +203,8 @@ export class RatchetHandlers {
   /** Returns the name of the job. Throws unless `job` is a name, or a definition that belongs to this instance. */
   #nameOf(call: string, job: unknown): string {
     if (typeof job === 'string') return job;
-    if (!isDefinition(job)) refuse(call, 'job', job, 'a definition from defineJob, or a job name');
+    if (!isDefinition(job))
+      throw argumentRefusal(call)('job', job, 'a definition from defineJob, or a job name');
     this.#route.requireOwnJob(job);
     return job.name;
   }
@@ -212,7 +212,3 @@ export class RatchetHandlers {
 
 /** The payload that a function in {@link RatchetHandlers} receives: that of the definition, or `Payload` for a name. */
 export type HandledPayload<Job, Payload> = Job extends JobDefinition ? PayloadOf<Job> : Payload;
-
-function refuse(call: string, option: string, value: unknown, allowed: string): never {
-  throw new InvalidOptionError([{ option, problem: wrongValue(value, allowed) }], undefined, call);
-}

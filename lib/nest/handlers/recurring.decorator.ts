@@ -337,14 +337,9 @@ function refuseOwnLimit(input: Input, key: string): void {
  * method.
  */
 function appendMark(mark: RecurringMark, holder: object, key?: string | symbol): void {
-  const earlier = (
-    key === undefined
-      ? Reflect.getOwnMetadata(RECURRING_MARK, holder)
-      : Reflect.getOwnMetadata(RECURRING_MARK, holder, key)
-  ) as RecurringMark | undefined;
+  const earlier = Reflect.getOwnMetadata(RECURRING_MARK, holder, key as string) as RecurringMark | undefined;
   const all = { ...mark, declarations: [...(earlier?.declarations ?? []), ...mark.declarations] };
-  if (key === undefined) Reflect.defineMetadata(RECURRING_MARK, all, holder);
-  else Reflect.defineMetadata(RECURRING_MARK, all, holder, key);
+  Reflect.defineMetadata(RECURRING_MARK, all, holder, key as string);
 }
 
 declare const output: unique symbol;

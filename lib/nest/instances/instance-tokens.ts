@@ -12,11 +12,10 @@ import {
   type Type,
 } from '@nestjs/common';
 import { JobScheduler } from '../../client/job-scheduler.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { wrongValue } from '../../errors/wording.js';
 import { DEFAULT_INSTANCE, readInstanceName } from '../../jobs/instance-route.js';
 import { readInput } from '../../support/input/reader.js';
 import { withInstanceLoggers } from '../../support/logging/line-logger.js';
+import { argumentRefusal } from '../../support/input/option-section.js';
 
 /**
  * Returns the injection token of a provider of one instance, for `inject`, `app.get` and `overrideProvider`.
@@ -30,9 +29,7 @@ import { withInstanceLoggers } from '../../support/logging/line-logger.js';
  */
 export function getRatchetToken(token: InjectionToken, name?: string): InjectionToken {
   if (name === undefined || name === DEFAULT_INSTANCE) return token;
-  const refusal = (option: string, value: unknown, allowed: string) =>
-    new InvalidOptionError([{ option, problem: wrongValue(value, allowed) }]);
-  return `${labelOf(token)}(${readInput(name, 'name', refusal, readInstanceName)})`;
+  return `${labelOf(token)}(${readInput(name, 'name', argumentRefusal(), readInstanceName)})`;
 }
 
 /**

@@ -1,8 +1,7 @@
 /** Implements `RatchetInstances`, through which an app reaches its instances by name, by group or by key. */
 import { JobScheduler } from '../../client/job-scheduler.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { UnknownInstanceError } from '../../errors/instance-error.js';
-import { showValue, wrongValue } from '../../errors/wording.js';
+import { showValue } from '../../errors/wording.js';
 import type { RatchetEventName } from '../../events/ratchet-event-map.js';
 import { type RatchetEventListener, RatchetEvents } from '../../events/ratchet-events.js';
 import { DEFAULT_INSTANCE, knownNames } from '../../jobs/instance-route.js';
@@ -10,6 +9,7 @@ import { hasMethods } from '../../support/input/shapes.js';
 import { type DrainOptions, RatchetRuntime } from '../../worker/runtime.js';
 import type { InstanceDirectory, InstanceEntry } from './instance-directory.js';
 import { pickByKey } from './rendezvous.js';
+import { argumentRefusal } from '../../support/input/option-section.js';
 
 /** One instance of Ratchet, which one call of `RatchetModule.forRoot` created. Get it from {@link RatchetInstances}. */
 export interface RatchetInstance {
@@ -78,8 +78,8 @@ export class RatchetInstances {
     const id = hasMethods(key, 'toHexString') ? (key as { toHexString(): unknown }).toHexString() : key;
     if (typeof id === 'string' ? id !== '' : typeof id === 'bigint' || Number.isSafeInteger(id))
       return pickByKey(members, String(id));
-    const problem = wrongValue(key, 'a non-empty string, a safe integer, a bigint or an ObjectId');
-    throw new InvalidOptionError([{ option: 'key', problem }], undefined, 'RatchetInstances.pick');
+    const allowed = 'a non-empty string, a safe integer, a bigint or an ObjectId';
+    throw argumentRefusal('RatchetInstances.pick')('key', key, allowed);
   }
 
   /**

@@ -226,36 +226,26 @@ const ALLOWED =
  * @throws InvalidRecurrenceError if the source is neither a string nor an interval, or if the interval is out of range.
  */
 function readEvery(source: unknown, owner: string): number | undefined {
+  const refusal = (problem: string) => new InvalidRecurrenceError(owner, source, problem);
   if (typeof source === 'string') {
     const text = /^@every(?:\s+(.*))?$/is.exec(source.trim());
-    return text ? checkInterval(text[1], source, owner) : undefined;
+    return text ? checkInterval(text[1], refusal) : undefined;
   }
-  if (typeof source !== 'object' || source === null || !Object.hasOwn(source, 'every')) {
-    throw new InvalidRecurrenceError(
-      owner,
-      source,
-      'is not a valid schedule. Use a cron expression, or an interval such as { every: "15s" }.',
-    );
-  }
+  if (typeof source !== 'object' || source === null || !Object.hasOwn(source, 'every'))
+    throw refusal('is not a valid schedule. Use a cron expression, or an interval such as { every: "15s" }.');
   const unknownKey = Object.keys(source).find((key) => key !== 'every');
-  if (unknownKey !== undefined) {
-    throw new InvalidRecurrenceError(
-      owner,
-      source,
+  if (unknownKey !== undefined)
+    throw refusal(
       `has the unknown key ${JSON.stringify(unknownKey)}. An interval has only the key "every", as in { every: "15s" }.`,
     );
-  }
-  return checkInterval((source as { every?: unknown }).every, source, owner);
+  return checkInterval((source as { every?: unknown }).every, refusal);
 }
 
-function checkInterval(every: unknown, source: unknown, owner: string): number {
+function checkInterval(every: unknown, refusal: (problem: string) => Error): number {
   const ms = durationMs(every);
-  if (ms === undefined)
-    throw new InvalidRecurrenceError(owner, source, `is not a valid interval. ${ALLOWED}`);
-  if (ms < MIN_EVERY_MS) {
-    throw new InvalidRecurrenceError(owner, source, `is too short. ${ALLOWED}`);
-  }
-  if (ms > MAX_EVERY_MS) throw new InvalidRecurrenceError(owner, source, `is too long. ${ALLOWED}`);
+  if (ms === undefined) throw refusal(`is not a valid interval. ${ALLOWED}`);
+  if (ms < MIN_EVERY_MS) throw refusal(`is too short. ${ALLOWED}`);
+  if (ms > MAX_EVERY_MS) throw refusal(`is too long. ${ALLOWED}`);
   return ms;
 }
 

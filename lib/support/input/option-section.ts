@@ -4,7 +4,16 @@
  */
 import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
 import { escapeControls, listOf, nearest, wrongValue } from '../../errors/wording.js';
-import { accept, Input, type InputRefusal, type InputRule, isPlainObject, readInput } from './reader.js';
+import {
+  accept,
+  choices,
+  fieldsOf,
+  Input,
+  type InputRefusal,
+  type InputRule,
+  isPlainObject,
+  readInput,
+} from './reader.js';
 import { type Duration, DURATION_FORMS, durationMs } from './values.js';
 
 /** Creates the error for a single invalid option of `RatchetModule`. */
@@ -17,6 +26,12 @@ export const optionRefusal: InputRefusal = (option, value, allowed) =>
  */
 export function readOption<T>(value: unknown, option: string, rule: InputRule<T>): T {
   return readInput(value, option, optionRefusal, (input) => rule(input.acceptingStrings()));
+}
+
+/** Creates the error for an invalid argument of `call`, which defaults to `RatchetModule`. */
+export function argumentRefusal(call?: string): InputRefusal {
+  return (option, value, allowed) =>
+    new InvalidOptionError([{ option, problem: wrongValue(value, allowed) }], undefined, call);
 }
 
 function problemWith(value: unknown, allowed: string): string {
@@ -64,7 +79,7 @@ export class OptionSection {
     const problems: OptionProblem[] = isPlainObject(given)
       ? []
       : [{ option: 'options', problem: 'must be an object.' }];
-    const options = new OptionSection(isPlainObject(given) ? given : {}, problems, '');
+    const options = new OptionSection(fieldsOf(given), problems, '');
     const result = read(options);
     options.refuseUnasked();
     if (problems.length > 0) throw new InvalidOptionError(problems, undefined, owner);
@@ -93,7 +108,7 @@ export class OptionSection {
   }
 
   flag(key: string, fallback: boolean): boolean {
-    return this.get(key, accept.flagOr([], 'true or false')) ?? fallback;
+    return this.get(key, accept.flag) ?? fallback;
   }
 
   whole<F extends number | undefined>(key: string, fallback: F, min: number, max: number): number | F {
@@ -101,18 +116,7 @@ export class OptionSection {
   }
 
   oneOf<T extends string>(key: string, values: readonly T[], fallback: T): T {
-    return (
-      this.get(
-        key,
-        accept.oneOf(
-          values,
-          listOf(
-            values.map((value) => `'${value}'`),
-            'or',
-          ),
-        ),
-      ) ?? fallback
-    );
+    return this.get(key, accept.oneOf(values, choices(values))) ?? fallback;
   }
 
   text(key: string, fits: (value: string) => boolean, allowed: string): string | undefined {

@@ -188,6 +188,7 @@ export const accept = {
   positiveDuration: (input: Input): number => accept.duration(input) || input.refuse('longer than 0 ms'),
   date: dateUntil(MAX_TIME_MS, 'a valid Date between the years 1970 and 9999'),
   when,
+  callable,
   flagOr,
   text,
   textWithoutPrefix,
@@ -201,6 +202,10 @@ export const accept = {
 
 function when<T>(fits: (value: unknown) => value is T, allowed: string): InputRule<T> {
   return (input) => (fits(input.value) ? input.value : input.refuse(allowed));
+}
+
+function callable<T>(allowed: string): InputRule<T> {
+  return when((value): value is T => typeof value === 'function', allowed);
 }
 
 /** Accepts a boolean or one of `words`. */
@@ -241,7 +246,7 @@ function oneOf<const T extends string | boolean>(values: readonly T[], allowed?:
   };
 }
 
-function choices(values: readonly (string | boolean)[]): string {
+export function choices(values: readonly (string | boolean)[]): string {
   const shown = values.map((value) => (typeof value === 'string' ? `'${value}'` : String(value)));
   return listOf(shown, 'or');
 }
@@ -287,6 +292,11 @@ function nullOr<T>(rule: InputRule<T>): InputRule<T | null> {
 
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+/** Returns the value if it is an object, and otherwise an object without fields. */
+export function fieldsOf(value: unknown): Record<string, unknown> {
+  return isPlainObject(value) ? value : {};
 }
 
 /**

@@ -10,6 +10,7 @@ import { nearest } from '../../errors/wording.js';
  * Bangladesh, and IST as India.
  */
 const THREE_LETTER_ZONES = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '));
+const EXAMPLE = 'Use a name such as "Europe/Lisbon".';
 const known = new Set<string>();
 
 /**
@@ -19,43 +20,24 @@ const known = new Set<string>();
  * @throws InvalidTimeZoneError if the value is an unknown zone, an offset or an abbreviation.
  */
 export function zoneName(value: unknown, owner: string): string {
-  if (typeof value !== 'string') {
-    throw new InvalidTimeZoneError(
-      owner,
-      value,
-      'is not an IANA time zone. Use a name such as "Europe/Lisbon".',
-    );
-  }
+  const refusal = (problem: string) => new InvalidTimeZoneError(owner, value, problem);
+  if (typeof value !== 'string') throw refusal(`is not an IANA time zone. ${EXAMPLE}`);
   if (known.has(value)) return value;
-  if (value.trim() === '') {
-    throw new InvalidTimeZoneError(
-      owner,
-      value,
-      'is empty. Use an IANA time zone such as "Europe/Lisbon", or leave the option out.',
-    );
-  }
-  if (value === 'Etc/Unknown') {
-    throw new InvalidTimeZoneError(
-      owner,
-      value,
+  if (value.trim() === '')
+    throw refusal('is empty. Use an IANA time zone such as "Europe/Lisbon", or leave the option out.');
+  if (value === 'Etc/Unknown')
+    throw refusal(
       'is not a real time zone. Node.js reports this name when the environment variable TZ is empty. ' +
         'Set TZ, or use a name such as "UTC".',
     );
-  }
-  if (/^(UTC|GMT)?[+-]\d/i.test(value) && !/^GMT[+-]0$/i.test(value)) throw offsetRefused(owner, value);
-  if (
-    (/^[a-z]{3}$/i.test(value) && !THREE_LETTER_ZONES.has(value.toUpperCase())) ||
-    /^SystemV\//i.test(value)
-  ) {
-    throw new InvalidTimeZoneError(
-      owner,
-      value,
+  if (/^(UTC|GMT)?[+-]\d/i.test(value) && !/^GMT[+-]0$/i.test(value)) throw refusal(offsetProblem(value));
+  const isAbbreviation = /^[a-z]{3}$/i.test(value) && !THREE_LETTER_ZONES.has(value.toUpperCase());
+  if (isAbbreviation || /^SystemV\//i.test(value))
+    throw refusal(
       'is an abbreviation, which can mean several time zones. Use an IANA time zone such as "America/Los_Angeles".',
     );
-  }
   const name = resolved(value);
-  if (name === undefined)
-    throw new InvalidTimeZoneError(owner, value, `is not an IANA time zone. ${hint(value)}`);
+  if (name === undefined) throw refusal(`is not an IANA time zone. ${hint(value)}`);
   known.add(name);
   return name;
 }
@@ -69,24 +51,22 @@ function resolved(value: string): string | undefined {
   }
 }
 
-function offsetRefused(owner: string, value: string): InvalidTimeZoneError {
+function offsetProblem(value: string): string {
   const hours = /^(?:UTC|GMT)?([+-])0?(\d{1,2})(?::?00)?$/i.exec(value);
   // The `Etc/GMT` names have inverted signs: Etc/GMT-2 is two hours ahead of UTC.
   const fixed = hours && `Etc/GMT${hours[1] === '+' ? '-' : '+'}${hours[2] ?? ''}`;
   const exists = fixed ? resolved(fixed) !== undefined : false;
-  return new InvalidTimeZoneError(
-    owner,
-    value,
+  return (
     'is an offset, which does not follow daylight saving time. Use an IANA time zone such as "Europe/Lisbon"' +
-      (exists ? `, or use ${JSON.stringify(fixed)} if you want this fixed offset.` : '.'),
+    (exists ? `, or use ${JSON.stringify(fixed)} if you want this fixed offset.` : '.')
   );
 }
 
 function hint(value: string): string {
   // No zone name has more than 50 characters, and comparing a long string with every name could take seconds.
-  if (value.length > 50) return 'Use a name such as "Europe/Lisbon".';
+  if (value.length > 50) return EXAMPLE;
   const word = value.trim().replaceAll(' ', '_').toLowerCase();
   const names = Intl.supportedValuesOf('timeZone');
   const near = names.find((name) => name.toLowerCase().endsWith(`/${word}`)) ?? nearest(word, names);
-  return near ? `Did you mean ${JSON.stringify(near)}?` : 'Use a name such as "Europe/Lisbon".';
+  return near ? `Did you mean ${JSON.stringify(near)}?` : EXAMPLE;
 }

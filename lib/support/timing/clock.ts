@@ -128,11 +128,16 @@ export class Alarm {
 
 /**
  * Waits at most `ms` for `work`. Resolves to true if `work` resolved or rejected in time, and to false otherwise. A
- * timeout does not stop the work.
+ * timeout does not stop the work. With `background`, the timer does not keep the process alive.
  */
-export function within(clock: Clock, ms: number, work: Promise<unknown>): Promise<boolean> {
+export function within(
+  clock: Clock,
+  ms: number,
+  work: Promise<unknown>,
+  background = false,
+): Promise<boolean> {
   return new Promise((resolve) => {
-    const cancel = clock.timer(ms, () => resolve(false));
+    const cancel = clock.timer(ms, () => resolve(false), background);
     const done = (): void => {
       cancel();
       resolve(true);

@@ -5,12 +5,10 @@
 import { setMaxListeners } from 'node:events';
 import type { LoggerService } from '@nestjs/common';
 import { JobMaker, transactionOf } from '../../client/job-maker.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
 import { WrongInstanceError } from '../../errors/instance-error.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
-import { wrongValue } from '../../errors/wording.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
@@ -29,7 +27,6 @@ import { DEFAULTS } from '../../settings/defaults.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import {
   accept,
-  type InputRefusal,
   type InputRule,
   isPlainObject,
   readInput,
@@ -54,6 +51,7 @@ import type {
 } from './context-types.js';
 import { type CallLists, DirectSteps } from './direct-steps.js';
 import { pick } from '../../support/collections/pick.js';
+import { argumentRefusal } from '../../support/input/option-section.js';
 
 /**
  * Creates a context for calling a handler directly in a unit test. Steps run once, sleeps return immediately, and
@@ -108,9 +106,7 @@ export function createChunk<Payload>(
 ): TestChunk<Payload> {
   readArgument('createChunk', 'definition', definition, accept.when(isDefinition, 'a job definition'));
   readArgument('createChunk', 'payloads', payloads, accept.when(Array.isArray, 'an array'));
-  const shared = readArgument('createChunk', 'options', options, (input) =>
-    input.orEmpty().fields(OPTION_RULES),
-  );
+  const shared = readOptions('createChunk', options);
   const chunk = new DirectContext(definition, shared);
   const items = payloads.map((payload) => {
     const errors: unknown[] = [];
@@ -182,9 +178,7 @@ function readOptions(call: string, options: unknown): TestContextOptions {
 }
 
 function readArgument<T>(call: string, name: string, given: unknown, rule: InputRule<T>): T {
-  const refusal: InputRefusal = (option, value, allowed) =>
-    new InvalidOptionError([{ option, problem: wrongValue(value, allowed) }], undefined, call);
-  return readInput(given, name, refusal, rule);
+  return readInput(given, name, argumentRefusal(call), rule);
 }
 
 const LOG_LEVELS: readonly JobLogLevel[] = ['verbose', 'debug', 'log', 'warn', 'error', 'fatal'];

@@ -69,11 +69,12 @@ import { bareKey } from '../../jobs/job-rules.js';
 export type HoldLimit = (name: string, key: string, forMs: number) => Promise<void>;
 
 /** The dependencies that all contexts of a node share. */
-interface ContextParts {
+export interface ContextParts {
   readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
   readonly route: InstanceRoute | undefined;
+  /** Implements `ctx.limit().hold()`. */
   readonly holdLimit: HoldLimit;
   readonly transactions: { readonly context: TransactionContext | undefined };
 }

@@ -1,35 +1,28 @@
 /** Declares what `Executor` needs from the node or the test kit, and how an execution reports back to them. */
 import type { EngineEvents } from '../../events/engine-events.js';
-import type { ChildIntake, HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
-import type { Clock } from '../../support/timing/clock.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { NodeSteps } from '../steps/node-steps.js';
 import type { Breakers } from '../limits/breakers.js';
-import type { HoldLimit } from './context.js';
+import type { ContextParts } from './context.js';
 import type { TransactionSource } from './handler-transactions.js';
 import type { LogKeeper } from './log-keeper.js';
 import type { OutcomeParts } from './outcome.js';
-import type { InstanceRoute } from '../../jobs/instance-route.js';
 import type { HeldWorkflows } from './held-workflows.js';
 import type { HungHandlerWatch } from './hung-handler-watch.js';
 
-export interface ExecutorParts extends Omit<OutcomeParts, 'lostClaims' | 'heldWorkflows'> {
+export interface ExecutorParts
+  extends Omit<OutcomeParts, 'lostClaims' | 'heldWorkflows'>, Omit<ContextParts, 'transactions'> {
   readonly handlers: Pick<HandlerRegistry, 'find'>;
-  readonly clock: Clock;
-  readonly children: ChildIntake;
-  readonly nodeId: string;
-  readonly route: InstanceRoute | undefined;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
   /** Undefined if the store does not support steps. */
   readonly steps: NodeSteps | undefined;
   /** Absent if the store does not support schedules. */
   readonly schedules?: Pick<ScheduleStore, 'byIds' | 'occurrences'> | undefined;
-  /** Implements `ctx.limit().hold()`. */
-  readonly holdLimit: HoldLimit;
   /** Undefined if no limit has a circuit breaker. */
   readonly breakers: Pick<Breakers, 'watch'> | undefined;
   readonly transactions: TransactionSource;

@@ -9,7 +9,6 @@ import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import type { DebugPoints, EngineEvents } from '../../events/engine-events.js';
 import type {
   AppTransaction,
   AppTransactionRequest,
@@ -29,6 +28,7 @@ import type { StepTransactionSource } from '../steps/step.js';
 import { HandlerTransaction } from './handler-transaction.js';
 import { Streaks } from './streaks.js';
 import { TransactionTrouble } from './transaction-trouble.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * The number of pool connections that transactional handlers leave free. If the handlers held all connections, handlers
@@ -42,15 +42,13 @@ const SEARCH_GAP_MS = 1_000;
 /** The members of `HandlerTransactions` that a running job needs. */
 export type TransactionSource = Pick<HandlerTransactions, 'begin' | 'mayBeStrict' | 'context'>;
 
-export interface HandlerTransactionsParts {
+export interface HandlerTransactionsParts extends Pick<NodeBasics, 'events' | 'debug'> {
   readonly store: Pick<StoreConnection, 'name' | 'transactions' | 'repairFor'>;
   readonly handlers: HandlerRegistry;
   /** False if this process runs no jobs. The store and the pool size are then not checked at startup. */
   readonly worker: boolean;
   /** A clock that follows real time, because it times waits for the database. */
   readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly debug: DebugPoints;
   /** True if the app's services look for an ambient transaction, and no option gives them that of a handler. */
   readonly isHiddenFromServices?: boolean;
 }

@@ -3,12 +3,11 @@
  * time. `Maintenance` creates one instance for each task. The lease only avoids duplicate work, so the task must stay
  * correct even if two nodes run it at the same time.
  */
-import type { EngineEvents } from '../../events/engine-events.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { LockStore } from '../../store/locks/lock-store.js';
 import type { UpkeepTask } from '../../store/upkeep/store-upkeep.js';
-import type { Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * If a node dies during a run, its lease blocks the other nodes for at most this long. A live node renews the lease
@@ -17,13 +16,11 @@ import { PeriodicTask } from '../../support/timing/periodic-task.js';
 const LEASE_MS = 5 * 60_000;
 const RENEW_MS = LEASE_MS / 3;
 
-export interface LeasedTaskParts extends Omit<UpkeepTask, 'everyMs'> {
+export interface LeasedTaskParts extends Omit<UpkeepTask, 'everyMs'>, Pick<NodeBasics, 'clock' | 'events'> {
   /** The pause between two runs. A function is called before each pause. */
   readonly everyMs: number | (() => number);
   readonly node: NodeRef;
   readonly locks: LockStore;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
   readonly onError: (task: string, error: unknown) => void;
 }
 

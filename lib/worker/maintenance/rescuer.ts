@@ -5,7 +5,6 @@
  */
 import { counted } from '../../errors/wording.js';
 import { withTenant } from '../../jobs/job-extras.js';
-import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';
@@ -14,11 +13,10 @@ import type { NodeBasics } from '../basics/node-basics.js';
 import { appListensFor } from '../basics/shutdown.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
-export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
+export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger'> {
   readonly store: Pick<NodeRegistry, 'rescueLost'>;
   readonly graceMs: number;
   readonly maxCrashRedeliveries: number;
-  readonly logger: EngineLogger;
   /** Called with the lanes in which rescued jobs are due again. */
   readonly onWork: (lanes: readonly string[]) => void;
   readonly onFault: (error: unknown) => void;

@@ -18,6 +18,7 @@ import type { StoreRetries } from '../basics/store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
 import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { NodeBasics } from '../basics/node-basics.js';
+import { Outstanding } from '../../support/collections/renewed-map.js';
 
 /**
  * A node that an operator has drained sends extra heartbeats to find out whether it is still drained. This is the
@@ -61,7 +62,7 @@ export class NodeBuckets implements FallbackHost {
   /** The buckets that have ended, but that the store has not removed yet. */
   readonly #retiring = new Set<WorkerBucket>();
   /** The store requests in flight that open, update or remove a bucket. `leave` waits for them. */
-  readonly #pending = new Set<Promise<unknown>>();
+  readonly #pending = new Outstanding();
   readonly #undrained = new Waiters();
   readonly #checkAlarm: Alarm;
   #unregister: (() => void) | undefined;
@@ -202,12 +203,12 @@ export class NodeBuckets implements FallbackHost {
       'end of a bucket',
       retries.until('end of a bucket', complete, row.ref.id),
     );
-    void this.#removeWhenIdle(bucket, this.#track(completed));
+    void this.#removeWhenIdle(bucket, this.#pending.add(completed));
   }
 
   async #fill(entry: PlanEntry): Promise<void> {
     const { nodes, events, logger } = this.parts;
-    const ref = await this.#track(this.#openRow(entry));
+    const ref = await this.#pending.add(this.#openRow(entry));
     this.#drainedByHand = ref === undefined;
     if (!ref) {
       void this.#whenUndrained().then(() => this.#fillInBackground(entry));
@@ -221,7 +222,7 @@ export class NodeBuckets implements FallbackHost {
   }
 
   #fillInBackground(entry: PlanEntry): void {
-    void this.#track(this.parts.retries.logFailure('opening of a bucket', this.#fill(entry)));
+    void this.#pending.add(this.parts.retries.logFailure('opening of a bucket', this.#fill(entry)));
   }
 
   /**
@@ -304,7 +305,7 @@ export class NodeBuckets implements FallbackHost {
         : this.parts.retries
             .until('removal of a bucket', () => row.remove(), row.ref.id)
             .catch(() => this.#removeOnce(row));
-    await this.#track(removal);
+    await this.#pending.add(removal);
     this.#retiring.delete(bucket);
   }
 
@@ -347,13 +348,6 @@ export class NodeBuckets implements FallbackHost {
   #stopLoops(): void {
     this.parts.claimer.stop();
     this.parts.recorder.stop();
-  }
-
-  #track<T>(work: Promise<T>): Promise<T> {
-    const done = (): void => void this.#pending.delete(work);
-    this.#pending.add(work);
-    work.then(done, done);
-    return work;
   }
 }
 

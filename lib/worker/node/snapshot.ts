@@ -10,7 +10,6 @@ import type { BucketSnapshot, LaneSnapshot, RatchetSnapshot } from '../../events
 import type { ServedLane } from '../../settings/lanes.js';
 import type { ClusterCoordinator } from '../../store/nodes/cluster-coordinator.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
-import { instanceField } from '../../jobs/instance-route.js';
 
 /** The fields of a snapshot that `WorkerNode` supplies. */
 export type NodeReport = Pick<
@@ -37,24 +36,11 @@ const NOTHING: NodeReport = { node: undefined, lanes: [], buckets: [], faults: {
 export function snapshotOf(
   identity: NodeIdentityProvider,
   coordinator: ClusterCoordinator,
-  {
-    instance,
-    state,
-    startFault,
-    worker,
-    running,
-  }: Pick<RatchetSnapshot, 'state' | 'worker' | 'running'> & {
-    startFault: string | undefined;
-    instance?: string | undefined;
-  },
+  own: Pick<RatchetSnapshot, 'instance' | 'state' | 'startFault' | 'worker' | 'running'>,
   report: NodeReport = NOTHING,
 ): RatchetSnapshot {
   return {
-    ...instanceField(instance),
-    state,
-    ...(startFault === undefined ? {} : { startFault }),
-    worker,
-    running,
+    ...own,
     ...report,
     node: report.node ?? {
       id: attempt(

@@ -24,6 +24,7 @@ import { type StepTransactionParts, StepTransactions } from './step-transactions
 import { encodeStepValue } from './step-value.js';
 import type { EnteredStep } from './surrounding-transactions.js';
 import { troubleIn } from './trouble.js';
+import { Outstanding } from '../../support/collections/renewed-map.js';
 
 export interface AttemptParts extends StepTransactionParts {
   readonly node: NodeSteps;
@@ -87,7 +88,7 @@ export class Attempts {
    */
   #hasFailedInTransaction = false;
   /** The pending calls of step functions that run inside a transaction of the app. */
-  #callsInTransaction: Set<Promise<unknown>> | undefined;
+  #callsInTransaction: Outstanding | undefined;
   /** The names of the steps whose function has called `ctx.cancel`. */
   #canceling: Set<string> | undefined;
 
@@ -200,7 +201,7 @@ export class Attempts {
         return await this.#transactions.run({ step: this.#asFailed(step, record), settings, call, write });
       }
       const calling = this.#call(step, { name, isOver: false }, key, record);
-      if (entered) this.#watchInTransaction(calling);
+      if (entered) void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       const result = await calling;
       hasReturned = !replay.isOver();
       succeeded = success(result);
@@ -226,13 +227,6 @@ export class Attempts {
       .hasWritten()
       .catch((error: unknown) => (this.#endForBrokenTransaction(error), true));
     return replay.writeAnswer({ ...succeeded, wroteRows }, write);
-  }
-
-  #watchInTransaction(calling: Promise<unknown>): void {
-    const calls = (this.#callsInTransaction ??= new Set());
-    const forget = (): void => void calls.delete(calling);
-    calls.add(calling);
-    calling.then(forget, forget);
   }
 
   /**

@@ -8,7 +8,14 @@ import { InvalidSnoozeError } from '../../errors/execution-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { TenantRequiredError } from '../../errors/tenant-error.js';
 import { cleanText } from '../../errors/wording.js';
-import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
+import {
+  accept,
+  fieldsOf,
+  type Input,
+  isDate,
+  isPlainObject,
+  type RulesFor,
+} from '../../support/input/reader.js';
 import { DURATION_WORDS, durationMs } from '../../support/input/values.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
 import { readRetry } from '../../jobs/retry-option.js';
@@ -32,10 +39,7 @@ export type Branch = Omit<WaitBranch, 'step'>;
 const MAX_BRANCHES = 100;
 const MAX_REASON_BYTES = 16_000;
 
-const readFunction = accept.when(
-  (value): value is (...given: unknown[]) => unknown => typeof value === 'function',
-  'a function',
-);
+const readFunction = accept.callable<(...given: unknown[]) => unknown>('a function');
 
 const STEP_RULES = {
   compensate: readFunction,
@@ -166,9 +170,7 @@ const WRONG_SIGNAL_FIX =
   'A job receives only the signals of its own instance, so give the signal the same option instance as the job.';
 
 function readWait(input: Input, route: InstanceRoute | undefined): Omit<Branch, 'branch'> {
-  const given = (isPlainObject(input.value) ? input.value : {}) as Partial<
-    SignalDefinition & SignalWait & TimerWait
-  >;
+  const given = fieldsOf(input.value) as Partial<SignalDefinition & SignalWait & TimerWait>;
   const { signal, key, sinceMs, delayMs, until, instance, perTenant } =
     typeof given.for === 'function' ? { ...given, ...given.for() } : given;
   if (typeof signal === 'string' && typeof key === 'string' && typeof sinceMs === 'number') {
