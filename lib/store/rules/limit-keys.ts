@@ -1,10 +1,12 @@
 /**
- * Chooses and orders the keys that `LimitStore.keys` lists, and describes the jobs for `queueFronts`. The memory store and
- * MongoDB call this file, and PostgreSQL has the same rules in SQL.
+ * Counts the jobs of limits, chooses the keys that `LimitStore.keys` lists, and describes the jobs for `queueFronts`. The
+ * memory store and MongoDB call this file, and PostgreSQL has the same rules in SQL.
  */
+import type { Permit } from '../../jobs/permits.js';
 import type { LimitUse, QueuedEntry } from '../limits/limit-store.js';
 import { orderedPositionMs } from './admission.js';
 import type { JobState } from './job-state.js';
+import type { JobCounts } from './limit-view.js';
 
 /**
  * Returns the busiest keys first. Among idle keys, those that need attention come first, and the key decides all other
@@ -28,6 +30,22 @@ export function rankLimitKeys<Counts extends Pick<LimitUse, 'running' | 'waiting
         (a.key < b.key ? -1 : 1),
     )
     .slice(0, which.most);
+}
+
+/** Counts the jobs that hold a permit or wait for one. `groupsOf` returns the limit names or keys under which a job counts. */
+export function jobCounter(groupsOf: (permit: Permit) => string[], approximate: boolean) {
+  const counts = new Map<string, JobCounts>();
+  const countsOf = (group: string): JobCounts => counts.get(group) ?? { running: 0, waiting: 0, approximate };
+  const add = (permits: readonly Permit[], kind: 'running' | 'waiting', count = 1): void => {
+    for (const group of new Set(permits.flatMap(groupsOf)))
+      counts.set(group, { ...countsOf(group), [kind]: countsOf(group)[kind] + count });
+  };
+  return { add, countsOf, groups: () => counts.keys() };
+}
+
+/** A job is counted under its concurrency key. A job with a rate key is counted under that key too. */
+export function countedKeysOf(limit: string, permit: Permit): string[] {
+  return permit.limit === limit ? [permit.key, permit.rateKey || permit.key] : [];
 }
 
 export function queuedEntry(

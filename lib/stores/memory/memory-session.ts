@@ -55,7 +55,7 @@ export class MemoryData {
   now = new Date(0);
   readonly steps = new StepTable(this.jobs, () => this.now);
   readonly batches = new BatchTable(this.jobs, () => this.now);
-  readonly limits = new LimitTable(this.jobs, this.cluster);
+  readonly limits = new LimitTable(this.jobs, this.cluster, () => this.now);
   readonly schedules = new ScheduleTable(this.jobs, this.cluster);
   readonly tallies = new Map<string, CounterInterval>();
   /** Ratchet's own leases and the app's locks are in separate tables, so that their names cannot collide. */

@@ -88,10 +88,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
     starts: before?.starts ?? [],
   });
   const { breakers } = data.limits;
-  breakers.noteEndedTrials(({ id, claimSeq }) => {
-    const state = data.jobs.get(id)?.state;
-    return state?.status === 'running' && String(state.claimSeq) === claimSeq;
-  }, now);
+  breakers.noteEndedTrials((trial) => data.jobs.held(trial) !== undefined, now);
   const search = new CandidateSearch(data, request, now);
   let choice = search.choose(() => rivalsOf(data, own, now));
   for (
@@ -116,10 +113,13 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
     }
     if (queue && permits.some(({ key, rateKey }) => key || rateKey)) queue.served = served;
     const claim = data.jobs.claim(job, ref, now, { isAhead: !begun });
-    const trials = permits.filter((permit) =>
-      breakers.beginTrial(permit, search.declared(permit.limit)?.breaker, claim),
-    );
-    return trials.length > 0 ? { ...claim, isTrial: true } : claim;
+    let isTrial = false;
+    for (const permit of permits) {
+      const open = data.limits.openBreaker(permit, search.declared(permit.limit));
+      if (open) breakers.beginTrial(permit.limit, open, claim);
+      isTrial ||= open !== undefined;
+    }
+    return isTrial ? { ...claim, isTrial } : claim;
   });
 
   const hasLeftPermits = search.leftPermits.size > 0;
@@ -346,7 +346,7 @@ class CandidateSearch {
 
   #quotasOf({ state }: MemoryJob): Quota[] {
     return (state.limits?.turns ?? [])
-      .flatMap((permit) => this.data.limits.quotas(permit, this.declared(permit.limit), this.now))
+      .flatMap((permit) => this.data.limits.quotas(permit, this.declared(permit.limit)))
       .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
   }
 }

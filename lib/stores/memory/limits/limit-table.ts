@@ -3,13 +3,12 @@
  * pauses (holds), its recent job starts, and the jobs that have its permits. `admission.ts`, `MemoryLimits` and the
  * statistics read this table.
  */
-import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Permit, type QueueRule } from '../../../jobs/permits.js';
+import type { Permit, QueueRule } from '../../../jobs/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
-import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
-import { type Quota, quotasOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
-import { breakerKeyOf } from '../../../store/rules/breaker.js';
+import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
+import { type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
+import { LimitView, type StoredKey, type StoredLimit } from '../../../store/rules/limit-view.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND, waitingForOf } from '../../../store/jobs/waiting-for.js';
@@ -19,15 +18,9 @@ import type { MemoryJob } from '../memory-job.js';
 import { BreakerTable } from './breaker-table.js';
 import { blockerOf, KeyQueues, limitKeyId } from './key-queues.js';
 
-export interface MemoryLimit {
-  /** The limit as it was most recently declared by any node. */
-  readonly declared: DeclaredLimit;
-  readonly jobNames: readonly string[];
-  readonly seenAt: Date;
-  changed?: LimitNumbers | undefined;
+export interface MemoryLimit extends StoredLimit {
   /** The values that were set for single keys, by key. */
   readonly changedKeys: Map<string, LimitNumbers>;
-  pausedAt?: Date | undefined;
 }
 
 /**
@@ -40,7 +33,7 @@ export interface KeptPermits extends ClaimRef {
   readonly until: Date;
 }
 
-export class LimitTable {
+export class LimitTable extends LimitView {
   readonly byName = new Map<string, MemoryLimit>();
   readonly queues: KeyQueues;
   /** The declared queues, by job name. */
@@ -60,7 +53,9 @@ export class LimitTable {
   constructor(
     jobs: JobTable,
     private readonly cluster: ClusterTable,
+    private readonly clock: () => Date,
   ) {
+    super();
     this.queues = new KeyQueues(jobs, (permit) => this.isStrict(permit));
     jobs.watch(({ id }, before, change) => {
       for (const { limit, key } of (before?.status === 'running' && before.limits?.turns) || []) {
@@ -75,58 +70,27 @@ export class LimitTable {
     });
   }
 
-  /**
-   * Returns the concurrency and rate that apply now. Values that were set at run time override the values in the code.
-   */
-  numbersOf(declared: DeclaredLimit): LimitNumbers {
-    const { concurrency = declared.concurrency, rateLimit = declared.rateLimit } =
-      this.byName.get(declared.name)?.changed ?? {};
-    return { concurrency, rateLimit };
+  get now(): Date {
+    return this.clock();
   }
 
-  /**
-   * Returns the concurrency and rate that apply to one permit, or undefined if its limit is not declared. The limit of a
-   * debounced job needs no declaration.
-   */
-  numbersAt({ limit, key, rateKey }: Permit, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
-    if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
-    if (!declared) return undefined;
-    const { concurrency, rateLimit } = this.numbersOf(declared);
-    const changedKeys = this.byName.get(limit)?.changedKeys;
-    return {
-      concurrency: changedKeys?.get(key)?.concurrency ?? concurrency,
-      rateLimit: changedKeys?.get(rateKey)?.rateLimit ?? rateLimit,
-    };
+  key(limit: string, key: string): StoredKey {
+    const id = limitKeyId(limit, key);
+    const changed = this.byName.get(limit)?.changedKeys.get(key);
+    return { changed, heldUntilMs: this.holdsMs.get(id), breaker: this.breakers.byId.get(id) };
   }
 
-  /**
-   * True if the permit's key allows only one job at a time. A limit that no node has declared counts as strict, because an
-   * ordered job is always enqueued with a concurrency of 1.
-   */
-  isStrict(permit: Permit): boolean {
-    const numbers = this.numbersAt(permit, this.byName.get(permit.limit)?.declared);
-    return !numbers || numbers.concurrency === 1;
+  protected startsOf({ limit, rateKey }: Permit): readonly Start[] {
+    return this.starts.get(limitKeyId(limit, rateKey))?.list ?? [];
   }
 
-  /** Lists the permits that a job needs from one limit. A limit that has no numbers requires no permits. */
-  quotas(permit: Permit, declared: DeclaredLimit | undefined, now: Date): Quota[] {
-    const numbers = this.numbersAt(permit, declared);
-    if (!numbers) return [];
-    const { limit, key, rateKey } = permit;
-    const breakerKey = declared?.breaker && breakerKeyOf(declared.breaker, permit);
-    const keyState = {
-      ...numbers,
-      isPaused: this.byName.get(limit)?.pausedAt !== undefined,
-      running: (this.#holders.get(limitKeyId(limit, key))?.size ?? 0) + this.#keptOf(permit, now).length,
-      starts: this.starts.get(limitKeyId(limit, rateKey))?.list ?? [],
-      allHeldUntilMs: this.holdsMs.get(limitKeyId(limit, '')) ?? 0,
-      keyHeldUntilMs: this.holdsMs.get(limitKeyId(limit, holdKeyOf(permit))) ?? 0,
-      breaker:
-        breakerKey === undefined
-          ? undefined
-          : { key: breakerKey, capacity: this.breakers.capacity(limit, breakerKey, now) },
-    };
-    return quotasOf(permit, keyState, now.getTime());
+  protected seatsOf(permit: Permit): { jobId: string; keptUntil?: Date }[] {
+    const kept = this.#keptOf(permit).map(({ id, until }) => ({ jobId: id, keptUntil: until }));
+    return [...this.holdersOf(permit.limit, permit.key).map((jobId) => ({ jobId })), ...kept];
+  }
+
+  protected countSeats(permit: Permit): number {
+    return (this.#holders.get(limitKeyId(permit.limit, permit.key))?.size ?? 0) + this.#keptOf(permit).length;
   }
 
   /**
@@ -182,19 +146,6 @@ export class LimitTable {
     );
   }
 
-  /**
-   * Returns two times for one key of a limit. `heldUntil` is when its temporary pause (hold) ends. `nextFreeAt` is when
-   * both the hold and the rate allow the next job to start.
-   */
-  timesOf(permit: Permit, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
-    const quotas = this.quotas(permit, this.byName.get(permit.limit)?.declared, now);
-    const latest = (subset: readonly Quota[]): Date | undefined => {
-      const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
-      return ms > 0 ? new Date(ms) : undefined;
-    };
-    return { heldUntil: latest(quotas.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(quotas) };
-  }
-
   waitingFor(job: MemoryJob, now: Date): WaitingForLimit | undefined {
     const { limits } = job.state;
     const queue = this.queues.of(job);
@@ -210,27 +161,7 @@ export class LimitTable {
       ahead: ahead.map(({ id }) => id),
       headDueAt: headDueAt && headDueAt > now && headDueAt < NEVER_DUE ? new Date(headDueAt) : undefined,
       blockedBy: limits.order === 'held' ? blockerOf(queue)?.id : undefined,
-      permits: limits.turns.map((permit) => {
-        const limit = this.byName.get(permit.limit);
-        const numbers = this.numbersAt(permit, limit?.declared);
-        if (!numbers) return permit;
-        const kept = this.#keptOf(permit, now).sort(
-          (one, other) => one.until.getTime() - other.until.getTime(),
-        );
-        const keptBy = kept.map(({ id }) => id).sort();
-        const holders = [...this.holdersOf(permit.limit, permit.key), ...keptBy].sort();
-        return {
-          ...permit,
-          ...numbers,
-          ...this.timesOf(permit, now),
-          paused: limit?.pausedAt !== undefined,
-          running: holders.length,
-          holders,
-          keptBy,
-          keptUntil: kept[0]?.until,
-          breaker: this.breakers.factsOf(permit, limit?.declared.breaker, now),
-        };
-      }),
+      permits: limits.turns.map((permit) => this.factsOf(permit)),
     });
   }
 
@@ -241,8 +172,7 @@ export class LimitTable {
    * declared yet.
    */
   startable(now: Date, own: readonly DeclaredLimit[] = []): MemoryJob[] {
-    const declaredOf = (name: string) =>
-      this.byName.get(name)?.declared ?? own.find((limit) => limit.name === name);
+    const declaredOf = (name: string) => this.declared(name) ?? own.find((limit) => limit.name === name);
     const free = new Map<string, number>();
     const ready = [...this.queues.byId.values()].flatMap(({ listed, jobs }) => {
       const { turns: [first] = [], order } = listed?.head.state.limits ?? {};
@@ -254,7 +184,7 @@ export class LimitTable {
         .map((job) => {
           const { limits, lane, scheduledAt } = job.state;
           const quotas = (limits?.turns ?? []).flatMap((permit) =>
-            this.quotas(permit, declaredOf(permit.limit), now),
+            this.quotas(permit, declaredOf(permit.limit)),
           );
           for (const { id, capacity: room } of quotas) free.set(id, room);
           const isLanePaused = this.cluster.pausedLanes.has(lane);
@@ -265,8 +195,8 @@ export class LimitTable {
     return startableJobs(ready, free).map(({ job }) => job);
   }
 
-  #keptOf({ limit, key }: Permit, now: Date): KeptPermits[] {
-    return this.stillKept(now).filter(({ permits }) =>
+  #keptOf({ limit, key }: Permit): KeptPermits[] {
+    return this.stillKept(this.now).filter(({ permits }) =>
       permits.some((permit) => permit.limit === limit && permit.key === key),
     );
   }

@@ -10,7 +10,6 @@ import {
   type AdmissionAnswer,
   type AdmissionRequest,
   type BreakerChange,
-  type BreakerInfo,
   type BreakerReport,
   type DeclaredLimit,
   type HeldPermit,
@@ -23,9 +22,8 @@ import {
   type QueuedEntry,
 } from '../../../store/limits/limit-store.js';
 import { isFull, MAX_WAITING_READ, needsOneOf } from '../../../store/rules/admission.js';
-import { breakerState } from '../../../store/rules/breaker.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
-import { queuedEntry, rankLimitKeys } from '../../../store/rules/limit-keys.js';
+import { countedKeysOf, jobCounter, queuedEntry, rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
@@ -119,8 +117,8 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
   }
 
   override fullPermits(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]> {
-    return this.session.run((now) =>
-      permits.filter((permit) => isFull(permit, (declared) => this.#table.quotas(permit, declared, now))),
+    return this.session.run(() =>
+      permits.filter((permit) => isFull(permit, (declared) => this.#table.quotas(permit, declared))),
     );
   }
 
@@ -152,7 +150,7 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
   }
 
   override isBreakerOpen(limit: string, key: string): Promise<boolean> {
-    return this.session.run(() => this.#table.breakers.openedAt(limit).has(key));
+    return this.session.run(() => this.#table.key(limit, key).breaker?.isOpen === true);
   }
 
   override declarationOf(name: string): Promise<LimitShape | undefined> {
@@ -210,26 +208,14 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
 
   override list(name?: string): Promise<readonly LimitInfo[]> {
     return this.session.run((now) => {
-      const counts = this.#count(now, ({ limit }) => [limit]);
+      const { countsOf } = this.#count(now, ({ limit }) => [limit]);
       return [...this.#table.byName.values()]
         .filter(({ declared }) => name === undefined || declared.name === name)
-        .map(({ declared, jobNames, changed, changedKeys, pausedAt }) => ({
-          name: declared.name,
-          jobs: [...jobNames],
-          keyed: declared.keyed,
-          ...(declared.perTenant && { perTenant: true }),
-          changed,
-          changedKeys: changedKeys.size || undefined,
-          pausedAt,
-          breaker: this.#breakerOf(declared, now),
-          ...this.#table.numbersOf(declared),
-          declared: { concurrency: declared.concurrency, rateLimit: declared.rateLimit },
-          running: 0,
-          waiting: 0,
-          approximate: false,
-          ...counts.get(declared.name),
-          ...this.#table.timesOf({ limit: declared.name, key: '', rateKey: '' }, now),
-        }))
+        .map((limit) => {
+          const { name } = limit.declared;
+          const keys = { changed: limit.changedKeys.size, open: this.#table.breakers.openKeys(name).length };
+          return this.#table.limitInfo(limit, countsOf(name), keys);
+        })
         .sort((one, other) => (one.name < other.name ? -1 : 1));
     });
   }
@@ -240,10 +226,7 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
   ): Promise<readonly LimitKeyInfo[]> {
     return this.session.run((now) => {
       const { byName, queues, holdsMs } = this.#table;
-      // A job is counted under its concurrency key. A job with a rate key is counted under that key too.
-      const counts = this.#count(now, (permit) =>
-        permit.limit === limit ? [permit.key, permit.rateKey || permit.key] : [],
-      );
+      const { groups, countsOf } = this.#count(now, (permit) => countedKeysOf(limit, permit));
       const prefix = limitKeyId(limit, '');
       const stopped = [
         ...[...holdsMs].flatMap(([permit, untilMs]) =>
@@ -252,24 +235,12 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
         ...[...queues.byId.values()].flatMap(({ id, failed }) => (failed.size > 0 ? id : [])),
       ].flatMap((permit) => (permit.startsWith(prefix) ? [permit.slice(prefix.length)] : []));
       const { declared, changedKeys } = byName.get(limit) ?? {};
-      const keyed = declared?.keyed;
-      const openedAt = declared?.breaker && this.#table.breakers.openedAt(limit);
-      openedAt?.delete('');
-      const needAttention = new Set([...stopped, ...(openedAt?.keys() ?? [])]);
-      const others = [...counts.keys(), ...(changedKeys?.keys() ?? [])];
-      const countsOf = (key: string) => ({ running: 0, waiting: 0, approximate: false, ...counts.get(key) });
+      const open = declared?.breaker ? this.#table.breakers.openKeys(limit) : [];
+      const needAttention = new Set([...stopped, ...open]);
+      const others = [...groups(), ...(changedKeys?.keys() ?? [])];
       return rankLimitKeys({ needAttention, others }, which, countsOf).map((use) => {
-        const { key } = use;
         const queue = queues.ordered(limit, use.key);
-        const rateKey = keyed?.concurrency && !keyed.rateLimit && !declared?.perTenant ? '' : key;
-        const times = this.#table.timesOf({ limit, key, rateKey }, now);
-        return {
-          ...use,
-          ...times,
-          changed: deepCopy(changedKeys?.get(key)),
-          breaker: openedAt?.has(key) ? breakerState(openedAt.get(key), times.heldUntil) : undefined,
-          heldBy: queue && blockerOf(queue)?.id,
-        };
+        return this.#table.keyInfo(limit, use, queue && blockerOf(queue)?.id);
       });
     });
   }
@@ -307,15 +278,6 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     });
   }
 
-  #breakerOf({ name: limit, breaker }: DeclaredLimit, now: Date): BreakerInfo | undefined {
-    if (!breaker) return undefined;
-    const { failures, windowMs, holdMs } = breaker;
-    const openedAt = this.#table.breakers.openedAt(limit);
-    const { heldUntil } = this.#table.timesOf({ limit, key: '', rateKey: '' }, now);
-    const openKeys = openedAt.size - Number(openedAt.has(''));
-    return { failures, windowMs, holdMs, ...breakerState(openedAt.get(''), heldUntil), openKeys };
-  }
-
   #change(limit: MemoryLimit, change: Exclude<LimitChange, { kind: 'unblock' }>, now: Date): boolean {
     const { pausedAt, changed } = limit;
     switch (change.kind) {
@@ -345,27 +307,16 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     }
   }
 
-  /**
-   * Counts the jobs and hung handlers that hold a permit (`running`), and the due jobs that wait for a permit
-   * (`waiting`). `groupsOf` returns the limit names or keys under which a job is counted.
-   */
-  #count(
-    now: Date,
-    groupsOf: (permit: Permit) => string[],
-  ): Map<string, { running: number; waiting: number }> {
-    const counts = new Map<string, { running: number; waiting: number }>();
-    const add = (permits: readonly Permit[] = [], kind: 'running' | 'waiting'): void => {
-      for (const group of new Set(permits.flatMap(groupsOf))) {
-        const count = counts.get(group) ?? { running: 0, waiting: 0 };
-        counts.set(group, { ...count, [kind]: count[kind] + 1 });
-      }
-    };
-    for (const { permits } of this.#table.stillKept(now)) add(permits, 'running');
+  /** Counts the jobs and hung handlers that hold a permit, and the due jobs that wait for a permit. */
+  #count(now: Date, groupsOf: (permit: Permit) => string[]) {
+    const counter = jobCounter(groupsOf, false);
+    for (const { permits } of this.#table.stillKept(now)) counter.add(permits, 'running');
     for (const { state } of this.session.data.jobs.live) {
-      if (state.status === 'running') add(state.limits?.turns, 'running');
-      if (state.status === 'pending' && state.scheduledAt <= now) add(state.limits?.turns, 'waiting');
+      const permits = state.limits?.turns ?? [];
+      if (state.status === 'running') counter.add(permits, 'running');
+      if (state.status === 'pending' && state.scheduledAt <= now) counter.add(permits, 'waiting');
     }
-    return counts;
+    return counter;
   }
 
   /** Stores a new rule, and applies it to the jobs that were enqueued with a stated key before. */

@@ -232,7 +232,7 @@ export class Admitter {
       const { gate, group } = hint;
       if (!gate || 'permit' in gate) return [];
       const isUnknown = gate.lacksPermit && !search.declared(gate.limit) && search.serves(hint);
-      return isUnknown || gate.version !== (states.limits.get(gate.limit)?.version ?? '') ? group : [];
+      return isUnknown || gate.version !== (states.byName.get(gate.limit)?.version ?? '') ? group : [];
     });
     const options = { ...ONE_BATCH, projection: { _id: 1 }, limit: REFRESH_BATCH };
     const outdated =

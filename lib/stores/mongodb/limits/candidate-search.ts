@@ -189,7 +189,7 @@ export class CandidateSearch {
     // The permit is free, but earlier queues of this search may take it. Only many such queues are worth parking.
     if (quota.capacity > 0 && !isCrowded) return;
     const permit = hint.turns.find(({ limit }) => quota.id.startsWith(`${quota.kind} ${limit}\t`));
-    const limit = permit && this.states.limits.get(permit.limit);
+    const limit = permit && this.states.byName.get(permit.limit);
     let gate: Gate = { permit: quota.id, isCrowded };
     let atMs: number | undefined;
     if (quota.freeAtMs !== undefined && !isCrowded && limit) {

@@ -247,7 +247,7 @@ async function describeQueues(
   });
   await states.load(retrying.map(({ permit }) => permit));
   for (const { job, permit } of retrying) {
-    const version = states.limits.get(permit.limit)?.version ?? '';
+    const version = states.byName.get(permit.limit)?.version ?? '';
     gates.set(job.keyQueue, { limit: permit.limit, version, lacksPermit: false });
     if (!states.isStrict(permit)) overtaking.add(job.keyQueue);
   }

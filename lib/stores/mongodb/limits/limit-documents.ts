@@ -2,36 +2,27 @@
 import type { Collection, UpdateFilter } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { Permit } from '../../../jobs/permits.js';
-import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
 import type { Start } from '../../../store/rules/admission.js';
-import type { Breaker } from '../../../store/rules/breaker.js';
+import type { StoredKey, StoredLimit } from '../../../store/rules/limit-view.js';
 import { duplicatesOf } from '../commands.js';
 import type { Database } from '../database.js';
 import { newRevision } from '../jobs/job-document.js';
 
-export interface LimitDocument {
+/** `declared` is stored without its jobs. */
+export interface LimitDocument extends Readonly<StoredLimit> {
   readonly _id: string;
-  /** The limit as it was most recently declared by any node, without its jobs. */
-  readonly declared: DeclaredLimit;
-  readonly jobNames: readonly string[];
-  readonly seenAt: Date;
-  readonly changed?: LimitNumbers | undefined;
-  readonly pausedAt?: Date | undefined;
   /** Gets a new value after each change that may let a job start earlier. Sleeping key queues are then checked again. */
   readonly version: string;
 }
 
 /** The state of one key of a limit. The empty key has the state that all keys share. The id is `limitKeyId`. */
-export interface LimitKeyDocument {
+export interface LimitKeyDocument extends StoredKey {
   readonly _id: string;
   readonly limit: string;
   readonly key: string;
   /** Every write of `starts` or `breaker` sets a new value, and only applies if the value is still the one that it has read. */
   readonly revision?: string | undefined;
   readonly starts?: readonly StoredStarts[] | undefined;
-  readonly breaker?: Breaker | undefined;
-  readonly heldUntilMs?: number | undefined;
-  readonly changed?: LimitNumbers | undefined;
   /** After this time, the document may be deleted unless it has `changed` or a running trial. */
   readonly keepUntilMs: number;
 }

@@ -3,12 +3,11 @@
  * read of `RatchetLimits`, has its own `LimitStates`. The state may be outdated by the time of a claim. The unique index
  * on seats and the revision of a key's document then refuse that claim.
  */
-import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
-import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
-import { type Quota, quotasOf, type Start } from '../../../store/rules/admission.js';
-import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
+import type { Start } from '../../../store/rules/admission.js';
 import { isHeld } from '../../../store/rules/job-state.js';
+import { LimitView } from '../../../store/rules/limit-view.js';
 import { findByIds, ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { readHeads } from '../jobs/change-jobs.js';
@@ -16,8 +15,8 @@ import { limitKeyId } from './job-fields.js';
 import { type LimitDocument, type LimitKeyDocument, limitKeysOf, limitsOf } from './limit-documents.js';
 import { type HeldSeat, readSeats } from './seats.js';
 
-export class LimitStates {
-  readonly limits: ReadonlyMap<string, LimitDocument>;
+export class LimitStates extends LimitView {
+  readonly byName: ReadonlyMap<string, LimitDocument>;
   /** The kept seats that no longer count. They stay in the unique index until an admission removes them. */
   readonly expiredSeats: HeldSeat[] = [];
   /** The documents whose trial has ended without a report, and does not say so yet. */
@@ -31,7 +30,8 @@ export class LimitStates {
     limits: readonly LimitDocument[],
     readonly now: Date,
   ) {
-    this.limits = new Map(limits.map((limit) => [limit._id, limit]));
+    super();
+    this.byName = new Map(limits.map((limit) => [limit._id, limit]));
   }
 
   static async read(database: Database, permits: readonly Permit[] = []): Promise<LimitStates> {
@@ -79,32 +79,8 @@ export class LimitStates {
     return this.#seats.get(limitKeyId(permit)) ?? [];
   }
 
-  declared(name: string): DeclaredLimit | undefined {
-    return this.limits.get(name)?.declared;
-  }
-
-  /** Returns the concurrency and rate that apply now. Values that were set at run time override the values in the code. */
-  numbersOf(declared: DeclaredLimit): LimitNumbers {
-    const { concurrency = declared.concurrency, rateLimit = declared.rateLimit } =
-      this.limits.get(declared.name)?.changed ?? {};
-    return { concurrency, rateLimit };
-  }
-
-  /** Returns the numbers for one permit, or undefined if its limit is not declared. */
-  numbersAt({ limit, key, rateKey }: Permit, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
-    if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
-    if (!declared) return undefined;
-    const { concurrency, rateLimit } = this.numbersOf(declared);
-    return {
-      concurrency: this.key(limit, key).changed?.concurrency ?? concurrency,
-      rateLimit: this.key(limit, rateKey).changed?.rateLimit ?? rateLimit,
-    };
-  }
-
-  /** True if the key allows only one job at a time. A limit that no node has declared counts as strict. */
-  isStrict(permit: Permit): boolean {
-    const numbers = this.numbersAt(permit, this.declared(permit.limit));
-    return !numbers || numbers.concurrency === 1;
+  protected countSeats(permit: Permit): number {
+    return this.seatsOf(permit).length;
   }
 
   /** True if the permit's limit is paused, or if a hold applies to the permit. */
@@ -112,48 +88,12 @@ export class LimitStates {
     const isOnHold = (key: string): boolean =>
       (this.key(permit.limit, key).heldUntilMs ?? 0) > this.now.getTime();
     return (
-      this.limits.get(permit.limit)?.pausedAt !== undefined || isOnHold('') || isOnHold(holdKeyOf(permit))
+      this.byName.get(permit.limit)?.pausedAt !== undefined || isOnHold('') || isOnHold(holdKeyOf(permit))
     );
   }
 
-  /** Returns the permit's circuit breaker with its key, if that breaker is open. */
-  openBreaker(permit: Permit, declared: DeclaredLimit | undefined): (Breaker & { key: string }) | undefined {
-    if (!declared?.breaker) return undefined;
-    const { breaker, key } = this.key(permit.limit, breakerKeyOf(declared.breaker, permit));
-    return breaker?.isOpen ? { ...breaker, key } : undefined;
-  }
-
-  /** Lists the permits that a job needs from one limit. */
-  quotas(permit: Permit, declared: DeclaredLimit | undefined): Quota[] {
-    const numbers = this.numbersAt(permit, declared);
-    if (!numbers) return [];
-    const { limit, rateKey } = permit;
-    const nowMs = this.now.getTime();
-    const open = this.openBreaker(permit, declared);
-    const capacity = open ? Number(!activeTrialOf(open, nowMs)) : Infinity;
-    const keyState = {
-      ...numbers,
-      isPaused: this.limits.get(limit)?.pausedAt !== undefined,
-      running: this.seatsOf(permit).length,
-      starts: this.#startsOf(this.key(limit, rateKey)),
-      allHeldUntilMs: this.key(limit, '').heldUntilMs ?? 0,
-      keyHeldUntilMs: this.key(limit, holdKeyOf(permit)).heldUntilMs ?? 0,
-      breaker: declared?.breaker && { key: breakerKeyOf(declared.breaker, permit), capacity },
-    };
-    return quotasOf(permit, keyState, nowMs);
-  }
-
-  /** Returns when the key's hold ends, and when both the hold and the rate allow the next job to start. */
-  timesOf(permit: Permit): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
-    const quotas = this.quotas(permit, this.declared(permit.limit));
-    const latest = (subset: readonly Quota[]): Date | undefined => {
-      const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
-      return ms > 0 ? new Date(ms) : undefined;
-    };
-    return { heldUntil: latest(quotas.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(quotas) };
-  }
-
-  #startsOf(document: LimitKeyDocument): readonly Start[] {
+  protected startsOf({ limit, rateKey }: Permit): readonly Start[] {
+    const document = this.key(limit, rateKey);
     const starts =
       this.#starts.get(document) ??
       (document.starts ?? [])

@@ -228,7 +228,7 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     return this.#afterOverrides(async () => {
       const states = await LimitStates.read(database);
       let count = 0;
-      for (const { _id: limit, declared } of states.limits.values()) {
+      for (const { _id: limit, declared } of states.byName.values()) {
         const prefix = limitKeyId({ limit, key: scopedKey(tenant) });
         // The character after the separator of a scoped key is the space.
         const $or: Filter<LimitKeyDocument>[] = [{ _id: { $gte: prefix, $lt: `${prefix.slice(0, -1)} ` } }];

@@ -5,13 +5,12 @@
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { JobPermits, Permit } from '../../../jobs/permits.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
-import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limits/limit-store.js';
+import type { DeclaredLimit, LimitInfo, LimitKeyInfo } from '../../../store/limits/limit-store.js';
 import { byPosition } from '../../../store/rules/admission.js';
-import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
-import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
+import { countedKeysOf, jobCounter, rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
-import { MAX_BEHIND, type PermitFacts, waitingForOf } from '../../../store/jobs/waiting-for.js';
+import { MAX_BEHIND, waitingForOf } from '../../../store/jobs/waiting-for.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
@@ -39,7 +38,6 @@ interface DueJobs {
 }
 
 export type StartableJobs = DueJobs & ReadyJobs;
-type Counts = Pick<LimitUse, 'running' | 'waiting' | 'approximate'>;
 
 /** Returns why each of the jobs waits, by id. Jobs that are not in a key queue have no entry. */
 export async function readWaitingFor(
@@ -76,7 +74,7 @@ export async function readWaitingFor(
       ahead: ahead.map((job) => job._id),
       headDueAt: dueAt && dueAt > states.now && dueAt < NEVER_DUE ? dueAt : undefined,
       blockedBy: blockerOf(heads.get(keyQueue)),
-      permits: limits.turns.map((permit) => factsOf(states, permit)),
+      permits: limits.turns.map((permit) => states.factsOf(permit)),
     };
     reasons.set(_id, waitingForOf(facts));
   }
@@ -134,37 +132,17 @@ export async function readStartable(
 
 export async function listLimits(database: Database, name: string | undefined): Promise<LimitInfo[]> {
   const states = await LimitStates.read(database);
-  const limits = [...states.limits.values()].filter(({ _id }) => name === undefined || _id === name);
+  const limits = [...states.byName.values()].filter(({ _id }) => name === undefined || _id === name);
   if (limits.length === 0) return [];
-  const sharedPermitOf = (limit: string): Permit => ({ limit, key: '', rateKey: '' });
-  await states.load(limits.map(({ _id }) => sharedPermitOf(_id)));
-  const countsOf = await countJobs(database, ({ limit }) => [limit]);
+  await states.load(limits.map(({ _id }) => states.permitOf(_id, '')));
+  const { countsOf } = await countJobs(database, ({ limit }) => [limit]);
   const infos: LimitInfo[] = [];
-  for (const { _id: limit, declared, jobNames, changed, pausedAt } of limits) {
+  for (const limit of limits) {
     const countKeys = (filter: object): Promise<number> =>
-      limitKeysOf(database).countDocuments({ limit, ...filter });
-    const times = states.timesOf(sharedPermitOf(limit));
-    const shared = states.key(limit, '').breaker;
-    const { failures = 0, windowMs = 0, holdMs = 0 } = declared.breaker ?? {};
-    const breaker = declared.breaker && {
-      ...{ failures, windowMs, holdMs },
-      ...breakerState(shared?.isOpen ? new Date(shared.openedAtMs ?? 0) : undefined, times.heldUntil),
-      openKeys: await countKeys({ 'breaker.isOpen': true, key: { $ne: '' } }),
-    };
-    infos.push({
-      name: limit,
-      jobs: jobNames,
-      keyed: declared.keyed,
-      ...(declared.perTenant && { perTenant: true }),
-      changed,
-      changedKeys: (await countKeys({ changed: { $exists: true } })) || undefined,
-      pausedAt,
-      breaker,
-      ...states.numbersOf(declared),
-      declared: { concurrency: declared.concurrency, rateLimit: declared.rateLimit },
-      ...countsOf(limit),
-      ...times,
-    });
+      limitKeysOf(database).countDocuments({ limit: limit._id, ...filter });
+    const open = limit.declared.breaker ? await countKeys({ 'breaker.isOpen': true, key: { $ne: '' } }) : 0;
+    const changed = await countKeys({ changed: { $exists: true } });
+    infos.push(states.limitInfo(limit, countsOf(limit._id), { changed, open }));
   }
   return infos.sort((one, other) => (one.name < other.name ? -1 : 1));
 }
@@ -176,13 +154,7 @@ export async function listKeys(
 ): Promise<LimitKeyInfo[]> {
   const states = await LimitStates.read(database);
   const declared = states.declared(limit);
-  const seen = new Set<string>();
-  // A job is counted under its concurrency key. A job with a rate key is counted under that key too.
-  const countsOf = await countJobs(database, (permit) => {
-    const keys = permit.limit === limit ? [permit.key, permit.rateKey || permit.key] : [];
-    for (const key of keys) seen.add(key);
-    return keys;
-  });
+  const { groups, countsOf } = await countJobs(database, (permit) => countedKeysOf(limit, permit));
   const prefix = limitKeyId({ limit, key: '' });
   const keysWhere = async (filter: object): Promise<string[]> => {
     const options = { ...ONE_BATCH, projection: { key: 1 }, limit: MAX_QUEUES };
@@ -204,27 +176,13 @@ export async function listKeys(
     ...open,
     ...blocked.map((job) => job.keyQueue.slice(prefix.length)),
   ]);
-  const isRateShared = declared?.keyed.concurrency && !declared.keyed.rateLimit && !declared.perTenant;
-  const permitOf = (key: string): Permit => ({ limit, key, rateKey: isRateShared ? '' : key });
-  const busiest = rankLimitKeys({ needAttention, others: [...seen, ...changed] }, which, countsOf);
-  const permits = busiest.map(({ key }) => permitOf(key));
+  const busiest = rankLimitKeys({ needAttention, others: [...groups(), ...changed] }, which, countsOf);
+  const permits = busiest.map(({ key }) => states.permitOf(limit, key));
   const [{ heads }] = await Promise.all([
     readFirstJobs(database, permits.map(limitKeyId)),
     states.load(permits),
   ]);
-  return busiest.map((use) => {
-    const permit = permitOf(use.key);
-    const times = states.timesOf(permit);
-    const { breaker, changed } = states.key(limit, use.key);
-    const isOpen = declared?.breaker && breaker?.isOpen && use.key !== '';
-    return {
-      ...use,
-      ...times,
-      changed,
-      breaker: isOpen ? breakerState(new Date(breaker.openedAtMs ?? 0), times.heldUntil) : undefined,
-      heldBy: blockerOf(heads.get(limitKeyId(permit))),
-    };
-  });
+  return busiest.map((use) => states.keyInfo(limit, use, blockerOf(heads.get(prefix + use.key))));
 }
 
 /** Returns the failed jobs that block the key queues in a range of ids. */
@@ -238,28 +196,18 @@ export function readBlockers(
     .toArray();
 }
 
-/** Counts the jobs that hold a permit or wait for one. `groupsOf` returns the limit names or keys under which a job counts. */
-async function countJobs(
-  database: Database,
-  groupsOf: (permit: Permit) => string[],
-): Promise<(group: string) => Counts> {
+async function countJobs(database: Database, groupsOf: (permit: Permit) => string[]) {
   const [{ groups, isCut }, { held }] = await Promise.all([
     readDueJobs(database),
     readSeats(database, { $gte: '' }, database.now),
   ]);
-  const counts = new Map<string, Counts>();
-  const countsOf = (group: string): Counts =>
-    counts.get(group) ?? { running: 0, waiting: 0, approximate: isCut };
-  const add = (permits: readonly Permit[], kind: 'running' | 'waiting', count: number): void => {
-    for (const group of new Set(permits.flatMap(groupsOf)))
-      counts.set(group, { ...countsOf(group), [kind]: countsOf(group)[kind] + count });
-  };
+  const counter = jobCounter(groupsOf, isCut);
   for (const { permit, rateKey } of held) {
     const tab = permit.indexOf('\t');
-    add([{ limit: permit.slice(0, tab), key: permit.slice(tab + 1), rateKey }], 'running', 1);
+    counter.add([{ limit: permit.slice(0, tab), key: permit.slice(tab + 1), rateKey }], 'running');
   }
-  for (const { limits, count } of groups) add(limits.turns, 'waiting', count);
-  return countsOf;
+  for (const { limits, count } of groups) counter.add(limits.turns, 'waiting', count);
+  return counter;
 }
 
 async function readDueJobs(database: Database): Promise<{ groups: DueJobs[]; isCut: boolean }> {
@@ -297,24 +245,4 @@ async function readDueJobs(database: Database): Promise<{ groups: DueJobs[]; isC
 
 function blockerOf(head: QueuedJob | undefined): string | undefined {
   return head && head.status !== 'pending' ? head._id : undefined;
-}
-
-function factsOf(states: LimitStates, permit: Permit): PermitFacts {
-  const declared = states.declared(permit.limit);
-  const numbers = states.numbersAt(permit, declared);
-  if (!numbers) return permit;
-  const seats = states.seatsOf(permit);
-  const kept = seats.filter(({ keptUntil }) => keptUntil);
-  const open = states.openBreaker(permit, declared);
-  return {
-    ...permit,
-    ...numbers,
-    ...states.timesOf(permit),
-    paused: states.limits.get(permit.limit)?.pausedAt !== undefined,
-    running: seats.length,
-    holders: seats.map(({ jobId }) => jobId).sort(),
-    keptBy: kept.map(({ jobId }) => jobId).sort(),
-    keptUntil: kept.map(({ keptUntil }) => keptUntil).sort((one, other) => Number(one) - Number(other))[0],
-    breaker: open && { key: open.key, trialId: activeTrialOf(open, states.now.getTime()) },
-  };
 }
