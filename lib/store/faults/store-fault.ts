@@ -166,6 +166,28 @@ export function mayBeOneRow(error: unknown): boolean {
   return (error as Partial<StoreError> | undefined)?.refused === 'row';
 }
 
+/**
+ * Runs `work` for all items together. If one item may have made it fail, the list is halved until that item is alone, so
+ * that it does not hold up the others. `onAlone` gets that item. Any other error is thrown.
+ */
+export async function inHalves<Item>(
+  items: readonly Item[],
+  work: (part: readonly Item[]) => Promise<void>,
+  onAlone: (item: Item, error: unknown) => unknown,
+  isOfOne = mayBeOneRow,
+): Promise<void> {
+  if (items.length === 0) return;
+  try {
+    return await work(items);
+  } catch (error) {
+    if (!isOfOne(error)) throw error;
+    if (items.length === 1) return void (await onAlone(items[0] as Item, error));
+  }
+  const half = Math.ceil(items.length / 2);
+  await inHalves(items.slice(0, half), work, onAlone, isOfOne);
+  await inHalves(items.slice(half), work, onAlone, isOfOne);
+}
+
 /** True if the database was unavailable for the request, or if the reply was lost. */
 export function isUnanswered(error: unknown): boolean {
   return ['unavailable', 'unknown'].includes(faultKindOf(error));

@@ -297,6 +297,10 @@ function findLosers<Job>(jobs: readonly Job[], needs: (job: Job) => readonly Quo
   return losers;
 }
 
+export function laterPosition(position: Position, other: Position | undefined): Position {
+  return other && byPosition(other, position) > 0 ? other : position;
+}
+
 export function byPosition(a: Position, b: Position): number {
   return a.atMs - b.atMs || Number(a.id > b.id) - Number(a.id < b.id);
 }

@@ -69,6 +69,13 @@ export function summarizeRescue(jobs: readonly RescuedJob[]): Omit<RescueReport,
       ...(change.undoCause && { undoing: true }),
     });
   }
-  const { unbegun, ...others } = counts;
+  return withoutEmpty({ ...counts, buried });
+}
+
+/** A report has the fields `unbegun` and `buried` only if they are not empty. */
+export function withoutEmpty<Report extends { unbegun: number; buried: readonly BuriedJob[] }>(
+  report: Report,
+) {
+  const { unbegun, buried, ...others } = report;
   return { ...others, ...(unbegun > 0 && { unbegun }), ...(buried.length > 0 && { buried }) };
 }

@@ -3,10 +3,12 @@
  * memory store and MongoDB call this file, and PostgreSQL has the same rules in SQL.
  */
 import type { Permit } from '../../jobs/permits.js';
-import type { LimitUse, QueuedEntry } from '../limits/limit-store.js';
+import type { LimitStore, LimitUse, QueuedEntry } from '../limits/limit-store.js';
 import { orderedPositionMs } from './admission.js';
 import type { JobState } from './job-state.js';
 import type { JobCounts } from './limit-view.js';
+
+export type WhichKeys = Parameters<LimitStore['keys']>[1];
 
 /**
  * Returns the busiest keys first. Among idle keys, those that need attention come first, and the key decides all other
@@ -17,7 +19,7 @@ import type { JobCounts } from './limit-view.js';
  */
 export function rankLimitKeys<Counts extends Pick<LimitUse, 'running' | 'waiting'>>(
   keys: { readonly needAttention: ReadonlySet<string>; readonly others: readonly string[] },
-  which: { readonly most: number; readonly key?: string },
+  which: WhichKeys,
   countsOf: (key: string) => Counts,
 ): (Counts & { readonly key: string })[] {
   const rankOf = (key: string): number => Number(keys.needAttention.has(key));

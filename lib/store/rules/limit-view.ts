@@ -11,6 +11,9 @@ import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitNumbers } from '../li
 import { type Quota, quotasOf, type Start } from './admission.js';
 import { activeTrialOf, type Breaker, breakerKeyOf, breakerState } from './breaker.js';
 
+/** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
+export const FORGET_AFTER_MS = 7 * 86_400_000;
+
 export interface StoredLimit {
   /** The limit as it was most recently declared by any node. */
   readonly declared: DeclaredLimit;

@@ -33,3 +33,7 @@ export function checkFeatures({ id, features }: NodeRegistration, needed: Iterab
     undefined,
   );
 }
+
+export function ownerOf({ id, epoch }: NodeRef): string {
+  return `${epoch} ${id}`;
+}

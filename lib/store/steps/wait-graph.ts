@@ -119,3 +119,13 @@ async function readLinks(
   }
   return links;
 }
+
+/** Returns the link from a job to the first job of its ordered queue. */
+export function linkToHead(
+  jobId: string,
+  { limit, key }: Pick<HeldQueue, 'limit' | 'key'>,
+  waitsFor: string,
+  holds: boolean,
+): WaitLink {
+  return { jobId, waitsFor, limit, ...(key && { key }), ...(holds && { holdsWhenPaused: holds }) };
+}

@@ -4,6 +4,7 @@
  */
 import { type FencedLeases, LockStore } from '../../store/locks/lock-store.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
+import { ownerOf } from '../../store/rules/nodes.js';
 import type { MemorySession } from './memory-session.js';
 
 export class MemoryLocks extends LockStore implements Required<LockStore> {
@@ -32,8 +33,4 @@ export class MemoryLocks extends LockStore implements Required<LockStore> {
       release: (key, owner) => session.run((now) => locks.release(key, owner, now)),
     };
   }
-}
-
-export function ownerOf({ id, epoch }: NodeRef): string {
-  return `${epoch} ${id}`;
 }

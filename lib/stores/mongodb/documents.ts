@@ -12,7 +12,8 @@ import type {
   NodeRef,
   NodeRegistration,
 } from '../../store/nodes/membership.js';
-import type { EnqueuedJob, Execution, JobState } from '../../store/rules/job-state.js';
+import type { EnqueuedJob, JobState } from '../../store/rules/job-state.js';
+import type { ExecutionWithLate } from '../../store/rules/views.js';
 import type { LimitFields } from './limits/job-fields.js';
 import type { StepFields } from './steps/step-fields.js';
 
@@ -113,10 +114,7 @@ export interface DerivedFields {
 
 export type QueueKind = 'plain' | 'suspect' | 'limited' | 'paused';
 
-export interface ClosedExecution extends Execution {
-  readonly late?:
-    | { readonly outcome: string; readonly error?: string | undefined; readonly at: Date }
-    | undefined;
+export interface ClosedExecution extends ExecutionWithLate {
   /** True if the job began to undo its steps when this execution ended. */
   readonly beganUndo?: true | undefined;
 }

@@ -122,6 +122,11 @@ export class PostgresSession {
     return this.engine.service.query(this.statement(make), parameters);
   }
 
+  /** Sends a statement on the worker's connection for outcomes. */
+  record(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
+    return this.engine.loops.record(() => [{ statement: this.statement(make), parameters }]);
+  }
+
   /**
    * Sends a statement in the caller's transaction if there is one, and otherwise on the app's connections. If the SQL
    * is built for a single query, pass a `Statement` instead of a function, so that it is not cached.
@@ -162,11 +167,12 @@ export class PostgresSession {
     make: MakeStatement,
     parameters: readonly unknown[],
   ): Promise<Row[]> {
-    const { service, loops } = this.engine;
-    if (!service.isOpen) return ownTransaction(this, (inside) => this.app(make, parameters, inside));
-    return on === 'service'
-      ? this.service(make, parameters)
-      : loops.record(() => [{ statement: this.statement(make), parameters }]);
+    return this.engine.service.isOpen ? this[on](make, parameters) : this.indexed(make, parameters);
+  }
+
+  /** Sends a statement in a transaction of its own, which forces index scans (see `ownTransaction`). */
+  indexed(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
+    return ownTransaction(this, (inside) => this.app(make, parameters, inside));
   }
 
   /**

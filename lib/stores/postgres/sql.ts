@@ -38,9 +38,20 @@ export function idsTagged(rows: readonly Row[], ...tags: string[]): string[] {
 }
 
 /** Parses the JSON string in the column `row` of each row. */
-export function parseRows<T>(rows: readonly Row[]): T[] {
-  return rows.map(({ row }) => JSON.parse(row as string) as T);
+export function parseRows<T>(rows: readonly Row[], reviver?: typeof reviveTimes): T[] {
+  return rows.map(({ row }) => JSON.parse(row as string, reviver) as T);
 }
+
+/**
+ * A reviver for `JSON.parse` that turns properties whose names end in `At` or `Until`, and `until`, into dates. It is only safe for
+ * results in which users choose none of the property names.
+ */
+export function reviveTimes(key: string, value: unknown): unknown {
+  return typeof value === 'string' && /(At|Until|^until)$/.test(key) ? new Date(value) : value;
+}
+
+/** A reviver like `reviveTimes` that also leaves out the properties that are null. */
+export const reviveView: typeof reviveTimes = (key, value) => reviveTimes(key, value) ?? undefined;
 
 export interface TransactionOptions {
   /**

@@ -8,8 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { FAIR_ROUND_EVERY } from '../../../jobs/permits.js';
-import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
+import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import {
   type Admissions,
   type Candidate,
@@ -17,41 +16,29 @@ import {
   type DueJob,
   goesFirst,
   groupRivals,
+  laterPosition,
   type Quota,
-  UNCONFIRMED_MS,
   runsSameJobs,
+  UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
-import { canRun, isSuspect } from '../../../store/rules/claims.js';
+import { isSuspect } from '../../../store/rules/claims.js';
+import {
+  isFairRound,
+  LimitSearch,
+  MAX_ROUNDS,
+  OFFER_MS,
+  POLL_MS,
+  RECHECK_MS,
+  RESERVE_MS,
+  servesWork,
+  slotsLeft,
+} from '../../../store/rules/limit-search.js';
 import { newId } from '../../../support/randomness.js';
 import type { Contender } from '../cluster-table.js';
 import type { MemoryJob } from '../memory-job.js';
 import { claimableStreams, dueJobs, passesOnlyFilter } from '../memory-queue.js';
 import type { MemoryData } from '../memory-session.js';
-import { isResumed, laterPosition, type ListedQueue, type QueueStream } from './key-queues.js';
-
-/**
- * While a concurrency limit is full and jobs wait for it, the bucket polls at this interval, even if no wakeup arrives.
- */
-const POLL_MS = 1_000;
-/**
- * When a bucket leaves a limit's free permit for another bucket, the permit stays reserved for this long. The
- * reservation must expire, so that a busy or dead node cannot block the other nodes.
- */
-const OFFER_MS = 1_250;
-/**
- * After a bucket has left a permit for another bucket, it waits this long and then checks whether the permit was taken.
- */
-const RECHECK_MS = 100;
-/**
- * How long a bucket keeps slots free for jobs with limits, after it was too busy to take a permit that another bucket
- * had left for it.
- */
-const RESERVE_MS = 1_000;
-/**
- * One claim searches for jobs with limits at most this many times. A search is repeated if it chose no job and left
- * permits to other buckets. The repeat skips the queues that need those permits.
- */
-const MAX_ROUNDS = 5;
+import { isResumed, type ListedQueue, type QueueStream } from './key-queues.js';
 
 interface QueuedCandidate extends Candidate {
   readonly job: MemoryJob;
@@ -124,10 +111,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const hasLeftPermits = search.leftPermits.size > 0;
   const missedOffer = nowMs - (own.offeredAtMs ?? nowMs) >= OFFER_MS;
-  // A bucket prefetches jobs into its buffer only if its handlers are fast, so it will soon have a free slot. If the
-  // buffer is not full, count at least one slot as free.
-  const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
-  own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
+  own.slots = slotsLeft(request, claimed);
   if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeftPermits)) own.offeredAtMs = undefined;
   // If a bucket was too busy to take a permit that was left for it, the bucket reserves its slots for a while.
   // Otherwise, less urgent jobs without limits would fill the slots before the next permit is free.
@@ -184,33 +168,23 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
  * Finds the jobs with limits that a bucket could claim. A search may set aside queues that lack a permit and bring them
  * back later, but it never changes a job.
  */
-class CandidateSearch {
-  /** The earliest time at which another search might find more jobs. */
-  nextMs = Infinity;
-  hasDueQueues = false;
-  readonly leftPermits = new Set<string>();
-  readonly #max: number;
-
+class CandidateSearch extends LimitSearch {
   constructor(
     private readonly data: MemoryData,
     private readonly request: AdmissionRequest,
     private readonly now: Date,
   ) {
-    this.#max = request.want + request.wantAhead;
-  }
-
-  declared(name: string): DeclaredLimit | undefined {
-    return this.request.limits.find((limit) => limit.name === name);
+    super(request, data.limits);
   }
 
   choose(findRivals: () => QueuedCandidate[]): Admissions<QueuedCandidate> {
     const { data, request, now } = this;
     const queues = [...data.limits.queues.streams.values()]
-      .filter(({ work: of }) => isServed(request, of))
+      .filter(({ work: of }) => servesWork(request, of))
       .flatMap((stream) => this.#search(stream));
     const [unlimited, rivals] =
       queues.length > 0
-        ? [dueJobs(data.jobs, { ...request, suspect: false }, this.#max, now).map(dueJobOf), findRivals()]
+        ? [dueJobs(data.jobs, { ...request, suspect: false }, this.max, now).map(dueJobOf), findRivals()]
         : [[], []];
     const choice = chooseAdmissions(request, { nowMs: now.getTime(), queues, unlimited, rivals });
     for (const id of choice.leftPermits) this.leftPermits.add(id);
@@ -228,7 +202,7 @@ class CandidateSearch {
       const hasUnparked = this.#unpark(stream);
       const found: QueuedCandidate[][] = [];
       const toPark: [ListedQueue, Quota][] = [];
-      let maxQueues = this.#max;
+      let maxQueues = this.max;
       let hasSkipped = false;
       for (const listed of stream.ready) {
         if (isReservedForOthers(this.data, this.request, listed.head)) {
@@ -248,7 +222,7 @@ class CandidateSearch {
         if (jobs.length > 0)
           maxQueues = Math.min(
             maxQueues,
-            this.#maxJobs(quotas),
+            this.maxJobs(quotas),
             ...quotas.map(({ capacity, isShared }) => (isShared ? capacity : Infinity)),
           );
       }
@@ -283,7 +257,7 @@ class CandidateSearch {
       const quota = head && this.#quotasOf(head).find(({ id }) => id === gate.id);
       if (quota && (quota.freeAtMs ?? 0) !== gate.atMs) stream.updateGateTime(gate, quota);
       for (
-        let capacity = Math.min(quota?.capacity ?? Infinity, this.#max);
+        let capacity = Math.min(quota?.capacity ?? Infinity, this.max);
         capacity > 0 && gate.queues.first;
         capacity -= 1
       ) {
@@ -306,14 +280,8 @@ class CandidateSearch {
     const [first] = permits;
     const isStrict =
       isOrdered && first && data.limits.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
-    const count = Math.min(
-      this.#maxJobs(quotas),
-      Math.floor((3 * this.#max) / rank) + 1,
-      ...quotas.map(({ capacity }) => capacity),
-    );
-    const isFairRound = permits.some(
-      ({ limit }) => (data.limits.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1,
-    );
+    const count = this.countToRead(quotas, rank);
+    const isFair = isFairRound(permits, data.limits.wokenInARow);
     const found: QueuedCandidate[] = [];
     for (const { job, atMs } of queue.jobs) {
       if (atMs > now.getTime()) break;
@@ -326,7 +294,7 @@ class CandidateSearch {
         const due = dueJobOf(job);
         const since = laterPosition(due, queue.served);
         const first =
-          isResumed(job) && goesFirst({ ...due, isOrdered, wasQueueServed: since !== due }, isFairRound);
+          isResumed(job) && goesFirst({ ...due, isOrdered, wasQueueServed: since !== due }, isFair);
         found.push({ ...due, job, since, quotas, goesFirst: first, isSuspect: isSuspect(state) });
       }
       if (isStrict || found.length === count) break;
@@ -334,35 +302,15 @@ class CandidateSearch {
     return found;
   }
 
-  /**
-   * Returns how many jobs that need these permits are worth reading. If such jobs cannot wait in the node's buffer, one
-   * job more than there are free slots is enough to show that a job waits for a slot. PostgreSQL stops at the same
-   * number (`find_open_names`). The stores must agree on it, because every job that is read competes
-   * for a slot with the jobs without limits.
-   */
-  #maxJobs(quotas: readonly Quota[]): number {
-    return quotas.some(({ needsSlot }) => needsSlot) ? Math.min(this.#max, this.request.want + 1) : this.#max;
-  }
-
   #quotasOf({ state }: MemoryJob): Quota[] {
-    return (state.limits?.turns ?? [])
-      .flatMap((permit) => this.data.limits.quotas(permit, this.declared(permit.limit)))
-      .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
+    return this.quotasOf(state.limits?.turns ?? []);
   }
-}
-
-function isServed({ bucket, handlers }: AdmissionRequest, work: QueueStream['work']): boolean {
-  return (
-    work.lane === bucket.lane &&
-    (bucket.priority ?? work.priority) === work.priority &&
-    canRun(handlers, work)
-  );
 }
 
 function canRunJob(data: MemoryData, request: AdmissionRequest, job: MemoryJob): boolean {
   const { name, version } = job.job;
   return (
-    isServed(request, { name, version, priority: job.priority, lane: job.state.lane }) &&
+    servesWork(request, { name, version, priority: job.priority, lane: job.state.lane }) &&
     !isReservedForOthers(data, request, job)
   );
 }

@@ -9,7 +9,13 @@
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { Permit } from '../../../jobs/permits.js';
-import { byPosition, orderedPositionMs, type Quota, type Position } from '../../../store/rules/admission.js';
+import {
+  byPosition,
+  laterPosition,
+  orderedPositionMs,
+  type Position,
+  type Quota,
+} from '../../../store/rules/admission.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
 import type { JobTable } from '../job-table.js';
@@ -233,10 +239,6 @@ export function blockerOf({ failed: [failed], jobs: { first } }: KeyQueue): Memo
  */
 export function isResumed({ steps, state }: MemoryJob): boolean {
   return !!steps?.hasWaited || state.undo === 'begun';
-}
-
-export function laterPosition(position: Position, other: Position | undefined): Position {
-  return other && byPosition(other, position) > 0 ? other : position;
 }
 
 function compareListed(one: ListedQueue, other: ListedQueue): number {

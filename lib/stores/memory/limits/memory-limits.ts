@@ -23,7 +23,14 @@ import {
 } from '../../../store/limits/limit-store.js';
 import { isFull, MAX_WAITING_READ, needsOneOf } from '../../../store/rules/admission.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
-import { countedKeysOf, jobCounter, queuedEntry, rankLimitKeys } from '../../../store/rules/limit-keys.js';
+import {
+  countedKeysOf,
+  jobCounter,
+  queuedEntry,
+  rankLimitKeys,
+  type WhichKeys,
+} from '../../../store/rules/limit-keys.js';
+import { FORGET_AFTER_MS } from '../../../store/rules/limit-view.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
@@ -31,11 +38,6 @@ import { admit } from './admission.js';
 import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
 import { scopedKey } from '../../../jobs/tenants.js';
-
-/**
- * A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time.
- */
-const FORGET_AFTER_MS = 7 * 86_400_000;
 
 export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore, 'within'>> {
   readonly #table: LimitTable;
@@ -220,10 +222,7 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     });
   }
 
-  override keys(
-    limit: string,
-    which: { readonly most: number; readonly key?: string },
-  ): Promise<readonly LimitKeyInfo[]> {
+  override keys(limit: string, which: WhichKeys): Promise<readonly LimitKeyInfo[]> {
     return this.session.run((now) => {
       const { byName, queues, holdsMs } = this.#table;
       const { groups, countsOf } = this.#count(now, (permit) => countedKeysOf(limit, permit));

@@ -18,6 +18,7 @@ import {
   triggerOutcomeOf,
   untoldAfter,
 } from '../../../store/rules/firings.js';
+import { ageMs, ownerOf } from '../../../store/rules/nodes.js';
 import {
   decideOccurrences,
   decidePromotion,
@@ -44,9 +45,7 @@ import {
   type TriggerRequest,
   type WriteOutcome,
 } from '../../../store/schedules/schedule-store.js';
-import { ageMs } from '../cluster-table.js';
 import { actOn } from '../job-actions.js';
-import { ownerOf } from '../memory-locks.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import type { MemorySchedule, ScheduleTable } from './schedule-table.js';

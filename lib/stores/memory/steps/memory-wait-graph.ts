@@ -5,7 +5,12 @@
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { openBatchesOf } from '../../../store/rules/workflows.js';
 import { BATCH_END } from '../../../store/steps/step-store.js';
-import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
+import {
+  type HeldQueue,
+  linkToHead,
+  type WaitGraph,
+  type WaitLink,
+} from '../../../store/steps/wait-graph.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemorySession } from '../memory-session.js';
 import { recordsOf } from './workflows.js';
@@ -52,17 +57,7 @@ export class MemoryWaitGraph implements Required<WaitGraph> {
     if (!head || !permit || head === job || job.state.status !== 'pending') return [];
     if (job.state.limits?.order === 'none' || !limits.isStrict(permit) || !awaitsOnlyChildren(head, now))
       return [];
-    const holds = head.state.limits?.order === 'held';
-    const { limit, key } = permit;
-    return [
-      {
-        jobId: job.id,
-        waitsFor: head.id,
-        limit,
-        ...(key && { key }),
-        ...(holds && { holdsWhenPaused: holds }),
-      },
-    ];
+    return [linkToHead(job.id, permit, head.id, head.state.limits?.order === 'held')];
   }
 
   /**

@@ -7,6 +7,7 @@ import type { Collection, Filter } from 'mongodb';
 import { toStoredName, withLeaseRetries } from '../../../store/locks/leases.js';
 import { type FencedLeases, LockStore } from '../../../store/locks/lock-store.js';
 import type { NodeRef } from '../../../store/nodes/membership.js';
+import { ownerOf } from '../../../store/rules/nodes.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
@@ -109,10 +110,6 @@ export async function takeLease(
     { upsert: true, returnDocument: 'after' },
   );
   return lease?.taker === taker;
-}
-
-export function ownerOf({ id, epoch }: NodeRef): string {
-  return `${epoch} ${id}`;
 }
 
 export function leases(database: Database): Collection<LeaseDocument> {

@@ -72,7 +72,7 @@ export async function scanJobs(database: Database, scan: Scan): Promise<Scanned>
 export async function scanPastHistory(database: Database, scan: Scan): Promise<Scanned> {
   const { query, order } = scan;
   const scanned = await scanJobs(database, scan);
-  const isLiveOnly = query.statuses?.every((status) => isOneOf(status, LIVE_STATUSES));
+  const isLiveOnly = query.statuses?.every((status) => LIVE_STATUSES.some((live) => live === status));
   if (!isLiveOnly || scanned.ids.length > 0 || !scanned.next || orderedIndexOf(query).range) return scanned;
   const first = { $group: { _id: null, id: { [order > 0 ? '$min' : '$max']: '$_id' } } };
   const stages = [{ $project: { _id: 1 } }, { $match: beyond(scanned.next, order) }, first];
@@ -189,8 +189,4 @@ async function readIds(database: Database, scan: Scan, hint: string, range?: Job
 
 function beyond(cursor: string | undefined, order: 1 | -1): JobFilter {
   return cursor === undefined ? {} : { _id: { [order > 0 ? '$gt' : '$lt']: cursor.toLowerCase() } };
-}
-
-function isOneOf(status: JobStatus, statuses: readonly JobStatus[]): boolean {
-  return statuses.includes(status);
 }

@@ -6,9 +6,17 @@
 import { createHash } from 'node:crypto';
 import type { Document } from 'mongodb';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { FAIR_ROUND_EVERY, type Permit } from '../../../jobs/permits.js';
+import type { Permit } from '../../../jobs/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { type Admissions, chooseAdmissions, runsSameJobs } from '../../../store/rules/admission.js';
+import {
+  isFairRound,
+  MAX_ROUNDS,
+  OFFER_MS,
+  RECHECK_MS,
+  RESERVE_MS,
+  slotsLeft,
+} from '../../../store/rules/limit-search.js';
 import { newId } from '../../../support/randomness.js';
 import type { CollectionName } from '../collections.js';
 import { ONE_BATCH } from '../commands.js';
@@ -18,7 +26,7 @@ import { withinBytes } from '../queue/claim-jobs.js';
 import type { ClaimAttempt } from '../queue/claims.js';
 import { nextDuePipeline, type QueueEntry } from '../queue/heads.js';
 import { type Pipeline, readWithBucket } from '../queue/ownership.js';
-import { CandidateSearch, RECHECK_MS } from './candidate-search.js';
+import { CandidateSearch } from './candidate-search.js';
 import { claimWithSeats, groupClaims, type SeatedJob } from './claim-with-seats.js';
 import { isOrdered, isResumed, type LimitKey, limitKeyId, type Seat } from './job-fields.js';
 import {
@@ -44,16 +52,11 @@ import {
   contendersOf,
   findRivalJobs,
   noteOffers,
-  OFFER_MS,
   readUnlimited,
   type RivalCandidate,
 } from './rivals.js';
 import { claimOf, freeKeptSeats, freeSeatNumbers } from './seats.js';
 
-/** How long a bucket keeps slots free for jobs with limits, after it was too busy to take a permit that was left for it. */
-const RESERVE_MS = 1_000;
-/** A search is repeated without the permits that it has left to rivals, up to this many times in all. */
-const MAX_ROUNDS = 5;
 /** After a large enqueue, this many admissions in a row only refresh hints, so that the first keys get no head start. */
 const MAX_CATCH_UPS = 30;
 /** The server refuses a claim that arrives this long after its reservation, which counts for only a little longer. */
@@ -220,8 +223,7 @@ export class Admitter {
       request,
       features: this.#node?.features ?? [],
       passedOver: [...this.database.held.ids],
-      isFairRound: (permits) =>
-        permits.some(({ limit }) => (this.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1),
+      isFairRound: (permits) => isFairRound(permits, this.wokenInARow),
     });
   }
 
@@ -378,7 +380,7 @@ export class Admitter {
 
   /** Tells the bucket's rivals how many slots it has left, and whether an offer to it is still open. */
   async #publish(
-    { bucket, want, wantAhead }: AdmissionRequest,
+    request: AdmissionRequest,
     contenders: readonly Contender[],
     search: CandidateSearch,
     { hadPermits, chosen }: Choice,
@@ -387,16 +389,14 @@ export class Admitter {
   ): Promise<void> {
     if (!this.#contender) return;
     const nowMs = now.getTime();
-    const stored = contenders.find(({ _id }) => _id === bucket.id);
+    const stored = contenders.find(({ _id }) => _id === request.bucket.id);
     const missedOffer = nowMs - (stored?.offeredAtMs ?? nowMs) >= OFFER_MS;
     // Admissions take no lock, so a rival can take the permits between this bucket's search and its claim.
     const lostRace = chosen.length > 0 && claimed.length === 0;
     // A bucket that was too busy to take an offer reserves its slots. Otherwise less urgent jobs would fill them again.
     if ((hadPermits && !lostRace) || !search.hasDueQueues) this.#reservedUntilMs = 0;
     else if (missedOffer) this.#reservedUntilMs = nowMs + RESERVE_MS;
-    // A bucket that fills its buffer has fast handlers, so it will soon have a free slot.
-    const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
-    const slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
+    const slots = slotsLeft(request, claimed);
     const isOfferOver = claimed.length > 0 || missedOffer || !(hadPermits || search.leftPermits.size > 0);
     const endsOffer = isOfferOver && stored?.offeredAtMs !== undefined;
     // Without rivals nobody reads the number, so it is only written once.

@@ -11,15 +11,16 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/features.js';
 import type { Permit } from '../../../jobs/permits.js';
-import type { AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
+import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
 import {
-  byPosition,
   type Candidate,
   goesFirst,
+  laterPosition,
   type Quota,
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
-import { canRun, isSuspect } from '../../../store/rules/claims.js';
+import { isSuspect } from '../../../store/rules/claims.js';
+import { LimitSearch, POLL_MS, RECHECK_MS, servesWork } from '../../../store/rules/limit-search.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
@@ -38,10 +39,6 @@ import {
 import { type Gate, hintsOf, type QueueHint } from './limit-documents.js';
 import type { LimitStates } from './limit-states.js';
 
-/** While jobs wait for a permit that has no time, the bucket polls at this interval, even if no wakeup arrives. */
-export const POLL_MS = 1_000;
-/** The delay before a bucket checks a permit again that another node is about to take or to leave. */
-export const RECHECK_MS = 100;
 /** If this many queues of one read lack the same permit, they wait behind one gate instead of sleeping one by one. */
 const CROWD = 8;
 /** One search reads at most this many hints, so that its admission ends in time. */
@@ -74,17 +71,11 @@ interface Cursor {
   readonly demand: Map<string, number>;
 }
 
-export class CandidateSearch {
-  /** The earliest time at which another search might find more jobs. */
-  nextMs = Infinity;
-  hasDueQueues = false;
-  /** The permits that the bucket leaves to other buckets. */
-  readonly leftPermits = new Set<string>();
+export class CandidateSearch extends LimitSearch {
   readonly moves = new Map<string, Move>();
   /** The queues whose hints do not describe their first jobs. */
   readonly wrongHints = new Set<string>();
   readonly #request: Searcher['request'];
-  readonly #max: number;
   readonly #nowMs: number;
 
   constructor(
@@ -92,21 +83,14 @@ export class CandidateSearch {
     private readonly states: LimitStates,
     private readonly searcher: Searcher,
   ) {
+    super(searcher.request, states);
     this.#request = searcher.request;
-    this.#max = this.#request.want + this.#request.wantAhead;
     this.#nowMs = states.now.getTime();
   }
 
-  declared(name: string): DeclaredLimit | undefined {
-    return this.#request.limits.find((limit) => limit.name === name);
-  }
-
   serves(work: Pick<QueueHint, 'lane' | 'priority' | 'name' | 'version' | 'turns'>): boolean {
-    const { bucket, handlers } = this.#request;
     return (
-      work.lane === bucket.lane &&
-      (bucket.priority ?? work.priority) === work.priority &&
-      canRun(handlers, work) &&
+      servesWork(this.#request, work) &&
       reservedFor(work.turns).every((feature) => this.searcher.features.includes(feature))
     );
   }
@@ -132,7 +116,7 @@ export class CandidateSearch {
       for (const cursor of cursors) cursor.page = pages.get(cursor.page[0]?.group ?? '') ?? [];
     }
     const streams = [...groupBy(found.sort(compareHints), ({ stream }) => stream).values()];
-    return await this.#readJobs(streams.flatMap((hints) => hints.slice(0, this.#max)).sort(compareHints));
+    return await this.#readJobs(streams.flatMap((hints) => hints.slice(0, this.max)).sort(compareHints));
   }
 
   /** Sorts the hints of a page into found and parked queues. Returns true if the next page is needed. */
@@ -143,7 +127,7 @@ export class CandidateSearch {
     const blocked: { readonly hint: QueueHint; readonly quota: Quota }[] = [];
     const isUsedUp = ({ id, capacity }: Quota): boolean => (demand.get(id) ?? 0) >= capacity;
     const isOfGroup = ({ id, isShared }: Quota): boolean => isShared === true || id === quotaGate?.permit;
-    let wanted = this.#max;
+    let wanted = this.max;
     for (const hint of page) {
       if (hint.atMs > this.#nowMs) {
         this.#checkAgainIn(hint.atMs - this.#nowMs);
@@ -151,10 +135,10 @@ export class CandidateSearch {
         break;
       }
       this.hasDueQueues = true;
-      const quotas = this.#quotasOf(hint.turns);
+      const quotas = this.quotasOf(hint.turns);
       // A permit that all queues of the group need is checked once, so those queues are not parked for it.
       const ofGroup = quotas.filter(isOfGroup);
-      wanted = Math.min(this.#maxJobs(quotas), ...ofGroup.map(({ capacity }) => capacity));
+      wanted = Math.min(this.maxJobs(quotas), ...ofGroup.map(({ capacity }) => capacity));
       const closed = ofGroup.filter(({ capacity }) => capacity === 0);
       if (closed.length > 0) this.#checkAgainIn(Math.max(...closed.map((quota) => this.#waitMs(quota))));
       if (cursor.foundCount >= wanted) break;
@@ -226,9 +210,8 @@ export class CandidateSearch {
         this.#checkAgainIn(RECHECK_MS);
         return [];
       }
-      const quotas = this.#quotasOf(hint.turns);
-      const share = index < MAX_DEEP_QUEUES ? Math.floor((3 * this.#max) / (index + 1)) + 1 : 1;
-      const count = Math.min(this.#maxJobs(quotas), share, ...quotas.map(({ capacity }) => capacity));
+      const quotas = this.quotasOf(hint.turns);
+      const count = this.countToRead(quotas, index < MAX_DEEP_QUEUES ? index + 1 : Infinity);
       const needsMore = !strict && (count > 1 || !isDescribed || !this.#mayStart(head));
       const isDeep = needsMore || this.#request.only !== undefined;
       if (isDeep) deep.push(firstJobsOf(hint._id, count + 1, this.#filterOf(hint, head, strict)));
@@ -285,7 +268,7 @@ export class CandidateSearch {
       atMs: job.scheduledAt.getTime(),
       executions: job.executions,
     };
-    const since = served && byPosition(served, due) > 0 ? served : due;
+    const since = laterPosition(due, served);
     const facts = { ...due, isOrdered: isOrdered(job), wasQueueServed: since !== due };
     const first = isResumed(job) && goesFirst(facts, this.searcher.isFairRound?.(permits) ?? false);
     return { ...due, job, since, goesFirst: first, isSuspect: isSuspect(job) };
@@ -311,22 +294,6 @@ export class CandidateSearch {
     this.wrongHints.add(_id);
     // Nodes that declare different concurrencies can disagree about overtaking, so a refresh may write the same hint.
     this.#checkAgainIn(isOvertaking ? RECHECK_MS : 0);
-  }
-
-  /**
-   * Returns how many jobs that need these permits are worth reading. If such jobs cannot wait in the node's buffer, one
-   * job more than there are free slots is enough to show that a job waits for a slot.
-   */
-  #maxJobs(quotas: readonly Quota[]): number {
-    return quotas.some(({ needsSlot }) => needsSlot)
-      ? Math.min(this.#max, this.#request.want + 1)
-      : this.#max;
-  }
-
-  #quotasOf(permits: readonly Permit[]): Quota[] {
-    return permits
-      .flatMap((permit) => this.states.quotas(permit, this.declared(permit.limit)))
-      .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
   }
 
   #waitMs({ freeAtMs }: Quota): number {

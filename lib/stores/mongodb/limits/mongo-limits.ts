@@ -24,6 +24,7 @@ import {
 import { isFull } from '../../../store/rules/admission.js';
 import { applyReport } from '../../../store/rules/breaker.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
+import { FORGET_AFTER_MS } from '../../../store/rules/limit-view.js';
 import { ONE_BATCH } from '../commands.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { defined } from '../../../support/collections/defined.js';
@@ -50,11 +51,9 @@ import { contendersOf } from './rivals.js';
 import { freeKeptSeats } from './seats.js';
 import { hasWaitingJobs } from './waiting-jobs.js';
 import { scopedKey } from '../../../jobs/tenants.js';
-import { queuedEntry } from '../../../store/rules/limit-keys.js';
+import { queuedEntry, type WhichKeys } from '../../../store/rules/limit-keys.js';
 import type { JobHead } from '../documents.js';
 
-/** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
-const FORGET_AFTER_MS = 7 * 86_400_000;
 /** `waitingNames` reads at most this many flagged jobs and stale hints. */
 const MAX_UNLISTED = 1_000;
 
@@ -253,10 +252,7 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     return this.#afterOverrides(() => listLimits(this.database, name));
   }
 
-  override keys(
-    name: string,
-    which: { readonly most: number; readonly key?: string },
-  ): Promise<readonly LimitKeyInfo[]> {
+  override keys(name: string, which: WhichKeys): Promise<readonly LimitKeyInfo[]> {
     return this.#afterOverrides(() => listKeys(this.database, name, which));
   }
 

@@ -7,7 +7,7 @@ import type { JobPermits, Permit } from '../../../jobs/permits.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo } from '../../../store/limits/limit-store.js';
 import { byPosition } from '../../../store/rules/admission.js';
-import { countedKeysOf, jobCounter, rankLimitKeys } from '../../../store/rules/limit-keys.js';
+import { countedKeysOf, jobCounter, rankLimitKeys, type WhichKeys } from '../../../store/rules/limit-keys.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND, waitingForOf } from '../../../store/jobs/waiting-for.js';
@@ -147,11 +147,7 @@ export async function listLimits(database: Database, name: string | undefined): 
   return infos.sort((one, other) => (one.name < other.name ? -1 : 1));
 }
 
-export async function listKeys(
-  database: Database,
-  limit: string,
-  which: { readonly most: number; readonly key?: string },
-): Promise<LimitKeyInfo[]> {
+export async function listKeys(database: Database, limit: string, which: WhichKeys): Promise<LimitKeyInfo[]> {
   const states = await LimitStates.read(database);
   const declared = states.declared(limit);
   const { groups, countsOf } = await countJobs(database, (permit) => countedKeysOf(limit, permit));

@@ -6,15 +6,13 @@
 import type { Collection, Document } from 'mongodb';
 import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { chooseAdmissions, type DueJob, groupRivals } from '../../../store/rules/admission.js';
+import { OFFER_MS } from '../../../store/rules/limit-search.js';
 import type { Database } from '../database.js';
 import { headPipelines, type HeadsRequest, type QueueEntry } from '../queue/heads.js';
 import { readWithBucket } from '../queue/ownership.js';
 import { CandidateSearch, type QueuedCandidate } from './candidate-search.js';
 import type { QueueHint } from './limit-documents.js';
 import type { LimitStates } from './limit-states.js';
-
-/** An offer expires after this long, so that a busy or dead node cannot block the other nodes. */
-export const OFFER_MS = 1_250;
 
 /** The state that each bucket with limits publishes, so that its rivals can find the bucket. `_id` is the bucket's id. */
 export interface Contender {

@@ -4,10 +4,10 @@
  */
 import type { Document } from 'mongodb';
 import { needsOneOf } from '../../../store/rules/admission.js';
+import { POLL_MS } from '../../../store/rules/limit-search.js';
 import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
-import { POLL_MS } from './candidate-search.js';
 import { type LimitKey, limitKeyId } from './job-fields.js';
 import { headsOf } from './key-queues.js';
 

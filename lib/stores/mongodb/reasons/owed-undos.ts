@@ -6,8 +6,7 @@ import { MAX_CHECKED_FAILURES, MAX_CHECKED_WORKFLOWS } from '../../../store/oper
 import { owesUndo } from '../../../store/rules/workflows.js';
 import { NOTES, type StepRecord } from '../../../store/steps/step-store.js';
 import type { Database } from '../database.js';
-import { stepRange, stepsOf } from '../steps/step-documents.js';
-import { applyLog, LOGGED_JOB, type LoggedJob } from '../steps/step-log.js';
+import { LOGGED_JOB, type LoggedJob, readRecords } from '../steps/step-log.js';
 
 /** The search ends after about this many records from the collection `step`. */
 const MAX_MOVED_RECORDS = 50_000;
@@ -42,10 +41,6 @@ export async function hasOwedUndo(database: Database, job: LoggedJob): Promise<b
   return owesUndo(await readWithoutResults(database, job));
 }
 
-export async function readWithoutResults(database: Database, job: LoggedJob): Promise<StepRecord[]> {
-  const filter = { _id: stepRange(job._id, 'record') };
-  const options = { projection: { 'record.value': 0, 'record.error': 0 } };
-  const documents = job.movedEntries ? await stepsOf(database).find(filter, options).toArray() : [];
-  const records = await applyLog(database, job, documents);
-  return [...records.values()].filter((record) => record !== undefined);
+export function readWithoutResults(database: Database, job: LoggedJob): Promise<StepRecord[]> {
+  return readRecords(database, job, { projection: { 'record.value': 0, 'record.error': 0 } });
 }

@@ -33,7 +33,7 @@ import type {
   OnHeld,
   TriggerRequest,
 } from '../../../store/schedules/schedule-store.js';
-import { faultKindOf, isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
+import { faultKindOf, inHalves, isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import type { Database } from '../database.js';
 import { toStoreError } from '../faults.js';
@@ -87,7 +87,7 @@ export async function fireSchedules(
   const fail = (firing: Firing, error: unknown): void =>
     void outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
   try {
-    await inHalves(first, fire, fail);
+    await aroundFaults(first, fire, fail);
   } catch (error) {
     // A rejection would hide the committed firings from the caller.
     if (outcomes.size === 0) throw error;
@@ -150,7 +150,7 @@ export async function promoteSchedules(
   const ids = found.map(({ _id }) => _id);
   try {
     for (let from = 0; from < ids.length; from += MAX_PROMOTED)
-      await inHalves(ids.slice(from, from + MAX_PROMOTED), promote, (id, error) =>
+      await aroundFaults(ids.slice(from, from + MAX_PROMOTED), promote, (id, error) =>
         markBroken(database, id, error),
       );
   } catch (error) {
@@ -328,21 +328,15 @@ async function writeChanges(
  * Runs `work` for all items together. If a locked or invalid schedule makes it fail, the list is halved until that
  * schedule is alone, so that it does not hold up the others. A locked schedule is left for the next call.
  */
-async function inHalves<Item>(
+function aroundFaults<Item>(
   items: readonly Item[],
   work: (part: readonly Item[]) => Promise<void>,
   onInvalid: (item: Item, error: unknown) => void | Promise<void>,
 ): Promise<void> {
-  if (items.length === 0) return;
-  try {
-    return await work(items);
-  } catch (cause) {
-    const error = toStoreError(cause);
-    if (!isLockTimeout(error) && faultKindOf(error) !== 'bad_row') throw error;
-    if (items.length === 1)
-      return isLockTimeout(error) ? undefined : await onInvalid(items[0] as Item, error);
-  }
-  const half = Math.ceil(items.length / 2);
-  await inHalves(items.slice(0, half), work, onInvalid);
-  await inHalves(items.slice(half), work, onInvalid);
+  return inHalves(
+    items,
+    (part) => work(part).catch((cause: unknown) => Promise.reject(toStoreError(cause))),
+    (item, error) => (isLockTimeout(error) ? undefined : onInvalid(item, error)),
+    (error) => isLockTimeout(error) || faultKindOf(error) === 'bad_row',
+  );
 }

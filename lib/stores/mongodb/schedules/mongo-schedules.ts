@@ -26,9 +26,9 @@ import {
   type TriggerRequest,
   type WriteOutcome,
 } from '../../../store/schedules/schedule-store.js';
-import { ageMs } from '../../../store/rules/nodes.js';
+import { ageMs, ownerOf } from '../../../store/rules/nodes.js';
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
-import { leases, ownerOf, takeLease } from '../cluster/mongo-locks.js';
+import { leases, takeLease } from '../cluster/mongo-locks.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { fireSchedules, promoteSchedules, triggerWithin } from './fire-schedules.js';
@@ -47,26 +47,18 @@ import {
 const MAX_PAYLOAD_LENGTH = 8_000_000;
 const FORGET_CHUNK = 2_000;
 
-/** Says how the commands of a call are sent: on their own, or in the app's transaction. */
-interface Scope {
-  readonly isInApp?: true;
-  read<Result>(work: (session: ClientSession | undefined) => Promise<Result>): Promise<Result>;
-  readonly write: <Result>(work: (session: ClientSession) => Promise<Result>) => Promise<Result>;
-}
-
 export class MongoSchedules
   extends ScheduleStore<MongoTransaction>
   implements Required<ScheduleStore<MongoTransaction>>
 {
   override readonly supportsExtendedSchedules = true;
-  readonly #own: Required<SchedulesWithin>;
 
-  constructor(private readonly database: Database) {
+  /** @param appSession - Has the app's transaction. It is only set in the object that `within` returns. */
+  constructor(
+    private readonly database: Database,
+    private readonly appSession?: ClientSession,
+  ) {
     super();
-    this.#own = schedulesIn(database, {
-      read: (work) => database.request('app', () => work(undefined)),
-      write: (work) => database.request('app', () => database.transaction(work)),
-    });
   }
 
   override now(): Promise<Date> {
@@ -74,31 +66,35 @@ export class MongoSchedules
   }
 
   override byIds(ids: readonly string[]): ReturnType<ScheduleStore['byIds']> {
-    return this.#own.byIds(ids);
+    const { database, appSession: session } = this;
+    return database.request('app', async () => {
+      const schedules = await readRows(database, { _id: { $in: ids } }, { session });
+      return { now: database.now, schedules };
+    });
   }
 
   override list(request: ListSchedules): Promise<readonly ScheduleRow[]> {
-    return this.#own.list(request);
+    const options = { sort: { _id: 1 }, limit: request.limit, session: this.appSession } as const;
+    return this.database.request('app', () => readRows(this.database, listFilterOf(request), options));
   }
 
   override write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]> {
-    return this.#own.write(writes);
+    return this.#write((session) => writeSchedules(this.database, session, writes));
   }
 
   override mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean> {
-    return this.#own.mark(id, revision, mark);
+    return this.#write((session) => markSchedule(this.database, session, id, revision, mark));
   }
 
   override delete(
     ids: readonly string[],
     sparedJobIds?: readonly string[],
   ): Promise<readonly DeletedSchedule[]> {
-    return this.#own.delete(ids, sparedJobIds);
+    return deleteSchedules(this.database, (work) => this.#write(work), ids, !!this.appSession, sparedJobIds);
   }
 
   override within(transaction: MongoTransaction): Promise<SchedulesWithin> {
-    const inside: Scope['write'] = (work) => this.database.request('app', () => work(transaction.session));
-    return Promise.resolve(schedulesIn(this.database, { read: inside, write: inside, isInApp: true }));
+    return Promise.resolve(new MongoSchedules(this.database, transaction.session));
   }
 
   override due({ node, leaseMs, limit, except = [] }: DueRequest): Promise<DueAnswer> {
@@ -137,7 +133,7 @@ export class MongoSchedules
   }
 
   override trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
-    return this.#own.trigger(request);
+    return this.#write((session) => triggerWithin(this.database, session, request));
   }
 
   override occurrences(request: OccurrencesRequest): Promise<readonly OccurrenceRow[]> {
@@ -217,6 +213,11 @@ export class MongoSchedules
     return deleted;
   }
 
+  #write<Result>(work: (session: ClientSession) => Promise<Result>): Promise<Result> {
+    const { database, appSession } = this;
+    return database.request('app', () => (appSession ? work(appSession) : database.transaction(work)));
+  }
+
   async #readDue(
     now: Date,
     limit: number,
@@ -240,23 +241,4 @@ export class MongoSchedules
     }
     return { due, broken, more: false };
   }
-}
-
-function schedulesIn(database: Database, scope: Scope): Required<SchedulesWithin> {
-  return {
-    byIds: (ids) =>
-      scope.read(async (session) => {
-        const schedules = await readRows(database, { _id: { $in: ids } }, { session });
-        return { now: database.now, schedules };
-      }),
-    list: (request) =>
-      scope.read((session) =>
-        readRows(database, listFilterOf(request), { sort: { _id: 1 }, limit: request.limit, session }),
-      ),
-    write: (writes) => scope.write((session) => writeSchedules(database, session, writes)),
-    mark: (id, revision, mark) =>
-      scope.write((session) => markSchedule(database, session, id, revision, mark)),
-    delete: (ids, sparedJobIds) => deleteSchedules(database, scope.write, ids, !!scope.isInApp, sparedJobIds),
-    trigger: (request) => scope.write((session) => triggerWithin(database, session, request)),
-  };
 }

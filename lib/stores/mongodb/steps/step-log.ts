@@ -3,7 +3,7 @@
  * that moves a full log to the collection `step`. A reader must read the job before the collection, because the entries
  * that leave the job in between are then found in both places instead of in neither.
  */
-import type { AnyBulkWriteOperation } from 'mongodb';
+import type { AnyBulkWriteOperation, FindOptions } from 'mongodb';
 import { replacesRecord } from '../../../store/rules/waits.js';
 import { duplicatesOf, findByIds } from '../commands.js';
 import type { Database } from '../database.js';
@@ -64,9 +64,13 @@ function applied(known: StoredRecord | undefined, { put, amend }: LogEntry): Sto
 const NO_VALUE = { value: undefined, valueId: undefined, unloadedBytes: undefined };
 
 /** Returns all records of a job, without their large values. */
-export async function readRecords(database: Database, job: LoggedJob): Promise<StoredRecord[]> {
+export async function readRecords(
+  database: Database,
+  job: LoggedJob,
+  options?: FindOptions,
+): Promise<StoredRecord[]> {
   const filter = { _id: stepRange(job._id, 'record') };
-  const documents = job.movedEntries ? await stepsOf(database).find(filter).toArray() : [];
+  const documents = job.movedEntries ? await stepsOf(database).find(filter, options).toArray() : [];
   return [...(await applyLog(database, job, documents)).values()].filter((record) => record !== undefined);
 }
 

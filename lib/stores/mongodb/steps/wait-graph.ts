@@ -5,7 +5,12 @@
 import type { Filter } from 'mongodb';
 import { openBatchesOf } from '../../../store/rules/workflows.js';
 import { BATCH_END } from '../../../store/steps/step-store.js';
-import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
+import {
+  type HeldQueue,
+  linkToHead,
+  type WaitGraph,
+  type WaitLink,
+} from '../../../store/steps/wait-graph.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { QUEUED_PROJECTION, type QueuedJob, readFirstJobs } from '../limits/key-queues.js';
@@ -77,15 +82,7 @@ export class MongoWaitGraph implements Required<WaitGraph> {
       const permit = limits?.turns[0];
       if (!head || !permit || head._id === jobId || !parentIds.has(head._id) || !states.isStrict(permit))
         return [];
-      const holds = head.limits?.order === 'held';
-      const { limit, key } = permit;
-      return {
-        jobId,
-        waitsFor: head._id,
-        limit,
-        ...(key && { key }),
-        ...(holds && { holdsWhenPaused: holds }),
-      };
+      return linkToHead(jobId, permit, head._id, head.limits?.order === 'held');
     });
   }
 

@@ -8,12 +8,11 @@ import { defined } from '../../../support/collections/defined.js';
 import { NodeCordonedError } from '../../../errors/control-errors.js';
 import { NodeDeposedError } from '../../../errors/store-errors.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { BucketView } from '../../../store/buckets/bucket-store.js';
 import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/buckets/bucket-transitions.js';
 import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/membership.js';
 import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
 /**
@@ -289,16 +288,3 @@ select json_build_object('id', b.id, 'lane', b.lane, 'priority', b.priority, 'ki
  ) h
  order by b.lane, b.created_at, b.id`,
 });
-
-export function decodeBucket(row: Row): BucketView {
-  const read = JSON.parse(row['row'] as string) as Record<string, unknown> & {
-    createdAt: string;
-    statusAt: string;
-  };
-  const present = Object.fromEntries(Object.entries(read).filter(([, value]) => value !== null));
-  return {
-    ...(present as unknown as BucketView),
-    createdAt: new Date(read.createdAt),
-    statusAt: new Date(read.statusAt),
-  };
-}

@@ -3,10 +3,9 @@
  * lanes that no node serves. The main callers are `PostgresBucketStore` and `postgresNodes`. Some queries read a
  * lane's pending jobs separately for each priority, in due order, and the code calls each such list a stream.
  */
-import type { LaneView } from '../../../store/buckets/bucket-store.js';
 import type { UnservedLane } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
 /** The maximum number of lanes that a scan of the live jobs visits. */
@@ -92,18 +91,11 @@ names as (
   union select lane from ${schema}.bucket
   union select name from ${schema}.lane where paused_at is not null or disabled <> '{}'
 )
-select json_build_object('name', n.name, 'pausedAt', l.paused_at, 'disabled', coalesce(l.disabled, '{}'),
+select json_build_object('name', n.name, 'disabled', coalesce(l.disabled, '{}'),
          'nodes', (select coalesce(json_agg(d.id order by d.id), '[]') from ${schema}.node d where n.name = any (d.lanes)),
-         'buckets', (select count(*) from ${schema}.bucket b where b.lane = n.name))::text as row
+         'buckets', (select count(*) from ${schema}.bucket b where b.lane = n.name), 'pausedAt', l.paused_at)::text as row
   from names n left join ${schema}.lane l on l.name = n.name order by n.name`,
 });
-
-export function decodeLane(row: Row): LaneView {
-  const { pausedAt, ...lane } = JSON.parse(row['row'] as string) as Omit<LaneView, 'pausedAt'> & {
-    readonly pausedAt: string | null;
-  };
-  return pausedAt === null ? lane : { ...lane, pausedAt: new Date(pausedAt) };
-}
 
 /**
  * Updates the disabled priorities of all lanes after a node has joined or left. Errors are ignored, because the node's

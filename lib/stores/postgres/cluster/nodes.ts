@@ -25,10 +25,8 @@ const upsertNode: MakeStatement = (schema) => ({
   ),
 });
 
-export async function registerNode(session: PostgresSession, node: NodeRegistration): Promise<NodeRef> {
-  const [row] = await session.service(upsertNode, registerParameters(node, session.offsetMs));
-  await agreeOnPriorities(session);
-  return { id: node.id, epoch: row?.['epoch'] as string };
+export function registerNode(session: PostgresSession, node: NodeRegistration): Promise<NodeRef> {
+  return register(session, upsertNode, node) as Promise<NodeRef>;
 }
 
 /**
@@ -42,13 +40,8 @@ const reinsertNode: MakeStatement = (schema) => ({
   ),
 });
 
-export async function returnNode(
-  session: PostgresSession,
-  node: NodeRegistration,
-): Promise<NodeRef | undefined> {
-  const [row] = await session.service(reinsertNode, registerParameters(node, session.offsetMs));
-  await agreeOnPriorities(session);
-  return row && { id: node.id, epoch: row['epoch'] as string };
+export function returnNode(session: PostgresSession, node: NodeRegistration): Promise<NodeRef | undefined> {
+  return register(session, reinsertNode, node);
 }
 
 /**
@@ -73,12 +66,12 @@ values ($2, nextval('${schema.replaceAll("'", "''")}.node_epoch'), $3, $4, $5, $
 ${onConflict}
 returning epoch::text as epoch`;
 
-function registerParameters(node: NodeRegistration, offsetMs: number): unknown[] {
+async function register(session: PostgresSession, make: MakeStatement, node: NodeRegistration) {
   const { id, host, pid, version, lanes, handlers, failureHandlers = [], schedules = [], graceMs = 0 } = node;
   const names = failureHandlers.map(({ jobName }) => jobName);
   const failureLanes = failureHandlers.map(({ lane }) => lane);
-  return [
-    offsetMs,
+  const [row] = await session.service(make, [
+    session.offsetMs,
     id,
     host,
     pid,
@@ -94,7 +87,9 @@ function registerParameters(node: NodeRegistration, offsetMs: number): unknown[]
     node.cordoned ?? false,
     profileOf(node),
     [...(node.features ?? [])],
-  ];
+  ]);
+  await agreeOnPriorities(session);
+  return row && { id, epoch: row['epoch'] as string };
 }
 
 /** Nodes up to 0.3.0 ignore a profile that does not name the node's process. */
@@ -186,15 +181,12 @@ export async function listNodes(session: PostgresSession): Promise<readonly Node
 }
 
 function decodeNode(row: Row): NodeView {
-  const { drainedAt, scheduleSettings, ...node } = JSON.parse(row['row'] as string) as Omit<
-    NodeView,
-    'startedAt' | 'heartbeatAt' | 'drainedAt'
-  > & { startedAt: string; heartbeatAt: string; drainedAt: string | null };
+  const { drainedAt, scheduleSettings, ...node } = JSON.parse(row['row'] as string) as NodeView;
   return {
     ...node,
     ...(scheduleSettings && { scheduleSettings }),
     startedAt: new Date(node.startedAt),
     heartbeatAt: new Date(node.heartbeatAt),
-    ...(drainedAt === null ? {} : { drainedAt: new Date(drainedAt) }),
+    ...(drainedAt && { drainedAt: new Date(drainedAt) }),
   };
 }

@@ -15,7 +15,6 @@ import {
 } from '../../../store/buckets/bucket-store.js';
 import {
   cordonNode,
-  decodeBucket,
   drainBucket,
   drainBucketsOfLane,
   drainBucketsOfNode,
@@ -24,7 +23,6 @@ import {
 } from './buckets.js';
 import {
   agreeOnDisabled,
-  decodeLane,
   MOVE_CHUNK,
   moveLane,
   pauseLane,
@@ -32,8 +30,8 @@ import {
   selectLanes,
   selectMoveObstacles,
 } from './lanes.js';
-import { ownTransaction, type PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement, parseRows, type Row } from '../sql.js';
+import type { PostgresSession } from '../session.js';
+import { ALL_RANKS, type MakeStatement, parseRows, reviveView } from '../sql.js';
 
 /**
  * Runs operator actions on the app's connections, so that they also work in a process without a worker. Each statement
@@ -41,37 +39,34 @@ import { ALL_RANKS, type MakeStatement, parseRows, type Row } from '../sql.js';
  * belong to the job store, which opens and closes them.
  */
 export class PostgresBucketStore extends BucketStore implements Required<BucketStore> {
-  readonly #session: PostgresSession;
-
-  constructor(session: PostgresSession) {
+  constructor(private readonly session: PostgresSession) {
     super();
-    this.#session = session;
   }
 
   override async buckets(): Promise<readonly BucketView[]> {
-    return (await this.#send(selectBuckets, [this.#session.offsetMs])).map(decodeBucket);
+    return parseRows(await this.session.indexed(selectBuckets, [this.session.offsetMs]), reviveView);
   }
 
   override async lanes(): Promise<readonly LaneView[]> {
-    return (await this.#send(selectLanes, [])).map(decodeLane);
+    return parseRows(await this.session.indexed(selectLanes, []), reviveView);
   }
 
   override async pauseLane(lane: string): Promise<boolean> {
-    return (await this.#send(pauseLane, [this.#session.offsetMs, lane])).length > 0;
+    return (await this.session.indexed(pauseLane, [this.session.offsetMs, lane])).length > 0;
   }
 
   override async resumeLane(lane: string): Promise<boolean> {
-    return (await this.#send(resumeLane, [lane])).length > 0;
+    return (await this.session.indexed(resumeLane, [lane])).length > 0;
   }
 
   override async drainBucket(id: string): Promise<Drained | undefined> {
     if (!isUuid(id)) return undefined;
-    const rows = await this.#send(drainBucket, [this.#session.offsetMs, id]);
+    const rows = await this.session.indexed(drainBucket, [this.session.offsetMs, id]);
     return rows.length === 0 ? undefined : { moved: parseRows(rows.filter(({ row }) => row !== null)) };
   }
 
   override async drainLane(lane: string): Promise<Drained> {
-    const rows = await this.#send(drainBucketsOfLane, [this.#session.offsetMs, lane]);
+    const rows = await this.session.indexed(drainBucketsOfLane, [this.session.offsetMs, lane]);
     return { moved: parseRows(rows) };
   }
 
@@ -81,10 +76,10 @@ export class PostgresBucketStore extends BucketStore implements Required<BucketS
    * heartbeats.
    */
   override async drainNode(id: string): Promise<DrainedNode | undefined> {
-    const node = await this.#node(cordonNode, [this.#session.offsetMs, id]);
+    const node = await this.#node(cordonNode, [this.session.offsetMs, id]);
     if (!node) return undefined;
-    const rows = await this.#send(drainBucketsOfNode, [
-      this.#session.offsetMs,
+    const rows = await this.session.indexed(drainBucketsOfNode, [
+      this.session.offsetMs,
       node.node.id,
       node.node.epoch,
     ]);
@@ -96,26 +91,22 @@ export class PostgresBucketStore extends BucketStore implements Required<BucketS
   }
 
   override async moveObstacles({ from, to, priority }: LaneMove): Promise<readonly SwitchedOff[]> {
-    return parseRows(await this.#send(selectMoveObstacles, [from, to, priority ?? null]));
+    return parseRows(await this.session.indexed(selectMoveObstacles, [from, to, priority ?? null]));
   }
 
   override async move({ from, to, priority }: LaneMove): Promise<MoveStep> {
     const ranks = priority === undefined ? ALL_RANKS : [priority];
-    const [row] = await this.#send(moveLane, [from, to, ranks]);
+    const [row] = await this.session.indexed(moveLane, [from, to, ranks]);
     const moved = Number(row?.['moved']);
     return { moved, more: moved === MOVE_CHUNK };
   }
 
   override async agreeOnPriorities(): Promise<void> {
-    await this.#session.service(agreeOnDisabled);
+    await this.session.service(agreeOnDisabled);
   }
 
   async #node(make: MakeStatement, parameters: readonly unknown[]): Promise<DrainedNode | undefined> {
-    const [row] = await this.#send(make, parameters);
+    const [row] = await this.session.indexed(make, parameters);
     return row && { ...(JSON.parse(row['row'] as string) as Omit<DrainedNode, 'moved'>), moved: [] };
-  }
-
-  #send(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
-    return ownTransaction(this.#session, (inside) => this.#session.app(make, parameters, inside));
   }
 }

@@ -14,7 +14,8 @@ import type {
   RescueRequest,
 } from '../../../store/nodes/membership.js';
 import { withTenant } from '../../../jobs/job-extras.js';
-import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/faults/store-fault.js';
+import { faultKindOf, inHalves, isLockTimeout } from '../../../store/faults/store-fault.js';
+import { withoutEmpty } from '../../../store/rules/crashes.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
 import { ensurePartitions } from '../history/partitions.js';
 import { KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
@@ -170,16 +171,13 @@ export class Rescue {
     }
     if (report.stuck.length > 0) await giveUp(true);
     else await session.service(deleteDrainedBucket, [id, row['epoch']]);
-    const { buried, unbegun, ...counts } = report;
     const was = lost?.['was'] as BucketStatus | undefined;
     return {
       id,
       lane: row['lane'] as string,
       node: owner,
       ...(was === undefined ? {} : { was }),
-      ...counts,
-      ...unbegunField(unbegun),
-      ...buriedField(buried),
+      ...withoutEmpty(report),
     };
   }
 
@@ -204,74 +202,52 @@ export class Rescue {
       const rows = await this.session.service(selectClaims, [target.bucket, total.stuck, RESCUE_CHUNK]);
       if (rows.length === 0) return total;
       const ids = rows.map(({ id }) => id as string);
+      const rescue = (statement: MakeStatement): Promise<void> =>
+        inHalves(
+          ids,
+          (part) => this.#rescueChunk(statement, target, part, total),
+          (id) => total.stuck.push(id),
+        );
       const before = handledCount(total);
-      await this.#rescueChunk(target, ids, total, false);
+      await rescue(rescueSkipping);
+      if (before !== handledCount(total)) continue;
       // No job was rescued, so another transaction has locked these rows. The bucket is not empty, so wait for the
       // locks.
-      if (before === handledCount(total)) await this.#rescueLockedChunk(target, ids, total);
+      await rescue(rescueWaiting).catch((error: unknown) => {
+        if (!isLockTimeout(error)) throw error;
+        total.stuck.push(...ids);
+      });
     }
   }
 
-  async #rescueLockedChunk(target: RescueTarget, ids: readonly string[], total: RescuedJobs): Promise<void> {
-    try {
-      await this.#rescueChunk(target, ids, total, true);
-    } catch (error) {
-      if (!isLockTimeout(error)) throw error;
-      total.stuck.push(...ids);
-    }
-  }
-
-  /**
-   * Rescues the given jobs. If the statement fails, the list is halved repeatedly until the job that causes the error
-   * is isolated.
-   */
   async #rescueChunk(
-    target: RescueTarget,
+    statement: MakeStatement,
+    { bucket, maxCrashRedeliveries, nodeId }: RescueTarget,
     ids: readonly string[],
     total: RescuedJobs,
-    wait: boolean,
   ): Promise<void> {
-    const { bucket, maxCrashRedeliveries, nodeId } = target;
-    try {
-      const parameters = [this.session.offsetMs, bucket, maxCrashRedeliveries, nodeId, ids];
-      const [row] = await this.session.service(wait ? rescueWaiting : rescueSkipping, parameters);
-      total.recovered += row?.['recovered'] as number;
-      total.failed += row?.['failed'] as number;
-      total.unbegun += row?.['unbegun'] as number;
-      const buried = row?.['buried'] as string | null | undefined;
-      for (const { tenant, ...job } of JSON.parse(buried ?? '[]') as BuriedJob[])
-        total.buried.push(withTenant(job, tenant));
-    } catch (error) {
-      if (!mayBeOneRow(error)) throw error;
-      if (ids.length === 1) {
-        total.stuck.push(...ids);
-        return;
-      }
-      const half = Math.ceil(ids.length / 2);
-      await this.#rescueChunk(target, ids.slice(0, half), total, wait);
-      await this.#rescueChunk(target, ids.slice(half), total, wait);
-    }
+    const parameters = [this.session.offsetMs, bucket, maxCrashRedeliveries, nodeId, ids];
+    const [row] = await this.session.service(statement, parameters);
+    total.recovered += row?.['recovered'] as number;
+    total.failed += row?.['failed'] as number;
+    total.unbegun += row?.['unbegun'] as number;
+    const buried = row?.['buried'] as string | null | undefined;
+    for (const { tenant, ...job } of JSON.parse(buried ?? '[]') as BuriedJob[])
+      total.buried.push(withTenant(job, tenant));
   }
 }
 
 const handledCount = ({ recovered, failed, unbegun, stuck }: RescuedJobs): number =>
   recovered + failed + unbegun + stuck.length;
 
-const unbegunField = (unbegun: number): { unbegun?: number } => (unbegun === 0 ? {} : { unbegun });
-
-/** Returns an object with the field `buried`, or an empty object if no job is in the list. */
-function buriedField(buried: readonly BuriedJob[]): { buried?: readonly BuriedJob[] } {
-  return buried.length === 0 ? {} : { buried };
-}
-
 function sum(drained: readonly Omit<RescueReport, 'buckets'>[]): RescueReport {
-  return {
+  return withoutEmpty({
     buckets: drained.length,
     recovered: drained.reduce((count, bucket) => count + bucket.recovered, 0),
     failed: drained.reduce((count, bucket) => count + bucket.failed, 0),
-    ...unbegunField(drained.reduce((count, bucket) => count + (bucket.unbegun ?? 0), 0)),
-    ...buriedField(drained.flatMap((bucket) => bucket.buried ?? [])),
-  };
+    unbegun: drained.reduce((count, bucket) => count + (bucket.unbegun ?? 0), 0),
+    buried: drained.flatMap((bucket) => bucket.buried ?? []),
+  });
 }
 
 /**

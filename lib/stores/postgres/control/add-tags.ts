@@ -2,7 +2,7 @@
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
-import { ownTransaction, type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 
 /**
@@ -36,7 +36,5 @@ export async function addTags(
   const parameters = [jsonText(jobs), purpose === 'optional'];
   // The handlers may be using all connections of the app's pool.
   if (purpose === 'claim') await session.service(updateLive, parameters);
-  else
-    for (const update of UPDATES)
-      await ownTransaction(session, (inside) => session.app(update, parameters, inside));
+  else for (const update of UPDATES) await session.indexed(update, parameters);
 }

@@ -11,7 +11,7 @@ import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { batchOf } from '../derived-ids.js';
 import { isForDebounce } from '../limits/permit-sql.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS, UNDO } from '../job-codes.js';
 import { tenantIn } from '../job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
@@ -24,9 +24,6 @@ import { isInBatch } from '../steps/batches.js';
  * otherwise only compared for equality, and stays negative after an increment.
  */
 const SUPERSEDED = -(2 ** 31);
-
-/** The value of `job.undo` for a job whose steps must be undone if the job is canceled. */
-const UNDO_OWED = 1;
 
 /**
  * Returns SQL for the batch id in a row of `step`, or null if the row is not a batch. The `case` keeps PostgreSQL from
@@ -253,12 +250,12 @@ select ((select count(*) from left_out) + (select count(*) from outdated))::text
 function cancelCounts(schema: string, condition: string): string {
   return `
 with recursive canceled (id) as (
-  select j.id from ${schema}.job j where j.undo = ${UNDO_OWED} and ${condition}
+  select j.id from ${schema}.job j where j.undo = ${UNDO.owed} and ${condition}
   union
   select child.id from canceled c
     join ${schema}.step p on p.job_id = any (array[c.id]) and p.kind = 'batch' and p.state = 'open'
     join ${schema}.batch b on b.id = any (array[${batchIn('p')}])
-    join ${schema}.job child on ${isInBatch('child.id')} and child.undo = ${UNDO_OWED}
+    join ${schema}.job child on ${isInBatch('child.id')} and child.undo = ${UNDO.owed}
 )
 select count(*)::text as to_undo from canceled c where ${hasWorkToUndo(schema, 'c.id')}`;
 }

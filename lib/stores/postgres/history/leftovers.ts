@@ -5,7 +5,7 @@
  * An execution loses only its errors. Its row is the proof of an outcome, which a node looks for after a failover.
  */
 import { throwIfAborted } from '../../../support/input/values.js';
-import { ownTransaction, type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement } from '../sql.js';
 
 const PAGE_ROWS = 20_000;
@@ -63,14 +63,12 @@ update ${schema}.occurrence set payload = null, tags = null, extras = null
 });
 
 export async function eraseLeftovers(session: PostgresSession, signal?: AbortSignal): Promise<void> {
-  const send = (statement: MakeStatement, parameters: readonly unknown[]) =>
-    ownTransaction(session, (inside) => session.app(statement, parameters, inside));
   for (let after: unknown = FIRST_ID; after;) {
     throwIfAborted(signal);
-    const [page] = await send(findDeleted, [after]);
+    const [page] = await session.indexed(findDeleted, [after]);
     const deleted = JSON.parse(page?.['deleted'] as string) as string[];
-    if (deleted.length > 0) await send(deleteRows, [deleted]);
+    if (deleted.length > 0) await session.indexed(deleteRows, [deleted]);
     after = page?.['last'];
   }
-  await send(eraseTriggered, []);
+  await session.indexed(eraseTriggered, []);
 }

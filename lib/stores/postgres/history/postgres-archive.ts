@@ -15,7 +15,7 @@ import { StoreError } from '../../../store/faults/store-fault.js';
 import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { KEPT, SHOWN } from '../job-columns.js';
 import { decodeJob } from '../query/by-id.js';
-import { ownTransaction, type PostgresSession, type RunQuery } from '../session.js';
+import type { PostgresSession, RunQuery } from '../session.js';
 import { columnsOf, estimatedBytes, FIRST_ID, type MakeStatement, storeClock } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
 import { findExpiredDays, spanOf } from './expired-days.js';
@@ -83,9 +83,7 @@ export class PostgresArchive implements Required<ArchiveStore> {
     const [from, until] = [span.fromMs, span.untilMs].map((ms) => new Date(ms).toISOString());
     const [afterId, afterTime] = cursor?.split(' ') ?? [FIRST_ID, from];
     // The transaction forces index scans. On a table without statistics, each page could otherwise sort the whole day.
-    const rows = await ownTransaction(session, (inside) =>
-      session.app(PAGE_OF[source], [from, until, afterId, afterTime, limit], inside),
-    );
+    const rows = await session.indexed(PAGE_OF[source], [from, until, afterId, afterTime, limit]);
     const last = rows.at(-1);
     const isLast = rows.length < limit && Number(last?.['found'] ?? 0) === rows.length;
     return {

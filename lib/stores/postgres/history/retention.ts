@@ -7,7 +7,7 @@ import { describeError } from '../../../errors/describe-error.js';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { type ArchiveSource, deletableBeforeMs } from '../../../store/upkeep/archive-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/upkeep.js';
-import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
+import { faultKindOf, inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
 import { batchOf } from '../derived-ids.js';
@@ -351,21 +351,14 @@ export class Retention {
     const kept: { id: string; error: unknown }[] = [];
     const statement = round.keepNeeded ? deleteUnneededById : deleteDeadLettersById;
     const remove = async (ids: readonly string[]): Promise<void> => {
-      const last = ids.at(-1);
-      if (last === undefined || kept.length >= MAX_UNDELETABLE) return;
+      if (kept.length >= MAX_UNDELETABLE) return;
       round.signal?.throwIfAborted();
-      try {
-        for (const row of await this.session.service(statement, [...age, ids])) await finish(row);
-      } catch (error) {
-        if (!mayBeOneRow(error)) throw error;
-        if (ids.length > 1) {
-          const half = Math.ceil(ids.length / 2);
-          await remove(ids.slice(0, half));
-          return remove(ids.slice(half));
-        }
-        kept.push({ id: last, error });
-      }
-      this.#deadLetterCursor = last;
+      for (const row of await this.session.service(statement, [...age, ids])) await finish(row);
+      this.#deadLetterCursor = ids.at(-1) as string;
+    };
+    const keep = (id: string, error: unknown): void => {
+      kept.push({ id, error });
+      this.#deadLetterCursor = id;
     };
     while (kept.length < MAX_UNDELETABLE) {
       const page = await this.session.service(selectOldDeadLetters, [...age, this.#deadLetterCursor]);
@@ -373,7 +366,8 @@ export class Retention {
         this.#deadLetterCursor = FIRST_ID;
         break;
       }
-      await remove(page.map(({ id }) => id as string));
+      const ids = page.map(({ id }) => id as string);
+      await inHalves(ids, remove, keep);
     }
     const [first, ...others] = kept;
     const more = others.length > 0 ? ` and ${String(others.length)} more` : '';
@@ -391,11 +385,7 @@ export class Retention {
       signal?.throwIfAborted();
       const [page] = await session.service(selectSpent, [session.offsetMs, historyMs, after]);
       const spent = JSON.parse(page?.['spent'] as string) as string[];
-      for (let isDone = spent.length === 0; !isDone;) {
-        signal?.throwIfAborted();
-        const [row] = await session.service(deleteBatches, [spent]);
-        isDone = (row?.['notes'] as number) < RETENTION_CHUNK;
-      }
+      if (spent.length > 0) await this.#inBatches(deleteBatches, [spent], signal);
       if ((page?.['read'] as number) < RETENTION_CHUNK) return;
       after = page?.['last'] as string;
     }
@@ -612,7 +602,7 @@ export async function removeBatches(session: PostgresSession, tenant: string): P
     const ids = (await session.app(selectBatchesOfTenant, [tenant])).map(({ id }) => id);
     if (ids.length === 0) return removed;
     const [row] = await session.app(deleteBatches, [ids]);
-    if (Number(row?.['notes']) < RETENTION_CHUNK) removed += ids.length;
+    if (Number(row?.['deleted']) < RETENTION_CHUNK) removed += ids.length;
   }
 }
 
@@ -629,5 +619,5 @@ with notes as materialized (
 ),
 gone as (delete from ${schema}.batch_canceled where job_id = any (array(select job_id from notes))),
 batches as (delete from ${schema}.batch where id = any ($1::uuid[]) and (select count(*) from notes) < ${RETENTION_CHUNK})
-select count(*)::int as notes from notes`,
+select count(*)::int as deleted from notes`,
 });

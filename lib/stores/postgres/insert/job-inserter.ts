@@ -161,7 +161,7 @@ export class JobInserter {
     const allFenced = () => jobs.map((): Inserted => ({ outcome: 'fenced' }));
     if (!batch && chunks(jobs).length === 1) {
       const rows = await this.#send(jobs, transaction, fenced);
-      if (rows.some(isRefused)) return this.#refusalOf(jobs, rows, transaction);
+      if (rows.some(({ refused }) => refused === 'true')) return this.#refusalOf(jobs, rows, transaction);
       return rows.length > 0 ? allCreated : allFenced();
     }
     // This enqueue takes several statements. The parents' claims and the priorities are checked once, before the
@@ -234,10 +234,6 @@ export class JobInserter {
       ? withCommitGuard(this.session, transaction, () => work(transaction))
       : this.session.transaction(work);
   }
-}
-
-function isRefused(row: Row): boolean {
-  return row['refused'] === 'true';
 }
 
 function streamOf({ priority, lane }: NewJob): string {

@@ -12,11 +12,10 @@ import { failureJobs } from '../exchange/failure-jobs.js';
 import { bareKeyIn, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { discardedKey } from '../derived-ids.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
+import { FIRST_ID, type MakeStatement, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
 
-const NIL_ID = '00000000-0000-0000-0000-000000000000';
-const FREE_KEY: KeyRow = { id: NIL_ID, expiresAtMs: 0 };
+const FREE_KEY: KeyRow = { id: FIRST_ID, expiresAtMs: 0 };
 
 /** A concurrent restore of the same entry waits here until the first restore has committed. */
 const insertReceipts: MakeStatement = (schema) => ({
@@ -48,7 +47,7 @@ update ${schema}.job j set created_at = least(j.created_at, to_timestamp(a.ms / 
 const lockKeys: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.idempotency_key as k (key, job_id, expires_at, tenant)
-select key, '${NIL_ID}', 'epoch', case when key <> ${bareKeyIn('key')} then split_part(key, chr(31), 3) end from unnest($1::text[]) key order by key
+select key, '${FIRST_ID}', 'epoch', case when key <> ${bareKeyIn('key')} then split_part(key, chr(31), 3) end from unnest($1::text[]) key order by key
     on conflict (key) do update set job_id = k.job_id`,
 });
 

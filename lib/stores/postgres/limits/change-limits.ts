@@ -318,9 +318,13 @@ export async function changeLimit(
   name: string,
   change: LimitChange,
 ): Promise<boolean> {
-  const rows = await (change.kind === 'resume' && change.key
-    ? session.app(endHoldOfKey, [permitText(name, change.key), session.offsetMs])
-    : session.app(CHANGES[change.kind], parametersOf(session, name, change)));
+  if (change.kind === 'set') return overrideNumbers(session, { limit: name, numbers: change.numbers });
+  if (change.kind === 'clear') return overrideNumbers(session, { limit: name, numbers: undefined });
+  const rows = await (change.kind === 'unblock'
+    ? session.app(CHANGES.unblock, [orderedLine(name, change.key)])
+    : change.kind === 'resume' && change.key
+      ? session.app(endHoldOfKey, [permitText(name, change.key), session.offsetMs])
+      : session.app(CHANGES[change.kind], [name, session.offsetMs]));
   return rows.length > 0;
 }
 
@@ -406,18 +410,4 @@ export async function removeTenant(session: PostgresSession, tenant: string): Pr
 
 function columnsOf({ concurrency, rateLimit }: LimitNumbers): (number | null)[] {
   return [concurrency ?? null, rateLimit?.max ?? null, rateLimit?.durationMs ?? null];
-}
-
-function parametersOf({ offsetMs }: PostgresSession, name: string, change: LimitChange): unknown[] {
-  switch (change.kind) {
-    case 'pause':
-    case 'resume':
-      return [name, offsetMs];
-    case 'set':
-      return [name, ...columnsOf(change.numbers)];
-    case 'clear':
-      return [name];
-    case 'unblock':
-      return [orderedLine(name, change.key)];
-  }
 }

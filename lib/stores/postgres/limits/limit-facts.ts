@@ -118,11 +118,3 @@ export const permitHolders = (schema: string, now: string): string => `
     where j.status = ${STATUS.running} and j.line is not null order by j.bucket)
   union all
   select k.job_id, k.turns, k.rate_turns, k.until from (${keptPermits(now, `${schema}.`)}) k`;
-
-/**
- * A reviver for `JSON.parse` that turns properties whose names end in `At` or `Until` into dates. This is safe because
- * users choose none of the property names in these results.
- */
-export function reviveTimes(key: string, value: unknown): unknown {
-  return typeof value === 'string' && /(At|Until)$/.test(key) ? new Date(value) : value;
-}

@@ -7,7 +7,7 @@ import { BATCH_END } from '../../../store/steps/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
 import { batchOf } from '../derived-ids.js';
 import { askedAt } from '../query/live-status.js';
-import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
+import type { RunQuery, PostgresSession } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
 import { concurrencyOfKey, frontOf, limitOfPermit } from './limit-facts.js';
 import { LINE_ORDERS, splitPermit } from './stored-permits.js';
@@ -111,8 +111,7 @@ export class PostgresWaitGraph implements Required<WaitGraph> {
    */
   constructor(
     private readonly session: PostgresSession,
-    private readonly ask: RunQuery = (statement, parameters) =>
-      ownTransaction(session, (inside) => session.byApp(inside)(statement, parameters)),
+    private readonly ask: RunQuery = (statement, parameters) => session.indexed(statement, parameters),
   ) {}
 
   async queuesOfAncestors(jobId: string): Promise<HeldQueue[]> {

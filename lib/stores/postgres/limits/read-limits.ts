@@ -12,11 +12,12 @@ import type {
   QueuedEntry,
 } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
+import type { WhichKeys } from '../../../store/rules/limit-keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { holdsLine, isOfLimit, positionOf, standsInLine } from './permit-sql.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
-import { ownTransaction, type PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { PostgresSession } from '../session.js';
+import { type MakeStatement, parseRows, reviveTimes } from '../sql.js';
 import { IS_ESTIMATED, survey, DEFAULT_READ_BUDGET } from '../statistics/sample.js';
 import type { StoredDeclaration } from './change-limits.js';
 import {
@@ -27,7 +28,6 @@ import {
   limitOfPermit,
   ofKey,
   rateMaxOf,
-  reviveTimes,
   sharedPermit,
   permitHolders,
 } from './limit-facts.js';
@@ -252,7 +252,7 @@ select json_strip_nulls(to_json(f))::text as row from (
 export async function limitKeys(
   session: PostgresSession,
   name: string,
-  which: { readonly most: number; readonly key?: string },
+  which: WhichKeys,
 ): Promise<LimitKeyInfo[]> {
   const rows = await read<UseRow & Pick<LimitKeyInfo, 'key' | 'heldBy'>>(session, selectKeys, [
     name,
@@ -341,8 +341,5 @@ async function read<Stored>(
   statement: MakeStatement,
   parameters: readonly unknown[],
 ): Promise<Stored[]> {
-  const rows = await ownTransaction(session, (inside) =>
-    session.app(statement, [session.offsetMs, ...parameters], inside),
-  );
-  return rows.map(({ row }) => JSON.parse(row as string, reviveTimes) as Stored);
+  return parseRows(await session.indexed(statement, [session.offsetMs, ...parameters]), reviveTimes);
 }

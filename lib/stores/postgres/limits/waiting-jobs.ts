@@ -25,8 +25,6 @@ export async function hasWaitingJobs(
     permits.map(({ limit, key }) => orderedLine(limit, key)),
   ];
   // The connection for background work can be busy for seconds, and the next job may depend on this reply.
-  const [row] = await session.engine.loops.record(() => [
-    { statement: session.statement(selectHasWaitingJobs), parameters },
-  ]);
+  const [row] = await session.record(selectHasWaitingJobs, parameters);
   return row?.['found'] === true;
 }

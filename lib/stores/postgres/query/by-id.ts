@@ -67,12 +67,7 @@ select to_json(v)::text as row from (
 
 export async function getJob(session: PostgresSession, id: string): Promise<JobView | undefined> {
   if (!isUuid(id)) return undefined;
-  const [row] = await findById(
-    id,
-    session.offsetMs,
-    (bound) => session.read(selectJob, [id, bound, session.offsetMs]),
-    ({ length }) => length > 0,
-  );
+  const row = await findRow(session, selectJob, id);
   return row && (await withWaitingFor(session, [decodeJob(row)]))[0];
 }
 
@@ -118,13 +113,12 @@ select ${viewStatus(schema, 'jobs', askedAt('$3'))} as status
 });
 
 export async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
-  const [row] = await findById(
-    id,
-    session.offsetMs,
-    (bound) => session.read(selectStatus, [id, bound, session.offsetMs]),
-    ({ length }) => length > 0,
-  );
-  return row?.['status'] as JobStatus | undefined;
+  return (await findRow(session, selectStatus, id))?.['status'] as JobStatus | undefined;
+}
+
+async function findRow(session: PostgresSession, make: MakeStatement, id: string): Promise<Row | undefined> {
+  const lookUp = async (bound: string) => (await session.read(make, [id, bound, session.offsetMs]))[0];
+  return findById(id, session.offsetMs, lookUp, Boolean);
 }
 
 type Json = Record<string, unknown>;

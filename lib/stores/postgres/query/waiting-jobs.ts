@@ -22,12 +22,12 @@ import {
   frontOf,
   limitOfPermit,
   openBreakerOf,
-  reviveTimes,
   permitHolders,
 } from '../limits/limit-facts.js';
 import { decodePermits, LINE_ORDERS } from '../limits/stored-permits.js';
 import { isForDebounce, positionOf } from '../limits/permit-sql.js';
-import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
+import type { RunQuery, PostgresSession } from '../session.js';
+import { reviveTimes } from '../sql.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { LINE_ORDER } from '../job-codes.js';
 
@@ -75,7 +75,7 @@ select json_strip_nulls(json_build_object('id', j.id, 'branches', (select coales
 
 interface StoredWaits {
   readonly id: string;
-  readonly branches: readonly (Omit<WaitBranch, 'branch' | 'until'> & { readonly until?: string })[];
+  readonly branches: readonly Omit<WaitBranch, 'branch'>[];
 }
 
 interface StoredFacts extends Omit<WaitingFacts, 'permits' | 'order'> {
@@ -105,13 +105,7 @@ export async function whatJobsWaitFor(
   return new Map(
     rows.map(({ facts }): [string, WaitingFor | undefined] => {
       const stored = JSON.parse(facts as string, reviveTimes) as StoredFacts | StoredWaits;
-      if ('branches' in stored) {
-        const branches = stored.branches.map(({ until, ...branch }) => ({
-          ...branch,
-          until: until === undefined ? undefined : new Date(until),
-        }));
-        return [stored.id, waitingAtStep(branches)];
-      }
+      if ('branches' in stored) return [stored.id, waitingAtStep(stored.branches)];
       const permits = decodePermits(stored.turns, stored.rate_turns ?? null).map((permit, index) => ({
         ...permit,
         ...stored.limits[index],
@@ -132,12 +126,10 @@ export async function whatJobsWaitFor(
 export async function withWaitingFor<Job extends Pick<JobView, 'id' | 'status'>>(
   session: PostgresSession,
   jobs: readonly Job[],
-  ask?: RunQuery,
+  ask: RunQuery = (statement, parameters) => session.indexed(statement, parameters),
 ): Promise<readonly (Job & Pick<JobView, 'waitingFor'>)[]> {
   const ids = jobs.filter(({ status }) => status === 'waiting').map(({ id }) => id);
   if (ids.length === 0) return jobs;
-  const found = await (ask
-    ? whatJobsWaitFor(ask, session, ids)
-    : ownTransaction(session, (inside) => whatJobsWaitFor(session.byApp(inside), session, ids)));
+  const found = await whatJobsWaitFor(ask, session, ids);
   return jobs.map((job) => (found.has(job.id) ? { ...job, waitingFor: found.get(job.id) } : job));
 }

@@ -3,14 +3,9 @@
  * due time, so an occurrence can never become two jobs.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
-import {
-  type FiredJob,
-  type Firing,
-  type FiringOutcome,
-  type HeldOccurrence,
-  MOST_WAITING,
-} from '../../../store/schedules/schedule-store.js';
-import { mayBeOneRow } from '../../../store/faults/store-fault.js';
+import { type Firing, type FiringOutcome, MOST_WAITING } from '../../../store/schedules/schedule-store.js';
+import { inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
+import { groupBy } from '../../../support/collections/group-by.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
@@ -146,36 +141,26 @@ function firingRow({ id, revision, nextAt, advanceTo, runs, missed }: Firing): o
 
 /** Returns one outcome for each of `firings`, in the same order. */
 function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOutcome[] {
-  const fired = new Map<string, { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] }>();
-  const off = new Set<string>();
-  const held = new Map<string, HeldOccurrence[]>();
-  const resultFor = (id: string): { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] } => {
-    const known = fired.get(id) ?? { jobs: [], skipped: [], waiting: [] };
-    fired.set(id, known);
-    return known;
-  };
-  for (const row of rows) {
-    const kept = decodeHeld(row);
-    if (kept) {
-      held.set(kept.scheduleId, [...(held.get(kept.scheduleId) ?? []), kept]);
-    } else if (row['tag'] === 'job') {
-      const job = decodeFiredJob(row);
-      resultFor(job.scheduleId).jobs.push(job);
-    } else {
-      const answer = resultFor(row['id'] as string);
-      if (row['tag'] === 'off') off.add(row['id'] as string);
-      else if (row['tag'] !== 'fired') answer[row['tag'] as 'skipped' | 'waiting'].push(dateOf(row));
-    }
-  }
+  const jobs = groupBy(rows.filter(({ tag }) => tag === 'job').map(decodeFiredJob), (job) => job.scheduleId);
+  const others = groupBy(
+    rows.filter(({ tag }) => tag !== 'job'),
+    ({ id }) => id,
+  );
   return firings.map(({ id }) => {
-    const answer = fired.get(id);
-    if (!answer) return { id, outcome: 'superseded' };
-    answer.jobs.sort((a, b) => a.at.getTime() - b.at.getTime());
-    const kept = held.get(id);
-    if (kept) return { id, outcome: 'fired', ...answer, held: kept };
-    return off.has(id)
-      ? { id, outcome: 'fired', ...answer, skipped: [], refused: answer.skipped }
-      : { id, outcome: 'fired', ...answer };
+    const own = others.get(id);
+    if (!own) return { id, outcome: 'superseded' };
+    const datesOf = (wanted: string): Date[] =>
+      own.filter((row) => row['tag'] === wanted && !decodeHeld(row)).map(dateOf);
+    const fired = {
+      id,
+      outcome: 'fired' as const,
+      jobs: (jobs.get(id) ?? []).sort((a, b) => a.at.getTime() - b.at.getTime()),
+      skipped: datesOf('skipped'),
+      waiting: datesOf('waiting'),
+    };
+    const held = own.flatMap((row) => decodeHeld(row) ?? []);
+    if (held.length > 0) return { ...fired, held };
+    return own.some(({ tag }) => tag === 'off') ? { ...fired, skipped: [], refused: fired.skipped } : fired;
   });
 }
 
@@ -198,33 +183,20 @@ export async function fireSchedules(
   const first = new Map(firings.map((firing) => [firing.id, firing] as const).reverse());
   const occurrencesOf = ({ runs, missed }: Firing): number => runs.length + missed.length;
   const parts = splitBySize([...first.values()].reverse(), occurrencesOf, MAX_OCCURRENCES);
-  for (const part of parts) await firePart(session, part, outcomes);
+  const fail = (firing: Firing, error: unknown): void => {
+    if (!isKeyRace(error)) outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
+  };
+  const isOfOne = (error: unknown): boolean => isKeyRace(error) || mayBeOneRow(error);
+  const firePart = async (part: readonly Firing[]): Promise<void> => {
+    try {
+      const rows = await retryOnRollback(() => session.service(fire, fireParameters(part, session.offsetMs)));
+      const fired = decodeFired(part, rows);
+      part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
+    } catch (error) {
+      if (isOfOne(error) || ![...outcomes.values()].some(({ outcome }) => outcome === 'fired')) throw error;
+      for (const firing of part) fail(firing, error);
+    }
+  };
+  for (const part of parts) await inHalves(part, firePart, fail, isOfOne);
   return firings.map((firing) => outcomes.get(firing) ?? { id: firing.id, outcome: 'superseded' });
-}
-
-async function firePart(
-  session: PostgresSession,
-  part: readonly Firing[],
-  outcomes: Map<Firing, FiringOutcome>,
-): Promise<void> {
-  try {
-    const rows = await retryOnRollback(() => session.service(fire, fireParameters(part, session.offsetMs)));
-    const fired = decodeFired(part, rows);
-    part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
-  } catch (error) {
-    const raced = isKeyRace(error);
-    if (!raced && !mayBeOneRow(error)) {
-      if (![...outcomes.values()].some(({ outcome }) => outcome === 'fired')) throw error;
-      for (const firing of part) outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
-      return;
-    }
-    const [alone, ...others] = part;
-    if (alone && others.length === 0) {
-      if (!raced) outcomes.set(alone, { id: alone.id, outcome: 'failed', error });
-      return;
-    }
-    const half = Math.ceil(part.length / 2);
-    await firePart(session, part.slice(0, half), outcomes);
-    await firePart(session, part.slice(half), outcomes);
-  }
 }

@@ -164,23 +164,11 @@ export const selectLiveJob: MakeStatement = (schema) => ({
   text: `select id::text from ${schema}.job where metadata ->> '${RECURRENCE_KEYS.schedule}' = $1::text limit 1`,
 });
 
-type Stored = Omit<
-  OccurrenceRow,
-  'scheduledFor' | 'through' | 'decidedAt' | 'jobId' | 'jobStatus' | 'heldBy'
-> & {
-  readonly scheduledFor: number;
-  readonly through: number;
-  readonly decidedAt: number;
-  readonly jobId: string | null;
-  readonly heldBy: string | null;
-  readonly jobStatus: string | null;
-};
-
 function decodeOccurrence(row: Row): OccurrenceRow {
-  const { heldBy, ...stored } = JSON.parse(row['row'] as string) as Stored;
+  const { heldBy, ...stored } = JSON.parse(row['row'] as string) as OccurrenceRow;
   return {
     ...stored,
-    ...(heldBy === null ? {} : { heldBy }),
+    ...(heldBy && { heldBy }),
     scheduledFor: new Date(stored.scheduledFor),
     through: new Date(stored.through),
     decidedAt: new Date(stored.decidedAt),

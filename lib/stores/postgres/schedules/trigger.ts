@@ -12,7 +12,7 @@ import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js'
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { writeInside } from '../callers-transaction.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
-import { ownTransaction, type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { hasLiveJob, isSwitchedOff } from './next-due.js';
 import {
@@ -154,7 +154,7 @@ export async function triggerOccurrence(
     try {
       const rows = transaction
         ? await writeInside(session, statement, parameters, 2, transaction)
-        : await ownTransaction(session, (inside) => session.app(statement, parameters, inside));
+        : await session.indexed(statement, parameters);
       const answer = decodeTriggered(rows);
       if (answer !== 'again') return answer;
     } catch (error) {

@@ -2,7 +2,7 @@
  * Summarizes the failed jobs by job name and error, for the PostgreSQL statistics store. A large dead letter is
  * sampled, so the cost stays bounded.
  */
-import { type DeadLetterSummary, MAX_ERROR_GROUPS } from '../../../store/operations/statistics-store.js';
+import { MAX_ERROR_GROUPS } from '../../../store/operations/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
 import type { MakeStatement } from '../sql.js';
 import { ERROR_READ_BUDGET, IS_ESTIMATED, survey } from './sample.js';
@@ -30,9 +30,3 @@ largest as (
 select json_build_object('total', (select coalesce(sum(count), 0) from groups), 'estimated', ${IS_ESTIMATED},
          'groups', (select coalesce(json_agg(l order by l.count desc, l."exampleId" desc), '[]') from largest l))::text as row`,
 });
-
-export function decodeDeadLetter(text: string): DeadLetterSummary {
-  return JSON.parse(text, (key, value: unknown) =>
-    key === 'firstAt' || key === 'lastAt' ? new Date(value as string) : value,
-  ) as DeadLetterSummary;
-}

@@ -26,10 +26,11 @@ import {
   parseRows,
   quoteLiteral,
   requireUnlocked,
+  reviveTimes,
   type Row,
 } from '../sql.js';
 import { readBacklog } from './backlog.js';
-import { decodeDeadLetter, selectDeadLetter } from './dead-letter.js';
+import { selectDeadLetter } from './dead-letter.js';
 import { selectJobNames, selectSmallPayloads } from './list-details.js';
 import { estimateCount, searchJobs } from './search.js';
 import { addTallies, forgetTallies, selectSeries } from './tallies.js';
@@ -99,7 +100,7 @@ export class PostgresStatisticsStore
 
   override async deadLetter(): Promise<DeadLetterSummary> {
     const [row] = await this.#read(selectDeadLetter, []);
-    return decodeDeadLetter(row?.['row'] as string);
+    return JSON.parse(row?.['row'] as string, reviveTimes) as DeadLetterSummary;
   }
 
   override search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {

@@ -10,7 +10,7 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
-import { claimParameters, isHeld, isRolledBack, send } from './records.js';
+import { claimParameters, isHeld, isRolledBack } from './records.js';
 
 /**
  * A job counts as small if it has at most `MAX_SMALL_RECORDS` records, and no value is larger than
@@ -65,7 +65,7 @@ export async function loadRecords(
   session: PostgresSession,
   claims: readonly ClaimRef[],
 ): ReturnType<StepStore['load']> {
-  const rows = await send(session, selectSmallJobs, claimParameters(claims));
+  const rows = await session.record(selectSmallJobs, claimParameters(claims));
   return new Map(
     rows.map((row) => [row['id'] as string, row['large'] === 'true' ? 'large' : recordsOf(row)]),
   );

@@ -233,15 +233,15 @@ function writeFirstSuccesses(session: PostgresSession, writes: readonly StepWrit
     const { name, no, value = null, answerNo = null, tookMs = 0 } = records[0] as StepRecord;
     return `[${JSON.stringify(name)},${no},${JSON.stringify(value)},${answerNo},${Math.round(tookMs * 1_000)}]`;
   });
-  return send(session, writeSuccesses, [session.offsetMs, ...claimParameters(sorted), `[${fields.join()}]`]);
+  return session.record(writeSuccesses, [session.offsetMs, ...claimParameters(sorted), `[${fields.join()}]`]);
 }
 
 function sendWrites(session: PostgresSession, writes: readonly StepWrite[]): Promise<Row[]> {
   if (writes.every(isFirstSuccess)) return writeFirstSuccesses(session, writes);
   const parameters = recordParameters(session, writes);
   return writes.every(isPlain)
-    ? send(session, writePlain, parameters)
-    : send(session, writeAll, [...parameters, ...rareParameters(writes)]);
+    ? session.record(writePlain, parameters)
+    : session.record(writeAll, [...parameters, ...rareParameters(writes)]);
 }
 
 const byId = (one: ClaimRef, other: ClaimRef): number => (one.id < other.id ? -1 : 1);
@@ -428,30 +428,18 @@ export async function stepsOf(
   results?: number,
 ): Promise<StepInfo[]> {
   if (!isUuid(jobId)) return [];
-  type Stored = Omit<StepInfo, 'beganAt' | 'endedAt' | 'error'> & {
-    beganAt: string;
-    endedAt: string | null;
-    error: string | null;
-    hasValue: boolean;
-  };
   return mapInSlices(await session.app(selectSteps, [jobId, results ?? null]), ({ row }) => {
-    const { hasValue, beganAt, endedAt, ...step } = JSON.parse(row as string) as Stored;
+    const { hasValue, beganAt, endedAt, ...step } = JSON.parse(row as string) as StepInfo & {
+      hasValue: boolean;
+    };
     return {
       ...step,
       value: hasValue ? step.value : undefined,
       error: step.error ?? undefined,
       beganAt: new Date(beganAt),
-      endedAt: endedAt === null ? undefined : new Date(endedAt),
+      endedAt: endedAt ? new Date(endedAt) : undefined,
     };
   });
-}
-
-export function send(
-  session: PostgresSession,
-  make: MakeStatement,
-  parameters: readonly unknown[],
-): Promise<Row[]> {
-  return session.engine.loops.record(() => [{ statement: session.statement(make), parameters }]);
 }
 
 export function claimParameters(claims: readonly ClaimRef[]): [ids: string, claims: string] {

@@ -14,7 +14,7 @@ import {
 } from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
-import { claimParameters, isHeld, send, unserved, unservedOf } from './records.js';
+import { claimParameters, isHeld, unserved, unservedOf } from './records.js';
 
 /**
  * SQL for the identity of the signal `s`. Repeats of a signal have the same identity, and a job receives only one of
@@ -80,7 +80,7 @@ export async function checkWaits(
   checks: readonly WaitCheck[],
 ): ReturnType<StepStore['checkWaits']> {
   const ahead = checks.map(({ signalsAhead = -1 }) => signalsAhead);
-  const rows = await send(session, selectWaits, [...claimParameters(checks), session.offsetMs, ahead]);
+  const rows = await session.record(selectWaits, [...claimParameters(checks), session.offsetMs, ahead]);
   return new Map(rows.map((row) => [row['id'] as string, stateOf(row)]));
 }
 
@@ -145,7 +145,7 @@ export async function endWaits(
       answer: answerNo,
     })),
   );
-  const rows = await send(session, updateWaits, [
+  const rows = await session.record(updateWaits, [
     ...claimParameters(jobs),
     session.offsetMs,
     jsonText(endings),
