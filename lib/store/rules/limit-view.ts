@@ -4,12 +4,14 @@
  * same rules in `stores/postgres/limits/`.
  */
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
-import { holdKeyOf, type Permit } from '../../jobs/permits.js';
+import { holdKeyOf, type JobPermits, type Permit } from '../../jobs/permits.js';
 import { pick } from '../../support/collections/pick.js';
-import type { PermitFacts } from '../jobs/waiting-for.js';
+import type { JobView } from '../jobs/job-control.js';
+import { type PermitFacts, waitingForOf } from '../jobs/waiting-for.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitNumbers } from '../limits/limit-store.js';
 import { type Quota, quotasOf, type Start } from './admission.js';
 import { activeTrialOf, type Breaker, breakerKeyOf, breakerState } from './breaker.js';
+import { NEVER_DUE } from './outcomes.js';
 
 /** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
 export const FORGET_AFTER_MS = 7 * 86_400_000;
@@ -30,6 +32,7 @@ export interface StoredKey {
   readonly changed?: LimitNumbers | undefined;
 }
 
+type JobAhead = Pick<JobView, 'id' | 'scheduledAt'>;
 export type JobCounts = Pick<LimitInfo, 'running' | 'waiting' | 'approximate'>;
 
 export abstract class LimitView {
@@ -103,7 +106,15 @@ export abstract class LimitView {
     return quotasOf(permit, keyState, nowMs);
   }
 
-  factsOf(permit: Permit): PermitFacts {
+  /** Returns why a job with these limits waits. `ahead` has the first jobs that are before it in its queue. */
+  reasonOf({ order, turns }: JobPermits, ahead: readonly JobAhead[], blockedBy: string | undefined) {
+    const dueAt = ahead[0]?.scheduledAt;
+    const headDueAt = dueAt && dueAt > this.now && dueAt < NEVER_DUE ? new Date(dueAt) : undefined;
+    const permits = turns.map((permit) => this.#factsOf(permit));
+    return waitingForOf({ order, ahead: ahead.map(({ id }) => id), headDueAt, blockedBy, permits });
+  }
+
+  #factsOf(permit: Permit): PermitFacts {
     const declared = this.declared(permit.limit);
     const numbers = this.numbersAt(permit, declared);
     if (!numbers) return permit;

@@ -9,9 +9,8 @@ import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
 import { type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
 import { LimitView, type StoredKey, type StoredLimit } from '../../../store/rules/limit-view.js';
-import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/limits/startable-jobs.js';
-import { MAX_BEHIND, waitingForOf } from '../../../store/jobs/waiting-for.js';
+import { MAX_BEHIND } from '../../../store/jobs/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
@@ -155,14 +154,7 @@ export class LimitTable extends LimitView {
       if (entry.job === job || ahead.length === MAX_BEHIND) break;
       ahead.push(entry.job);
     }
-    const headDueAt = ahead[0]?.scheduledAt;
-    return waitingForOf({
-      order: limits.order,
-      ahead: ahead.map(({ id }) => id),
-      headDueAt: headDueAt && headDueAt > now && headDueAt < NEVER_DUE ? new Date(headDueAt) : undefined,
-      blockedBy: limits.order === 'held' ? blockerOf(queue)?.id : undefined,
-      permits: limits.turns.map((permit) => this.factsOf(permit)),
-    });
+    return this.reasonOf(limits, ahead, limits.order === 'held' ? blockerOf(queue)?.id : undefined);
   }
 
   /**

@@ -8,9 +8,8 @@ import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo } from '../../../store/limits/limit-store.js';
 import { byPosition } from '../../../store/rules/admission.js';
 import { countedKeysOf, jobCounter, rankLimitKeys, type WhichKeys } from '../../../store/rules/limit-keys.js';
-import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
-import { MAX_BEHIND, waitingForOf } from '../../../store/jobs/waiting-for.js';
+import { MAX_BEHIND } from '../../../store/jobs/waiting-for.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
@@ -68,15 +67,8 @@ export async function readWaitingFor(
     const isEarlier = (job: QueuedJob): boolean =>
       byPosition({ id: job._id, atMs: job.keyQueueMs ?? 0 }, { id: _id, atMs }) < 0;
     const ahead = position < 0 ? front.filter(isEarlier) : front.slice(0, position);
-    const dueAt = ahead[0]?.scheduledAt;
-    const facts = {
-      order: limits.order,
-      ahead: ahead.map((job) => job._id),
-      headDueAt: dueAt && dueAt > states.now && dueAt < NEVER_DUE ? dueAt : undefined,
-      blockedBy: blockerOf(heads.get(keyQueue)),
-      permits: limits.turns.map((permit) => states.factsOf(permit)),
-    };
-    reasons.set(_id, waitingForOf(facts));
+    const jobsAhead = ahead.map((job) => ({ id: job._id, scheduledAt: job.scheduledAt }));
+    reasons.set(_id, states.reasonOf(limits, jobsAhead, blockerOf(heads.get(keyQueue))));
   }
   return reasons;
 }

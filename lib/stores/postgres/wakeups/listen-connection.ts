@@ -162,8 +162,9 @@ export class ListenConnection {
   }
 
   async #open(lost: Loss): Promise<pg.Client> {
-    const { applicationName, channel, createClient, onPayload, timing } = this.#parts;
-    const client = (createClient ?? newClient)({
+    const { applicationName, channel, onPayload, timing } = this.#parts;
+    const { createClient = (config) => new pg.Client(config) } = this.#parts;
+    const client = createClient({
       ...(await this.#settings()),
       connectionTimeoutMillis: timing.replyMs,
       keepAlive: true,
@@ -310,10 +311,6 @@ class Loss {
     this.reason = reason;
     this.onLoss();
   }
-}
-
-function newClient(config: pg.ClientConfig): pg.Client {
-  return new pg.Client(config);
 }
 
 /** The listening session is idle most of the time, so the server must not end the session for being idle. */
