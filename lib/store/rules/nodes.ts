@@ -1,4 +1,6 @@
 /** Contains the rules about nodes that the memory store and the MongoDB store share. */
+import { PRIORITY_RANKS, type PriorityRank, rankOf } from '../../jobs/priority.js';
+import type { LaneView } from '../buckets/bucket-store.js';
 import type { NodeRef, NodeRegistration } from '../nodes/membership.js';
 import { StoreError } from '../faults/store-fault.js';
 
@@ -36,4 +38,45 @@ export function checkFeatures({ id, features }: NodeRegistration, needed: Iterab
 
 export function ownerOf({ id, epoch }: NodeRef): string {
   return `${epoch} ${id}`;
+}
+
+export interface LaneNode {
+  readonly id: string;
+  readonly state: string;
+  readonly registration: Pick<NodeRegistration, 'lanes' | 'disabled'>;
+}
+
+/** Returns the sorted ids of a lane's running nodes if all of them have disabled the priority, and otherwise no ids. */
+export function disabledBy(nodes: Iterable<LaneNode>, lane: string, priority: PriorityRank): string[] {
+  // The priority `normal` can never be disabled, because it is the default for all jobs.
+  if (priority === rankOf('normal')) return [];
+  const running = nodesOf(nodes, lane).filter(({ state }) => state === 'running');
+  const isDisabled = ({ registration: { disabled = {} } }: LaneNode) =>
+    Object.hasOwn(disabled, lane) && disabled[lane]?.includes(priority);
+  return running.every(isDisabled) ? running.map(({ id }) => id).sort() : [];
+}
+
+export function nodesOf<Node extends LaneNode>(nodes: Iterable<Node>, lane: string): Node[] {
+  return [...nodes].filter(({ registration }) => registration.lanes.includes(lane));
+}
+
+/** Lists each lane that has jobs, nodes or buckets, or is paused. `bucketLanes` has one entry for each bucket. */
+export function laneViewsOf(
+  nodes: readonly LaneNode[],
+  bucketLanes: readonly string[],
+  withJobs: readonly string[],
+  paused: ReadonlyMap<string, Date | undefined>,
+): LaneView[] {
+  const served = nodes.flatMap(({ registration }) => registration.lanes);
+  return [...new Set([...withJobs, ...served, ...bucketLanes, ...paused.keys()])].sort().map((name) => {
+    const pausedAt = paused.get(name);
+    const ids = nodesOf(nodes, name).map(({ id }) => id);
+    return {
+      name,
+      ...(pausedAt && { pausedAt: new Date(pausedAt) }),
+      disabled: PRIORITY_RANKS.filter((priority) => disabledBy(nodes, name, priority).length > 0),
+      nodes: ids.sort(),
+      buckets: bucketLanes.filter((lane) => lane === name).length,
+    };
+  });
 }

@@ -2,7 +2,7 @@
  * Holds the nodes, buckets and paused lanes of one schema in the memory store. The other parts of the store reach this
  * table through `MemoryData`. A cluster has few nodes and buckets, so lookups simply scan them.
  */
-import { type PriorityRank, rankOf } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/priority.js';
 import type { AdmissionRequest } from '../../store/limits/limit-store.js';
 import type {
   BeatRequest,
@@ -13,7 +13,7 @@ import type {
   Notice,
 } from '../../store/nodes/membership.js';
 import { type Departure, MAX_COUNTED } from '../../store/operations/reason-store.js';
-import { ageMs, isSameNode } from '../../store/rules/nodes.js';
+import { ageMs, disabledBy, isSameNode } from '../../store/rules/nodes.js';
 
 export interface MemoryNode extends NodeRef {
   registration: NodeRegistration;
@@ -125,20 +125,8 @@ export class ClusterTable {
       .sort();
   }
 
-  nodesOf(lane: string): MemoryNode[] {
-    return [...this.nodes.values()].filter(({ registration }) => registration.lanes.includes(lane));
-  }
-
-  /**
-   * Returns the ids of a lane's running nodes if all of those nodes have disabled the priority. Otherwise returns an
-   * empty list.
-   */
   disabledBy(lane: string, priority: PriorityRank): string[] {
-    // The priority `normal` can never be disabled, because it is the default for all jobs.
-    if (priority === rankOf('normal')) return [];
-    const running = this.nodesOf(lane).filter(({ state }) => state === 'running');
-    const isOff = running.every(({ registration }) => registration.disabled?.[lane]?.includes(priority));
-    return isOff ? running.map(({ id }) => id).sort() : [];
+    return disabledBy(this.nodes.values(), lane, priority);
   }
 }
 

@@ -14,6 +14,7 @@ import {
   type SwitchedOff,
 } from '../../store/buckets/bucket-store.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
+import { laneViewsOf } from '../../store/rules/nodes.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs, type ClusterTable, isSameNode } from './cluster-table.js';
 import type { JobTable } from './job-table.js';
@@ -59,27 +60,10 @@ export class MemoryBuckets extends BucketStore implements Required<BucketStore> 
   }
 
   override lanes(): Promise<readonly LaneView[]> {
-    const cluster = this.#cluster;
+    const { nodes, buckets, pausedLanes } = this.#cluster;
     return this.session.run(() => {
-      const served = [...cluster.nodes.values()].flatMap(({ registration }) => registration.lanes);
-      const bucketLanes = [...cluster.buckets.values()].map(({ ref }) => ref.lane);
-      const names = new Set([
-        ...this.#jobs.lanes(),
-        ...served,
-        ...bucketLanes,
-        ...cluster.pausedLanes.keys(),
-      ]);
-      return [...names].sort().map((name) => {
-        const pausedAt = cluster.pausedLanes.get(name);
-        const nodes = cluster.nodesOf(name).map(({ id }) => id);
-        return {
-          name,
-          ...(pausedAt && { pausedAt: new Date(pausedAt) }),
-          disabled: PRIORITY_RANKS.filter((priority) => cluster.disabledBy(name, priority).length > 0),
-          nodes: nodes.sort(),
-          buckets: bucketLanes.filter((lane) => lane === name).length,
-        };
-      });
+      const bucketLanes = [...buckets.values()].map(({ ref }) => ref.lane);
+      return laneViewsOf([...nodes.values()], bucketLanes, this.#jobs.lanes(), pausedLanes);
     });
   }
 

@@ -25,7 +25,7 @@ import type {
 } from '../../store/nodes/membership.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { canRun } from '../../store/rules/claims.js';
-import { checkFeatures, isSameNode, isStale, RESERVING_MS } from '../../store/rules/nodes.js';
+import { checkFeatures, isSameNode, isStale, nodesOf, RESERVING_MS } from '../../store/rules/nodes.js';
 import { afterCrash, summarizeRescue } from '../../store/rules/crashes.js';
 import type {
   FallbackNeed,
@@ -196,7 +196,10 @@ export class MemoryNodes implements Required<NodeRegistry> {
       this.#jobs
         .lanes()
         .filter(
-          (lane) => !this.#cluster.nodesOf(lane).some((node) => node.state === 'running' && !node.drainedAt),
+          (lane) =>
+            !nodesOf(this.#cluster.nodes.values(), lane).some(
+              (node) => node.state === 'running' && !node.drainedAt,
+            ),
         )
         .map((lane) => ({ lane, ...backlogOf(this.#pendingStreams(lane), 0, now) }))
         .filter(({ due }) => due > 0),

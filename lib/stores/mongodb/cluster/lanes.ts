@@ -4,8 +4,8 @@
  * of its entries for each lane, so their cost does not depend on the backlog.
  */
 import type { Filter } from 'mongodb';
-import { PRIORITY_RANKS, type PriorityRank, rankOf } from '../../../jobs/priority.js';
-import { ageMs } from '../../../store/rules/nodes.js';
+import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/priority.js';
+import { ageMs, type LaneNode } from '../../../store/rules/nodes.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -16,7 +16,7 @@ import type {
 } from '../../../store/upkeep/upkeep.js';
 import { chance } from '../../../support/randomness.js';
 import type { Database } from '../database.js';
-import type { BucketDocument, JobDocument, NodeDocument, QueueKind } from '../documents.js';
+import type { BucketDocument, JobDocument, QueueKind } from '../documents.js';
 import { PENDING_QUEUES } from '../jobs/job-filter.js';
 import { isUnknownTo } from './bucket-documents.js';
 
@@ -29,24 +29,14 @@ const MAX_COUNTED = 1_000;
 const MAX_NAMES = 10;
 
 type Handlers = StarvingRequest['handlers'];
-export type LaneNode = Pick<NodeDocument, '_id' | 'state' | 'lanes' | 'disabled'>;
-
-/** Returns the sorted ids of a lane's running nodes if all of them have disabled the priority, and otherwise no ids. */
-export function disabledBy(nodes: readonly LaneNode[], lane: string, priority: PriorityRank): string[] {
-  // The priority `normal` can never be disabled, because it is the default for all jobs.
-  if (priority === rankOf('normal')) return [];
-  const running = nodes.filter(({ state, lanes }) => state === 'running' && lanes.includes(lane));
-  const isDisabled = running.every(({ disabled }) =>
-    disabled.some((entry) => entry.lane === lane && entry.priorities.includes(priority)),
-  );
-  return isDisabled ? running.map(({ _id }) => _id).sort() : [];
-}
 
 /** Reads the nodes for `disabledBy`. */
-export function readLaneNodes(database: Database): Promise<LaneNode[]> {
-  return database.nodes
-    .find({}, { projection: { state: 1, lanes: 1, disabled: 1 }, sort: { _id: 1 } })
-    .toArray();
+export async function readLaneNodes(database: Database): Promise<LaneNode[]> {
+  const nodes = await database.nodes.find({}, { projection: { state: 1, lanes: 1, disabled: 1 } }).toArray();
+  return nodes.map(({ _id: id, state, lanes, disabled: entries }) => {
+    const disabled = Object.fromEntries(entries.map(({ lane, priorities }) => [lane, priorities]));
+    return { id, state, registration: { lanes, disabled } };
+  });
 }
 
 export async function findUnservedLanes(database: Database): Promise<UnservedLane[]> {

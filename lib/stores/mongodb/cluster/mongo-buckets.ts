@@ -2,7 +2,6 @@
  * Implements `BucketStore` for MongoDB. `RatchetBuckets` uses it to list buckets and lanes, to pause lanes, to drain
  * buckets, lanes and nodes, and to move jobs between lanes.
  */
-import { PRIORITY_RANKS } from '../../../jobs/priority.js';
 import {
   BucketStore,
   type BucketView,
@@ -13,7 +12,7 @@ import {
   type MoveStep,
   type SwitchedOff,
 } from '../../../store/buckets/bucket-store.js';
-import { ageMs } from '../../../store/rules/nodes.js';
+import { ageMs, disabledBy, laneViewsOf } from '../../../store/rules/nodes.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { Database } from '../database.js';
 import type { NodeDocument } from '../documents.js';
@@ -21,7 +20,7 @@ import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD } from '../jobs/job-document.js';
 import { ALL_QUEUES } from '../jobs/job-filter.js';
 import { drainBuckets } from './bucket-documents.js';
-import { disabledBy, jobsOf, lanesWithJobs, prioritiesWithJobs, readLaneNodes } from './lanes.js';
+import { jobsOf, lanesWithJobs, prioritiesWithJobs, readLaneNodes } from './lanes.js';
 
 const MAX_MOVED = 1_000;
 
@@ -77,21 +76,7 @@ export class MongoBuckets extends BucketStore implements Required<BucketStore> {
         this.#pausedLanes(),
       ]);
       const bucketLanes = buckets.map(({ lane }) => lane);
-      const names = new Set([
-        ...withJobs,
-        ...nodes.flatMap(({ lanes }) => lanes),
-        ...bucketLanes,
-        ...paused.keys(),
-      ]);
-      return [...names].sort().map((name) =>
-        defined({
-          name,
-          pausedAt: paused.get(name),
-          disabled: PRIORITY_RANKS.filter((priority) => disabledBy(nodes, name, priority).length > 0),
-          nodes: nodes.flatMap(({ _id, lanes }) => (lanes.includes(name) ? _id : [])),
-          buckets: bucketLanes.filter((lane) => lane === name).length,
-        }),
-      );
+      return laneViewsOf(nodes, bucketLanes, withJobs, paused);
     });
   }
 

@@ -1,7 +1,8 @@
 /** Finds the jobs of an insert whose priority is disabled. The priority `normal` costs no request. */
 import { rankOf } from '../../../jobs/priority.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
-import { disabledBy, readLaneNodes } from '../cluster/lanes.js';
+import { disabledBy } from '../../../store/rules/nodes.js';
+import { readLaneNodes } from '../cluster/lanes.js';
 import type { Database } from '../database.js';
 
 /** Returns a function that lists the nodes that have disabled a job's priority, if all nodes of its lane have. */
