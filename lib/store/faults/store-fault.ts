@@ -173,7 +173,7 @@ export function mayBeOneRow(error: unknown): boolean {
 export async function inHalves<Item>(
   items: readonly Item[],
   work: (part: readonly Item[]) => Promise<void>,
-  onAlone: (item: Item, error: unknown) => unknown,
+  onAlone: (item: Item, error: unknown) => void | Promise<void>,
   isOfOne = mayBeOneRow,
 ): Promise<void> {
   if (items.length === 0) return;
@@ -181,7 +181,7 @@ export async function inHalves<Item>(
     return await work(items);
   } catch (error) {
     if (!isOfOne(error)) throw error;
-    if (items.length === 1) return void (await onAlone(items[0] as Item, error));
+    if (items.length === 1) return await onAlone(items[0] as Item, error);
   }
   const half = Math.ceil(items.length / 2);
   await inHalves(items.slice(0, half), work, onAlone, isOfOne);

@@ -210,7 +210,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
           exampleId: job.id,
           dueAt: job.scheduledAt,
           limited: stream.kind === 'limited',
-          cause: job.scheduledAt <= now ? limits.waitingFor(job, now)?.cause : undefined,
+          cause: job.scheduledAt <= now ? limits.waitingFor(job)?.cause : undefined,
         });
         const oldest = pending[0] && groupOf(pending[0], pending.length);
         const firstStartable = pending.find((job) => startable.has(job));

@@ -108,6 +108,6 @@ export function viewOf({ limits }: MemoryData, job: MemoryJob, now: Date): JobVi
   const atWait = isAtWait(job.state, now);
   return {
     ...view,
-    waitingFor: atWait ? waitingAtStep(job.steps?.branches ?? []) : limits.waitingFor(job, now),
+    waitingFor: atWait ? waitingAtStep(job.steps?.branches ?? []) : limits.waitingFor(job),
   };
 }

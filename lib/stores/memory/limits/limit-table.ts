@@ -145,7 +145,7 @@ export class LimitTable extends LimitView {
     );
   }
 
-  waitingFor(job: MemoryJob, now: Date): WaitingForLimit | undefined {
+  waitingFor(job: MemoryJob): WaitingForLimit | undefined {
     const { limits } = job.state;
     const queue = this.queues.of(job);
     if (!limits || !queue) return undefined;

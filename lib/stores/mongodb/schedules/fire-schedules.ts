@@ -335,7 +335,10 @@ function aroundFaults<Item>(
 ): Promise<void> {
   return inHalves(
     items,
-    (part) => work(part).catch((cause: unknown) => Promise.reject(toStoreError(cause))),
+    (part) =>
+      work(part).catch((cause: unknown) => {
+        throw toStoreError(cause);
+      }),
     (item, error) => (isLockTimeout(error) ? undefined : onInvalid(item, error)),
     (error) => isLockTimeout(error) || faultKindOf(error) === 'bad_row',
   );

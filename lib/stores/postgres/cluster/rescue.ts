@@ -206,7 +206,7 @@ export class Rescue {
         inHalves(
           ids,
           (part) => this.#rescueChunk(statement, target, part, total),
-          (id) => total.stuck.push(id),
+          (id) => void total.stuck.push(id),
         );
       const before = handledCount(total);
       await rescue(rescueSkipping);
