@@ -4,6 +4,7 @@
  */
 import { type ArgumentsHost, Catch, type ExceptionFilter, HttpException, Inject } from '@nestjs/common';
 import { BaseExceptionFilter, HttpAdapterHost } from '@nestjs/core';
+import { type Observable, throwError } from 'rxjs';
 import type { RatchetErrorCode } from '../errors/error-code.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -65,14 +66,18 @@ export class RatchetExceptionFilter implements ExceptionFilter<RatchetError> {
 
   constructor(@Inject(HttpAdapterHost) private readonly adapters: HttpAdapterHost) {}
 
-  catch(error: RatchetError, host: ArgumentsHost): void {
+  catch(error: RatchetError, host: ArgumentsHost): Observable<never> | undefined {
     const [statusCode, message] = answerTo(error) ?? [500, 'Internal server error'];
     const line = `A request failed with status ${statusCode}: ${redactedHeadline(error)}`;
     if (statusCode >= 500) this.#logger.error(line);
     else this.#logger.debug(line);
-    const exception = new HttpException({ statusCode, code: error.code, message }, statusCode);
-    // A GraphQL resolver or a message handler has no response to write to.
+    const body = { statusCode, code: error.code, message };
+    // A microservice sends its client the error of an Observable. A thrown error would be an unhandled rejection there.
+    if (host.getType() === 'rpc') return throwError(() => body);
+    const exception = new HttpException(body, statusCode);
+    // A GraphQL resolver has no response to write to.
     if (host.getType() !== 'http') throw exception;
     new BaseExceptionFilter(this.adapters.httpAdapter).catch(exception, host);
+    return undefined;
   }
 }

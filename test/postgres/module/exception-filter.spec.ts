@@ -1,3 +1,4 @@
+import { type AddressInfo, type Server } from 'node:net';
 import { describe, expect, it } from '@jest/globals';
 import {
   type ArgumentsHost,
@@ -6,10 +7,12 @@ import {
   type ExceptionFilter,
   Get,
   Inject,
+  Module,
   Param,
   type Provider,
 } from '@nestjs/common';
-import { APP_FILTER, HttpAdapterHost } from '@nestjs/core';
+import { APP_FILTER, HttpAdapterHost, NestFactory } from '@nestjs/core';
+import { ClientProxyFactory, MessagePattern, Transport } from '@nestjs/microservices';
 import {
   defineJob,
   JobNotFoundError,
@@ -18,6 +21,7 @@ import {
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import { StoreError } from 'nestjs-ratchet/store';
+import { firstValueFrom } from 'rxjs';
 import { ask, WebApps } from '../dashboard/support.js';
 
 const SECRET = 'ana@example.com';
@@ -102,7 +106,37 @@ describe.each(['express', 'fastify'])('RatchetExceptionFilter on %s', (platform)
   });
 });
 
-it('RatchetExceptionFilter throws the safe answer outside HTTP, such as in a GraphQL resolver', () => {
+it('RatchetExceptionFilter sends the safe answer to the client of a microservice', async () => {
+  @Controller()
+  class Messages {
+    @MessagePattern('retry')
+    retry(): never {
+      throw new JobNotFoundError(UNKNOWN_ID);
+    }
+  }
+  @Module({ controllers: [Messages], providers: [{ provide: APP_FILTER, useClass: RatchetExceptionFilter }] })
+  class Service {}
+  const host = '127.0.0.1';
+  const service = await NestFactory.createMicroservice(Service, {
+    transport: Transport.TCP,
+    options: { host, port: 0 },
+  });
+  await service.listen();
+  const { port } = service.unwrap<Server>().address() as AddressInfo;
+  const client = ClientProxyFactory.create({ transport: Transport.TCP, options: { host, port } });
+  try {
+    await expect(firstValueFrom(client.send('retry', {}))).rejects.toEqual({
+      statusCode: 404,
+      code: 'JOB_NOT_FOUND',
+      message: 'The job does not exist.',
+    });
+  } finally {
+    await client.close();
+    await service.close();
+  }
+});
+
+it('RatchetExceptionFilter throws the safe answer in a GraphQL resolver', () => {
   const filter = new RatchetExceptionFilter(new HttpAdapterHost());
   const host = { getType: () => 'graphql' } as ArgumentsHost;
   expect(() => filter.catch(new JobNotFoundError(UNKNOWN_ID), host)).toThrow('The job does not exist.');
