@@ -18,7 +18,7 @@ export class SharedSchedules {
   #removableIds: readonly string[] = [];
   #holder: NodeRef | undefined;
 
-  constructor(private readonly parts: Services<['store', 'schedules', 'handlers', 'events']>) {}
+  constructor(private readonly parts: Services<['options', 'store', 'schedules', 'handlers', 'events']>) {}
 
   get #isSupported(): boolean {
     return this.parts.store.testing?.rewindSchedules !== undefined && !isProduction();
@@ -29,11 +29,13 @@ export class SharedSchedules {
     const { store, schedules, handlers } = this.parts;
     const ids = (this.#declaredIds = handlers.schedules().map(({ spec }) => spec.id));
     if (ids.length === 0 || !this.#isSupported) return await register();
-    // The marks are set before the schedules are stored, so a parallel test that finds a schedule also finds its mark.
+    // A test lists its marks from before it stores a schedule until it has removed that schedule. So the nodes are read
+    // both before and after the schedules, in case a parallel test starts or ends meanwhile.
+    const before = await store.nodes.nodes();
     const stored = new Set((await schedules.byIds(ids)).schedules.map(({ id }) => id));
-    const marks = new Set((await store.nodes.nodes()).flatMap((other) => other.schedules));
-    this.#removableIds = ids.filter((id) => !stored.has(id) || marks.has(markOf(id)));
-    if (this.#removableIds.length > 0) await this.#list((this.#holder = await node()), []);
+    const listed = new Set([...before, ...(await store.nodes.nodes())].flatMap((other) => other.schedules));
+    this.#removableIds = ids.filter((id) => !stored.has(id) || listed.has(markOf(id)));
+    if (this.#removableIds.length > 0) await this.#listWithMarks((this.#holder = await node()), []);
     await register();
     await this.#rewind(ids, [], 0);
   }
@@ -42,39 +44,47 @@ export class SharedSchedules {
   async hold(node: () => Promise<NodeRef>): Promise<void> {
     const ids = [...new Set([...this.#declaredIds, ...this.usedIds])];
     if (ids.length === 0 || !this.#isSupported) return;
-    const holder = (this.#holder = await node());
-    // A shared mark does no harm, so the marks are left out of this question.
-    const other = await this.parts.store.testing?.holdSchedules?.(holder, ids);
-    if (other) this.parts.events.logger.named('RatchetTester').warn('TEST_SCHEDULE_SHARED', other);
-    if (this.#removableIds.length > 0) await this.#list(holder, ids);
+    const other = await this.#listWithMarks((this.#holder = await node()), ids);
+    // A test that only lists the same mark does not use the schedule.
+    if (other && ids.includes(other.scheduleId))
+      this.parts.events.logger.named('RatchetTester').warn('TEST_SCHEDULE_SHARED', other);
   }
 
   /** @param offsetMs - How far the test has moved the clock. */
   async close(ownJobIds: readonly string[], offsetMs: number): Promise<void> {
     const holder = this.#holder;
-    if (!holder) return;
-    const { store, schedules } = this.parts;
-    const removedIds = await this.#unshared(holder);
-    // The marks stay until the schedules are deleted, so that a test that starts meanwhile stores and removes them again.
-    const deleted = removedIds.length > 0 ? await schedules.delete(removedIds) : [];
-    await store.testing?.erase?.({ jobIds: deleted.flatMap(({ canceled }) => canceled) });
-    // If two tests end at the same time, the later test is then free to reset the schedules.
-    await store.testing?.holdSchedules?.(holder, []);
-    await this.#rewind([...this.#declaredIds, ...(offsetMs > 0 ? this.usedIds : [])], ownJobIds, offsetMs);
-  }
-
-  /** Returns those of the removable schedules that no other live node declares. */
-  async #unshared(holder: NodeRef): Promise<readonly string[]> {
-    while (this.#removableIds.length > 0) {
-      const shared = (await this.#list(holder, this.#removableIds))?.scheduleId;
-      if (shared === undefined) break;
-      this.#removableIds = this.#removableIds.filter((id) => id !== shared && markOf(id) !== shared);
+    if (holder) {
+      await this.#listWithMarks(holder, []);
+      await this.#removeUnshared(holder);
+      // Two tests that end at the same time have each left the schedules to the other. So each withdraws, and looks again.
+      await this.parts.store.testing?.holdSchedules?.(holder, []);
+      await this.#removeUnshared(holder);
     }
-    return this.#removableIds;
+    const ids = [...(holder ? this.#declaredIds : []), ...(offsetMs > 0 ? this.usedIds : [])];
+    if (this.#isSupported) await this.#rewind(ids, ownJobIds, offsetMs);
   }
 
-  /** Lists these schedules and the marks for the node, and returns another live node that lists one of them. */
-  async #list(node: NodeRef, ids: readonly string[]) {
+  /** Deletes those of the removable schedules that no other live node lists, with their jobs that have not run. */
+  async #removeUnshared(holder: NodeRef): Promise<void> {
+    if (this.#removableIds.length === 0) return;
+    const { options, store, schedules } = this.parts;
+    const nodes = await store.nodes.nodes();
+    // The tester's node has just sent a heartbeat. Unlike the store's clock, that time is not moved by the test.
+    const nowMs = Number(nodes.find(({ id }) => id === holder.id)?.heartbeatAt ?? 0);
+    const listed = nodes.flatMap(({ id, heartbeatAt, graceMs = 0, schedules: ids }) => {
+      const isLive = nowMs - Number(heartbeatAt) <= Math.max(graceMs, options.engine.heartbeat.graceMs);
+      return isLive && id !== holder.id ? ids : [];
+    });
+    const isShared = (id: string): boolean => listed.includes(id) || listed.includes(markOf(id));
+    const unshared = this.#removableIds.filter((id) => !isShared(id));
+    this.#removableIds = this.#removableIds.filter(isShared);
+    if (unshared.length === 0) return;
+    const deleted = await schedules.delete(unshared);
+    await store.testing?.erase?.({ jobIds: deleted.flatMap(({ canceled }) => canceled) });
+  }
+
+  /** Replaces the node's list with these schedules and the marks. Returns another live node that lists one of them. */
+  async #listWithMarks(node: NodeRef, ids: readonly string[]) {
     return await this.parts.store.testing?.holdSchedules?.(node, [...ids, ...this.#removableIds.map(markOf)]);
   }
 

@@ -23,7 +23,9 @@ export interface Others {
   readonly found: readonly JobView[];
 }
 
-export interface SharedStoreParts extends Services<['store', 'schedules', 'handlers', 'events', 'nodeId']> {
+export interface SharedStoreParts extends Services<
+  ['options', 'store', 'schedules', 'handlers', 'events', 'nodeId']
+> {
   readonly traces: Traces;
   /** If false, the tester also runs the jobs and schedules that other applications have left in the store. */
   readonly ownOnly: boolean;

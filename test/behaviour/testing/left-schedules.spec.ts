@@ -66,8 +66,9 @@ describe('after app.close()', () => {
   });
 
   it('a schedule that a running app has declared during the test stays', async () => {
-    const { app } = await startTest();
+    const { app, tester } = await startTest({ schedules: false });
     await apps.boot({ imports: [ratchet()], providers: [Nightly] });
+    await tester.advance('2d');
     await app.close();
     expect((await left()).schedules).toEqual(['nightly']);
   });
@@ -78,6 +79,12 @@ describe('after app.close()', () => {
     await first.app.close();
     await second.tester.fire('nightly');
     await second.app.close();
+    expect((await left()).schedules).toEqual([]);
+  });
+
+  it('a schedule is gone if several tests start and end at the same time', async () => {
+    const started = await Promise.all([startTest(), startTest(), startTest()]);
+    await Promise.all(started.map(({ app }) => app.close()));
     expect((await left()).schedules).toEqual([]);
   });
 
