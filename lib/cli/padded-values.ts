@@ -21,8 +21,8 @@ export function describePadded(values: readonly (string | undefined)[]): string[
   const escape = (character: string): string => `\\u{${character.codePointAt(0)?.toString(16) ?? ''}}`;
   return values.flatMap((value) =>
     value !== undefined && PADDED.test(value)
-      ? `Nothing matches, and ${showValue(value, 200).replace(INVISIBLE, escape)} starts or ends with white space or a ` +
-        'control character. If you did not mean that character, remove it. A file with Windows line ends adds "\\r".'
+      ? `${showValue(value, 200).replace(INVISIBLE, escape)} starts or ends with white space or a control character. ` +
+        'If you did not mean that character, remove it. A file with Windows line ends adds "\\r".'
       : [],
   );
 }
@@ -31,7 +31,7 @@ export function describePadded(values: readonly (string | undefined)[]): string[
 export async function refusePadded(
   { flags }: CommandContext,
   values: readonly (string | undefined)[],
-  isInUse: () => Promise<boolean>,
+  isInUse = () => Promise.resolve(false),
 ): Promise<void> {
   const lines = describePadded(values);
   if (lines.length === 0 || flags.has('yes') || (await isInUse())) return;

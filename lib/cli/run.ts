@@ -191,7 +191,11 @@ async function runCommand(
   const padded = describePadded([...flags.exactValues, ...(command.hasExactWord ? exactWords : [])]);
   if (padded.length === 0 || flags.has('cursor') || !hasMatchedNothing(result)) return result;
   const { hints = [], exit = 'done' } = result;
-  return { ...result, hints: [...hints, ...padded], exit: exit === 'done' ? 'refused' : exit };
+  return {
+    ...result,
+    hints: [...hints, 'Nothing matches.', ...padded],
+    exit: exit === 'done' ? 'refused' : exit,
+  };
 }
 
 function helpResult(lines: readonly string[]): CommandResult {

@@ -85,8 +85,16 @@ export const enqueue: Command = {
         `${showValue(name)} is a schedule. Run: ${session.suggest('trigger', name)}`,
         ADD_YES,
       );
-    const tenant = flags.text('tenant');
-    await refusePadded(call, [tenant], async () => (await reader.get(JobScheduler).count({ tenant })) > 0);
+    for (const field of ['tenant', 'businessKey'] as const) {
+      const value = flags.text(field);
+      await refusePadded(
+        call,
+        [value],
+        async () => (await reader.get(JobScheduler).count({ [field]: value })) > 0,
+      );
+    }
+    // No filter finds the jobs of these keys.
+    await refusePadded(call, [given.idempotencyKey, given.orderKey]);
     const { hints, tenantField, ...settings } = settingsOf(name, flags, nodes, resolved);
     const context = tenantField === undefined ? undefined : { ...NO_CONTEXT, tenant: tenantField };
     // The remaining overrides need the real definition. A key of another job name must not look like a repeated enqueue.

@@ -38,6 +38,8 @@ describe('a value with white space at one end', () => {
     'signal paid --key ?',
     'signal ?',
     'enqueue sync --payload "a" --tenant ?',
+    'enqueue sync --payload "a" --business-key ?',
+    'enqueue sync --payload "a" --idempotency-key ?',
   ])('makes "%s" fail and show the value, if nothing matches', async (line) => {
     const { scheduler } = await boot();
     await scheduler.forTenant('acme').enqueue(Sync, 'acme', { businessKey: 'acme', delay: '1h' });
