@@ -60,7 +60,7 @@ export class SharedSchedules {
       await this.parts.store.testing?.holdSchedules?.(holder, []);
       await this.#removeUnshared(holder);
     }
-    const ids = [...(holder ? this.#declaredIds : []), ...(offsetMs > 0 ? this.usedIds : [])];
+    const ids = [...(holder ? this.#declaredIds : []), ...this.usedIds];
     if (this.#isSupported) await this.#rewind(ids, ownJobIds, offsetMs);
   }
 

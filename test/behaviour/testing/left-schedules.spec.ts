@@ -88,6 +88,21 @@ describe('after app.close()', () => {
     expect((await left()).schedules).toEqual([]);
   });
 
+  it('a run-time schedule is reset by the last of two overlapping tests, and loses its fired job', async () => {
+    const schedule = { id: 'digest', job: Digest, every: '1d', ifExists: 'keep' } as const;
+    const start = async () => {
+      const test = await startTest({ schedules: ['digest'] });
+      await test.recurring.create(schedule);
+      return test;
+    };
+    const [first, second] = [await start(), await start()];
+    await first.tester.drain({ within: '49h' });
+    await second.tester.fire('digest');
+    await first.app.close();
+    await second.app.close();
+    expect(await (await start()).tester.drain({ within: '49h' })).toHaveLength(2);
+  });
+
   it.each(['own', 'all'] as const)(
     "a run-time schedule gives the same runs in the next test, with jobs: '%s'",
     async (jobs) => {
