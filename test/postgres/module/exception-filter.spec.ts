@@ -40,7 +40,8 @@ const CALLS = {
   'large payload': (jobs) => jobs.enqueue(Export, SECRET.repeat(100_000)),
   'slow job': async (jobs) => (await jobs.enqueue(Export, SECRET)).result({ timeout: 1 }),
   outage: () => Promise.reject(new StoreError('unavailable', `connect ECONNREFUSED ${SECRET}`, undefined)),
-  mistake: (jobs) => jobs.enqueue(Export, { [SECRET]: 1n }),
+  'NUL in payload': (jobs) => jobs.enqueue(Export, { [SECRET]: '\0' }),
+  mistake: (jobs) => jobs.enqueue(SECRET as never),
 } satisfies Record<string, (jobs: JobScheduler, schedules: RecurringScheduler) => Promise<unknown>>;
 
 @Controller()
@@ -81,6 +82,7 @@ describe.each(['express', 'fastify'])('RatchetExceptionFilter on %s', (platform)
     ['second retry', 409, 'JOB_NOT_FAILED'],
     ['held key', 409, 'BUSINESS_KEY_HELD'],
     ['time zone', 400, 'RECURRING_BAD_TIME_ZONE'],
+    ['NUL in payload', 400, 'PAYLOAD_NOT_JSON'],
     ['large payload', 413, 'PAYLOAD_TOO_LARGE'],
     ['slow job', 504, 'RESULT_TIMEOUT'],
     ['outage', 503, 'STORE_FAULT'],
