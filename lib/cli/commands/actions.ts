@@ -28,6 +28,7 @@ import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { lookupOf } from '../lookups.js';
+import { refusePadded } from '../padded-values.js';
 import type { App } from '../session.js';
 import { notFoundMessage, findLooseMatch, paragraphs, section } from '../text.js';
 import { jobTable, laneHints } from './jobs.js';
@@ -158,6 +159,10 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
     misused(
       'Specify --to-lane, --to-priority or both. The flags --lane and --priority only select the jobs.',
     );
+  await refusePadded(call, [to.toLane], async () => {
+    const lanes = await (await session.app(ACTION_APP_OPTIONS)).get(RatchetBuckets).lanes();
+    return lanes.some(({ name }) => name === to.toLane);
+  });
   if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
     return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first, ...to }));
   }

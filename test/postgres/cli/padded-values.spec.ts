@@ -51,6 +51,13 @@ describe('a value with white space at one end', () => {
     expect((await run(line, 'other')).code).toBe(0);
   });
 
+  it('is not used as the lane of a move', async () => {
+    const { scheduler } = await boot();
+    const { id } = await scheduler.enqueue(Sync, 'acme', { delay: '1h' });
+    expect((await run(`move ${id} --to-lane ?`, 'mail\r')).code).toBe(4);
+    expect(await scheduler.get(id)).toMatchObject({ lane: 'default' });
+  });
+
   it('is shown escaped if the character is invisible', async () => {
     await boot();
     expect((await run('jobs --tenant ?', '\ufeffacme')).err).toContain('"\\u{feff}acme"');
