@@ -267,7 +267,7 @@ function fixForSecondInstance(one: MethodLocation, other: MethodLocation): strin
   if (!isSameClass || one.instance === other.instance || one.key !== other.key) return undefined;
   const name = classNameOf(prototype);
   return one.host === other.host
-    ? `${one.host} creates ${name} twice. Provide the class once, and use "useExisting" for further tokens.`
+    ? `${one.host} creates ${name} twice. Import that module only once, provide the class once, and use "useExisting" for further tokens.`
     : `Both modules list ${name} in their "providers", so Nest creates it twice. List it in one module only. ` +
         'If the other module needs it, add it to the "exports" of the first module, and import that module.';
 }

@@ -15,7 +15,8 @@ export const SET_UP_WARNINGS = {
     for an open HTTP connection, such as a stream or a long poll. End such connections in onModuleDestroy, or create the
     app with forceCloseConnections: true.`,
   NODE_WITHOUT_HANDLERS: `Node <node> has no @Job handler so far. It can enqueue jobs, but does not run any. To run jobs
-    here, add the class with the @Job methods to a module's providers, or use RatchetHandlers.`,
+    here, add the class with the @Job methods to the providers of a module that is not loaded lazily, or use
+    RatchetHandlers.`,
   DATA_SOURCE_PENDING: `Ratchet cannot start yet, because it is still waiting for <module> to create dataSource <label>.
     Check that the DataSource does not depend on Ratchet, because each would then wait for the other.`,
   HEARTBEAT_INTERVAL_UNUSABLE: `heartbeat.interval (<baseMs> ms) is outside the usable range. <beats> The usable range
