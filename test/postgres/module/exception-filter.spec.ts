@@ -41,7 +41,7 @@ const CALLS = {
   'slow job': async (jobs) => (await jobs.enqueue(Export, SECRET)).result({ timeout: 1 }),
   outage: () => Promise.reject(new StoreError('unavailable', `connect ECONNREFUSED ${SECRET}`, undefined)),
   'NUL in payload': (jobs) => jobs.enqueue(Export, { [SECRET]: '\0' }),
-  mistake: (jobs) => jobs.enqueue(SECRET as never),
+  mistake: (jobs) => jobs.handle(UNKNOWN_ID).result({ timeout: SECRET as never }),
 } satisfies Record<string, (jobs: JobScheduler, schedules: RecurringScheduler) => Promise<unknown>>;
 
 @Controller()
