@@ -32,12 +32,10 @@ export function mayBeStopped(facts: Facts, job: Job, fromMs: number, toMs: numbe
   return [...facts.history.limitingHung].some((process) => {
     const hung = hangsOf(facts, job, process).filter((hang) => overlaps(hang, fromMs, toMs));
     const own = hung[0]?.node;
-    return (
-      own !== undefined &&
-      (node ?? own) === own &&
-      facts
-        .lanesOf(job, fromMs, toMs)
-        .some((lane) => holdHalf(facts, lane, own, hung.filter((hang) => hang.lane === lane).length))
+    if (own === undefined || (node ?? own) !== own) return false;
+    // The name is stopped in every lane, also if its hung handlers run in a lane to which their jobs were moved.
+    return hung.some(({ lane }) =>
+      holdHalf(facts, lane, own, hung.filter((hang) => hang.lane === lane).length),
     );
   });
 }

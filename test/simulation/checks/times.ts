@@ -91,7 +91,14 @@ export const TIME_RULES: Rules = {
         const redrive = facts
           .requestsOn(job, 'redrive')
           .findLast(({ toMs, outcome }) => toMs < ending.atMs && outcome === 'yes');
-        if (redrive && ending.atMs < redrive.fromMs + expiresInMs - facts.toleranceMs)
+        // A parent's redrive can revive its child and then fail. The repeated call finds that child live already.
+        const failedAtMs =
+          job.endings.findLast(({ claimSeq }) => claimSeq < ending.claimSeq)?.atMs ?? Infinity;
+        const revival = facts
+          .requestsOn(job, 'redrive')
+          .find(({ toMs, outcome }) => toMs >= failedAtMs && outcome === 'unknown');
+        const revivedMs = Math.min(redrive?.fromMs ?? 0, revival?.fromMs ?? Infinity);
+        if (redrive && ending.atMs < revivedMs + expiresInMs - facts.toleranceMs)
           yield problem('A redrive did not restart the time.', job);
         if (
           job.calls.some(
