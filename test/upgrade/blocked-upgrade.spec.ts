@@ -24,6 +24,7 @@ import { compileFolder } from '../support/compile.mjs';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';
 import { until } from '../support/until.js';
+import { migrateToVersion, watchedClientOf } from './older-schema.js';
 
 const ROOT = join(import.meta.dirname, '../..');
 const MIGRATION_LOCK = `hashtextextended('ratchet-migration:ratchet', 0)`;
@@ -45,11 +46,7 @@ afterEach(async () => {
 const warnings = (code: string): string[] =>
   warn.mock.calls.map(([line]) => String(line)).filter((line) => line.endsWith(`[${code}]`));
 
-async function migrateTo(version: number): Promise<void> {
-  const steps = MIGRATIONS.slice(0, version).map((step) => stepSql('ratchet', step));
-  await database.query(['create schema ratchet', migrationTableSql('ratchet'), ...steps].join(';'));
-  await database.query(`select ratchet.ensure_partitions(3, (now() at time zone 'UTC')::date - 3)`);
-}
+const migrateTo = (version: number) => migrateToVersion(database, version);
 
 function open(options: Partial<PostgresJobStoreOptions> = {}): Promise<void> {
   const store = createStore(database.url, options);
@@ -58,23 +55,6 @@ function open(options: Partial<PostgresJobStoreOptions> = {}): Promise<void> {
   // A test that fails before it awaits the start must not also cause an unhandled rejection.
   opening.catch(() => undefined);
   return opening;
-}
-
-/** A pool of one connection, which records the statements. `change` may rewrite those of transactions. */
-function watchedClient(sent: string[], change = (text: string) => text): SqlClient {
-  const pool = new PoolSqlClient(clientConfigOf(database.url), 1);
-  return {
-    query: (statement, parameters) => (sent.push(statement.text), pool.query(statement, parameters)),
-    transaction: (work, options) =>
-      pool.transaction(
-        (transaction) =>
-          work({
-            query: (text, parameters) => (sent.push(text), transaction.query(change(text), parameters)),
-          }),
-        options,
-      ),
-    close: () => pool.close(),
-  };
 }
 
 /** Opens a transaction that has read the tables. Its last statement contains a secret. */
@@ -100,7 +80,7 @@ describe('an upgrade behind an open transaction', () => {
     await migrateTo(20);
     const [dump, bystander] = [await hold('job'), await hold('dead_letter')];
     const sent: string[] = [];
-    const opening = open({ client: watchedClient(sent) });
+    const opening = open({ client: watchedClientOf(database, sent) });
     const line = await waitLine(dump.pid);
     expect(line).toContain(`session ${dump.pid} of "pg_dump".`);
     expect(line).not.toMatch(new RegExp(`secret|session ${bystander.pid} `));
@@ -116,7 +96,7 @@ describe('an upgrade behind an open transaction', () => {
   it('does not name a transaction that has ended soon after the first try', async () => {
     await migrateTo(20);
     const [dump, brief] = [await hold('job'), await hold('job')];
-    const pool = watchedClient([]);
+    const pool = watchedClientOf(database, []);
     const transaction: SqlClient['transaction'] = (work, options) =>
       pool.transaction(work, options).finally(() => brief.client.query('commit'));
     const opening = open({ client: { ...pool, transaction } });
@@ -204,20 +184,6 @@ describe('an upgrade behind an open transaction', () => {
     await database.query(migrationSql('ratchet', 19));
     await open({ migrations: 'check' });
   });
-
-  it('makes autovacuum give way, without a longer wait for a lock that blocks enqueues', async () => {
-    await migrateTo(20);
-    await database.query(`
-      alter table ratchet.debounce_failure set (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
-      insert into ratchet.debounce_failure (job_id, line, created_at)
-      select gen_random_uuid(), gen_random_uuid(), now() from generate_series(1, 50000)`);
-    const isVacuumed = `select from pg_locks where relation = 'ratchet.debounce_failure'::regclass and mode = 'ShareUpdateExclusiveLock'
-      and database = (select oid from pg_database where datname = current_database())`;
-    await until(async () => (await database.query(isVacuumed))[0], 150_000);
-    const sent: string[] = [];
-    await open({ client: watchedClient(sent) });
-    expect(sent).not.toContain('set local lock_timeout = 1000');
-  }, 180_000);
 });
 
 it('several nodes upgrade from schema 19 at once', async () => {
@@ -231,7 +197,7 @@ it('an upgrade works on a platform that rejects client_connection_check_interval
   // Such a platform answers as the server does to a value that is out of range.
   const reject = (text: string) => text.replace(/(client_connection_check_interval = )\d+/, '$1-1');
   const sent: string[] = [];
-  await open({ client: watchedClient(sent, reject) });
+  await open({ client: watchedClientOf(database, sent, reject) });
   expect(sent.some((text) => reject(text) !== text)).toBe(true);
   expect(await version()).toBe(SCHEMA_VERSION);
 });
