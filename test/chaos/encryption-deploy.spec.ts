@@ -106,6 +106,8 @@ async function isStoredPlain(text: string): Promise<boolean> {
     const old = fleet.start('old', { heartbeat: { interval: '10m', grace: '1h' } }, oldRelease);
     await chaos.sees(`select from ratchet.bucket where status = 'active'`);
     await old.ready();
+    // The first heartbeat comes after the start. If it came after the delete, the node would learn that it is dead.
+    await chaos.sees(`select from ratchet.node where heartbeat_at > started_at + interval '1 millisecond'`);
     // A rescue first deletes the node, and closes the node's buckets in later transactions.
     await chaos.database.query('delete from ratchet.node');
     const client = await fleet.client(encryption);
