@@ -59,12 +59,14 @@ export class OtherProcess {
 
   /**
    * Gives a running job a new claim, of which its node is not told. With the job's own bucket, nothing but `claimSeq` tells the two
-   * claims apart. Without a bucket, a new node holds the job.
+   * claims apart. Without a bucket, a new node holds the job. The job is never due in between, so its own node cannot claim it again.
    */
   async takeOver(id: string, bucket?: BucketRef): Promise<ClaimedJob> {
-    const job = await this.#get(id);
-    await this.#release(job);
-    return this.#claim(bucket ?? (await this.#openBucket(job.lane)), job);
+    const { jobs } = this.connection;
+    await this.revokeClaim(id);
+    await jobs.control({ kind: 'reschedule', delayMs: 3_600_000 }, { ids: [id] });
+    await jobs.control({ kind: 'resume' }, { ids: [id] });
+    return this.claimFor(bucket ?? (await this.#openBucket((await this.#get(id)).lane)), id);
   }
 
   /** Takes a running job from its node, which is not told, and leaves it paused. */
@@ -113,8 +115,8 @@ export class OtherProcess {
   async #claim(bucket: BucketRef, { id, name, version }: JobView): Promise<ClaimedJob> {
     const request = turn(bucket, { want: 1, only: [id], handlers: [{ name, version }] });
     const [claimed] = (await this.connection.queue.exchange(request)).claimed;
-    if (claimed?.id !== id) throw new Error(`Job ${id} could not be claimed.`);
-    return claimed;
+    if (claimed?.id === id) return claimed;
+    throw new Error(`This job could not be claimed: ${JSON.stringify(await this.#get(id))}`);
   }
 
   /** A store records an outcome also for a bucket whose epoch does not match, so the epoch need not be known. */
