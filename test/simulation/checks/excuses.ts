@@ -19,7 +19,7 @@ export interface Stay extends Span {
 }
 
 export function isHeldBack(facts: Facts, stay: Stay): boolean {
-  const { job, seen, fromMs, toMs, samples } = stay;
+  const { job, seen, fromMs, toMs } = stay;
   const isPaused = facts
     .requests('pause', 'reschedule', 'move', 'pauseLane', 'pauseLimit', 'holdLimit')
     .filter(({ isReversal }) => !isReversal)
@@ -31,16 +31,23 @@ export function isHeldBack(facts: Facts, stay: Stay): boolean {
             facts.lanesOf(job, fromMs, toMs).includes(request.action.lane)) ||
           ('limit' in request.action && job.definition.limits.includes(request.action.limit))),
     );
-  // A node runs one job at a time that was in two crashes. A job's count restarts when the job finishes a step.
-  const hadCrashes = (id: string): boolean => samples.some(({ jobs }) => (jobs.get(id)?.crashes ?? 0) >= 2);
+  // A node runs one job at a time that was in two crashes.
   const isSuspect =
-    seen.crashes >= 2 && facts.jobs.some((other) => hadCrashes(other.id) && wasActive(other, stay));
+    seen.crashes >= 2 && facts.jobs.some((other) => hadCrashes(facts, other, stay) && wasActive(other, stay));
   return (
     isPaused ||
     isSuspect ||
     isBehindInQueue(facts, stay) ||
     job.limits.some((limit) => mayLackPermit(facts, limit, stay))
   );
+}
+
+/** A job's count of crashes restarts when the job finishes a step, so the count at the start of a running call decides. */
+function hadCrashes(facts: Facts, { id, calls }: Job, { fromMs, toMs, samples }: Stay): boolean {
+  const samplesAtStarts = calls
+    .filter((call) => overlaps(call, fromMs, toMs))
+    .flatMap((call) => facts.history.samples.findLast((sample) => sample.toMs < call.fromMs) ?? []);
+  return [...samplesAtStarts, ...samples].some(({ jobs }) => (jobs.get(id)?.crashes ?? 0) >= 2);
 }
 
 function isBehindInQueue(facts: Facts, stay: Stay): boolean {
