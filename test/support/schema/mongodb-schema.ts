@@ -15,7 +15,8 @@ These are the collections and indexes of the [MongoDB store](mongodb.md) after m
 
 - Each name begins with the module option \`schema\`, as in \`ratchet.job\`.
 - Every collection also has the index \`_id_\`.
-- An index with a filter is partial: it only holds the documents that match. "Has \`x\`" stands for \`{ x: { $exists: true } }\`.
+- The keys of an index are ascending, unless the table gives directions.
+- An index with a filter is partial: it only holds the documents that match. "Has \`x\`" stands for \`x: { $exists: true }\`.
 - The format may change in any release. Do not write to these collections yourself.`;
 
 export function renderMongoSchema(plans: Readonly<Record<string, CollectionPlan>>): string {
@@ -48,15 +49,16 @@ function renderCollection(name: string, plan: CollectionPlan, { about, parts = {
 function cellsOf({ key, partialFilterExpression: filter = {}, ...options }: IndexDescription): string[] {
   const [field = ''] = Object.keys(filter);
   const isPresence = codeOf(filter) === codeOf({ [field]: { $exists: true } });
+  const isAscending = Object.values(key).every((direction) => direction === 1);
   return [
-    codeOf(key),
+    isAscending ? `\`${Object.keys(key).join(', ')}\`` : codeOf(key),
     isPresence ? `Has \`${field}\`` : codeOf(filter),
     codeOf({ ...options, name: undefined }),
   ];
 }
 
-/** Returns an object as inline code for `mongosh`, or an empty string if the object is empty. */
+/** Returns the fields of an object as inline code in the syntax of `mongosh`, or an empty string if the object is empty. */
 function codeOf(value: object): string {
-  const json = JSON.stringify(value, null, 1).replaceAll(/\n */g, ' ');
-  return json === '{}' ? '' : `\`${json.replaceAll(/"([\w$]+)":/g, '$1:')}\``;
+  const fields = JSON.stringify(value, null, 1).replaceAll(/\n */g, ' ').slice(1, -1).trim();
+  return fields && `\`${fields.replaceAll(/"([\w$]+)":/g, '$1:')}\``;
 }
