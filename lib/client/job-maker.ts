@@ -125,7 +125,8 @@ export class JobMaker {
   requireTenant(call: string, tenant: TenantId): void {
     if (this.context?.tenant === undefined)
       throw new InvalidTenantError(
-        `${call}() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }.`,
+        `${call}() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }. ` +
+          "With nestjs-cls, write ...fromCls({ tenant: 'tenantId' }).",
       );
     requireTenant(`The id for ${call}()`, tenant);
   }

@@ -86,7 +86,7 @@ export class JobOrigins {
   }
 
   #capture(jobName: string): string | undefined {
-    const { context } = this.options;
+    const { context, asTenant, logger } = this.options;
     if (!context) return undefined;
     const option = 'context.capture()';
     const capture = (): unknown => context.capture();
@@ -105,7 +105,7 @@ export class JobOrigins {
       throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
     }
     const key = lastCapture.missingClsKey as string | undefined;
-    if (key !== undefined) this.options.logger?.warn('CLS_TENANT_MISSING', { key });
+    if (key !== undefined && asTenant === undefined) logger?.warn('CLS_TENANT_MISSING', { key });
     // JSON has no ObjectId and no bigint, so such a tenant is saved as its string.
     const id = context.tenant && tenantField(value, context.tenant);
     if (context.tenant && (typeof id === 'object' || typeof id === 'bigint'))

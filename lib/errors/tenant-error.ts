@@ -10,7 +10,7 @@ export class TenantRequiredError extends RatchetError {
   constructor(
     subject: string,
     problem = 'the call has no tenant. Use forTenant(id), or make the call in a context that has the field which ' +
-      'the module option context.tenant names.',
+      'the module option context.tenant names. With createJobContext, pass its option tenant.',
   ) {
     super(`TENANT_REQUIRED: ${subject} is perTenant, but ${problem}`);
   }

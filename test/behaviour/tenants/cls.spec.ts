@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, type HookContext, JobScheduler, RatchetLimits } from 'nestjs-ratchet';
+import { defineJob, type HookContext, JobScheduler, RatchetLimits, RecurringScheduler } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
 import { fromCls } from '../../support/nestjs-cls.js';
 import { itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
@@ -41,6 +41,19 @@ describe('an app with fromCls', () => {
     const { scheduler } = await apps.boot({ read: () => 1 }, fromCls({ tenant: 'tenantId' }));
     for (const store of [{ tenantId: 7 }, {}]) await cls.runWith(store, () => scheduler.enqueueNamed('read'));
     expect(apps.lines(/CLS_TENANT_MISSING/)).toEqual([]);
+  });
+
+  it('does not warn of a request without a tenant if the call names the tenant', async () => {
+    const { app, scheduler } = await apps.boot({ read: () => 1 }, fromCls({ tenant: 'tenantId' }));
+    const schedule = { id: 'digest:7', expression: '@yearly', job: defineJob('read'), tenant: 7 };
+    await cls.run(async () => {
+      await scheduler.forTenant(7).enqueueNamed('read');
+      await app.get(RecurringScheduler).create(schedule);
+    });
+    expect(apps.lines(/CLS_TENANT_MISSING/)).toEqual([]);
+
+    await cls.run(() => scheduler.enqueueNamed('read'));
+    expect(apps.lines(/CLS_TENANT_MISSING/)).toHaveLength(1);
   });
 
   it('gives a handler only the named keys and the request id', async () => {

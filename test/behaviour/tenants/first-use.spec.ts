@@ -1,8 +1,21 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { ObjectId } from 'mongodb';
-import { defineJob, defineLimit, type JobContextHooks, JobScheduler, RatchetLimits } from 'nestjs-ratchet';
-import { RatchetTester, RatchetTestingModule, type RatchetTestingOptions } from 'nestjs-ratchet/testing';
+import {
+  defineJob,
+  defineLimit,
+  Job,
+  type JobContext,
+  type JobContextHooks,
+  JobScheduler,
+  RatchetLimits,
+} from 'nestjs-ratchet';
+import {
+  createJobContext,
+  RatchetTester,
+  RatchetTestingModule,
+  type RatchetTestingOptions,
+} from 'nestjs-ratchet/testing';
 import { type Work } from '../limits/support.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { ClsModule, fromCls, TransactionHost } from '../../support/nestjs-cls.js';
@@ -116,4 +129,39 @@ describe('the first use of tenants', () => {
       forgetHosts();
     }
   });
+});
+
+describe('the advice for tenants', () => {
+  it('names the option of createJobContext that gives a child its tenant', async () => {
+    await expect(createJobContext().enqueue(Export, work)).rejects.toThrow('pass its option tenant');
+    const ctx = createJobContext({ tenant: 'a' });
+    await ctx.enqueue(Export, work);
+    expect(ctx.recorded.children).toMatchObject([{ name: 'export' }]);
+  });
+
+  it.each([
+    [false, 3],
+    [true, 1],
+  ])(
+    'a plan of one job at a time with ordered: %s lets %d waiting workflows start',
+    async (ordered, count) => {
+      const limit = defineLimit('one', { perTenant: true, concurrency: { limit: 1, ordered } });
+      const Wait = defineJob('wait', { limits: [limit] });
+      class Jobs {
+        @Job(Wait)
+        wait(_: unknown, ctx: JobContext) {
+          return ctx.sleep('wait', '30d');
+        }
+      }
+      const options = fromCls({ tenant: 'tenantId', transactionHost: false, resolveProxyProviders: false });
+      const imports = [RatchetTestingModule.forRoot({ defaults: '0.4', ...options })];
+      const app = await Test.createTestingModule({ imports, providers: [Jobs] }).compile();
+      try {
+        for (let no = 0; no < 3; no++) await app.get(JobScheduler).forTenant('a').enqueue(Wait);
+        expect(await RatchetTester.of(app).drain({ within: '1d' })).toHaveLength(count);
+      } finally {
+        await app.close();
+      }
+    },
+  );
 });
