@@ -49,21 +49,18 @@ const hasCursors = async (): Promise<boolean> =>
 
 const makeRenewalDue = () => created.database.query('update ratchet.admission_cursor set renew_at = now()');
 
-async function startJobs(limited: Limited, firstKey: number): Promise<ClaimedJob[]> {
-  await scene.jobs.insert(
-    Array.from({ length: JOBS_AT_ONCE }, (_, no) =>
-      scene.node.job({ limits: limited.turns(`past ${firstKey + no}`) }),
-    ),
-  );
-  return limited.admitAll({ want: JOBS_AT_ONCE });
-}
-
 /** Runs jobs with a key each. `beforeJobs` runs while there are no dead entries yet. */
 async function runPastJobs(shape: LimitShape, beforeJobs?: (limited: Limited) => Promise<unknown>) {
   const limited = await Limited.declare(scene, shape);
   await beforeJobs?.(limited);
-  for (let first = 0; first < PAST_JOBS; first += JOBS_AT_ONCE)
-    await succeed(await startJobs(limited, first));
+  for (let first = 0; first < PAST_JOBS; first += JOBS_AT_ONCE) {
+    await scene.jobs.insert(
+      Array.from({ length: JOBS_AT_ONCE }, (_, no) =>
+        scene.node.job({ limits: limited.turns(`past ${first + no}`) }),
+      ),
+    );
+    await succeed(await limited.admitAll({ want: JOBS_AT_ONCE }));
+  }
   return limited;
 }
 
@@ -140,21 +137,6 @@ describe('behind an old snapshot', () => {
       expect(await entriesReadForJob(limited, shape)).toBeGreaterThan(3 * PAST_JOBS);
     },
   );
-
-  it('the entries of jobs that still run place no cursors, which would stop parallel admissions', async () => {
-    await dump.query('begin isolation level repeatable read; select from ratchet.job');
-    const limited = await Limited.declare(scene, ORDERED);
-    const running: ClaimedJob[] = [];
-    while (running.length < PAST_JOBS) running.push(...(await startJobs(limited, running.length)));
-    await makeRenewalDue();
-    await limited.admit();
-    expect(await hasCursors()).toBe(false);
-
-    await succeed(running);
-    await makeRenewalDue();
-    await startJobs(limited, PAST_JOBS);
-    expect(await hasCursors()).toBe(true);
-  });
 
   it('the waiting job of a name without a handler does not slow down the other names', async () => {
     const limited = await behindDump(ORDERED, (limited) => limited.insert(1, 'idle', { name: 'other' }));

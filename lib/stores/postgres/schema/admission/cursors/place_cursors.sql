@@ -12,8 +12,6 @@
 create or replace function "ratchet".place_cursors() returns void language plpgsql as $ratchet$
 declare
   min_dead_entries constant integer := 1000;
-  -- The short snapshots of overlapping admissions also keep a few entries for each running job. Cursors would end that overlap.
-  entries_per_holder constant integer := 4;
   began_at constant timestamptz := clock_timestamp();
   dead_before constant bigint := dead_entries_read();
   placed admission_cursor;
@@ -27,9 +25,7 @@ begin
   perform from line_change c order by c.at limit 1;
   delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions
     into last_no, placed.open_transactions;
-  if coalesce(dead_entries_read() - dead_before, 0) < min_dead_entries + entries_per_holder * cardinality(placed.holders) then
-    placed := null;
-  end if;
+  if coalesce(dead_entries_read() - dead_before, 0) < min_dead_entries then placed := null; end if;
   placed.no := coalesce(last_no, 0) + 1;
   -- The long pause keeps the renewals below about 1 % of the time.
   placed.renew_at := clock_timestamp() + greatest(interval '1 second', 300 * (clock_timestamp() - began_at));
