@@ -106,14 +106,17 @@ async function isStoredPlain(text: string): Promise<boolean> {
     const old = fleet.start('old', { heartbeat: { interval: '10m', grace: '1h' } }, oldRelease);
     await chaos.sees(`select from ratchet.bucket where status = 'active'`);
     await old.ready();
-    // The first heartbeat comes after the start. If it came after the delete, the node would learn that it is dead.
-    await chaos.sees(`select from ratchet.node where heartbeat_at > started_at + interval '1 millisecond'`);
+    // A heartbeat would tell the node that it is dead, and a node also sends some outside its interval. So all of them fail.
+    await chaos.database.query(`
+      create function refuse_beat() returns trigger language plpgsql as $$ begin raise 'no heartbeat'; end $$;
+      create trigger refuse_beat before update on ratchet.node execute function refuse_beat()`);
     // A rescue first deletes the node, and closes the node's buckets in later transactions.
     await chaos.database.query('delete from ratchet.node');
     const client = await fleet.client(encryption);
     const { id } = await client.get(JobScheduler).enqueue(Echo, 'secret');
     expect((await old.until(begun(id))).answer).not.toMatch(CIPHERTEXT);
     await old.end();
+    await chaos.database.query('drop function refuse_beat cascade');
     fleet.start('new', { encryption });
     await chaos.sees('select from ratchet.data_key');
   }, 90_000);
