@@ -60,8 +60,7 @@ export class Observer {
     }
     for (const [id, schedule] of history.schedules)
       schedule.occurrences = await this.app.get(RecurringScheduler).occurrences(id, { limit: 200 });
-    for (const { id } of (await this.#scheduler.find({ name: LEFTOVER }, { limit: 1_000 })).jobs)
-      history.leftoverIds.add(id);
+    for await (const { id } of this.#scheduler.findAll({ name: LEFTOVER })) history.leftoverIds.add(id);
     const keptIds = remaining.flatMap((info) => (info.endedAt && !this.#isDropped(info) ? info.id : []));
     if (this.workload.settings.tenancy) await probeAtEnd(this.#scheduler, history, keptIds);
   }
@@ -83,15 +82,23 @@ export class Observer {
     return sample;
   }
 
+  /** Leaves out the leftovers, which do not count against the bound on the jobs of a run. */
   async #find(filter: Parameters<JobScheduler['find']>[0]): Promise<readonly JobInfo[]> {
-    // The MongoDB of the tests keeps a snapshot for only 5 s, which a busy machine can exceed.
-    const { jobs, cursor } = await retry(() => this.#scheduler.find(filter, { limit: 1_000 }), {
-      clock: realTime,
-      delayMs: (error, failures) =>
-        failures < 3 && (error as StoreError).sourceCode === SNAPSHOT_TOO_OLD ? 0 : undefined,
-    });
-    if (cursor) throw new Error('The run has more than 1000 jobs, which no workload explains.');
-    return jobs.filter(({ name }) => name !== LEFTOVER);
+    const found: JobInfo[] = [];
+    let cursor: string | undefined;
+    do {
+      // The MongoDB of the tests keeps a snapshot for only 5 s, which a busy machine can exceed.
+      const page = await retry(() => this.#scheduler.find(filter, { limit: 1_000, cursor }), {
+        clock: realTime,
+        delayMs: (error, failures) =>
+          failures < 3 && (error as StoreError).sourceCode === SNAPSHOT_TOO_OLD ? 0 : undefined,
+      });
+      found.push(...page.jobs.filter(({ name }) => name !== LEFTOVER));
+      if (found.length > 1_000)
+        throw new Error('The run has more than 1000 jobs, which no workload explains.');
+      cursor = page.cursor;
+    } while (cursor);
+    return found;
   }
 
   #jobOf(info: JobInfo): JobHistory {
