@@ -393,7 +393,7 @@ function assembleRecurring(
 }
 
 function assembleRescuer(
-  { store, settings, handlers, messages, clock, events }: WorkerInput,
+  { store, settings, handlers, messages, clock, events, waker }: WorkerInput,
   { logger, faults }: NodePlan,
 ): Rescuer {
   // One wakeup for each lane is enough, because a wakeup reaches the jobs of all priorities in the lane.
@@ -405,6 +405,7 @@ function assembleRescuer(
   events.on('rescued', ({ failed }) => {
     if (failed > 0) wakeLanes(failureHandlersOf(handlers.all()).map(({ lane }) => lane));
   });
+  events.on('job_failed_in_rescue', ({ jobId }) => waker?.childEnded(jobId));
   return new Rescuer({
     clock,
     events,

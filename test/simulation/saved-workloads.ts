@@ -11,7 +11,13 @@ import { type DefinitionPlan, type Event, type Settings, type Workload } from '.
 
 /** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
 const LOST_MERGE_SEED = 20_548;
-export const SEEDS = [...Array.from({ length: 40 }, (_, index) => index + 1), LOST_MERGE_SEED];
+/** In this seed, a rescue fails the last child of a batch long before the next sweep would wake the parent. */
+const RESCUED_CHILD_SEED = 83_502;
+export const SEEDS = [
+  ...Array.from({ length: 40 }, (_, index) => index + 1),
+  LOST_MERGE_SEED,
+  RESCUED_CHILD_SEED,
+];
 
 export interface SavedWorkload {
   readonly file: string;
