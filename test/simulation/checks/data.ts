@@ -118,7 +118,7 @@ export const DATA_RULES: Rules = {
         isExpired &&
         retention === 'delete' &&
         !mayBeInterrupted &&
-        readableMs < firstCleanupMs - 1_000
+        Math.max(readableMs, saferDefaults ? batchEndMs(facts, job) : -Infinity) < firstCleanupMs - 1_000
       )
         yield problem('The job was not deleted.', job);
       if (
@@ -149,6 +149,15 @@ function readableUntilMs(facts: Facts, { parentId }: Job): number {
   if (!parent?.definition.parts) return -Infinity;
   const hasFailed = parent.endings.at(-1)?.status === 'failed' && !facts.wasDropped(parent);
   return hasFailed ? Infinity : facts.endOf(parent).toMs;
+}
+
+/** A batch keeps its jobs until all have ended, and the redrive of one job opens the batch again. */
+function batchEndMs(facts: Facts, { parentId, label }: Job): number {
+  const batchOf = (text: string) => /^(.+)\.\d+$/.exec(text)?.[1];
+  const batch = batchOf(label);
+  if (parentId === undefined || batch === undefined) return -Infinity;
+  const siblings = facts.jobs.filter((each) => each.parentId === parentId && batchOf(each.label) === batch);
+  return Math.max(...siblings.map((each) => facts.endOf(each).toMs));
 }
 
 export function isInMixedChunk({ history }: Facts, { slot, label }: Call): boolean {

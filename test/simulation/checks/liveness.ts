@@ -239,10 +239,11 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
     .filter((ending) => isExpiry(ending) && ending.executions.at(-1)?.node?.split('.')[0] === node)
     .map(({ atMs }) => ({ fromMs: atMs, toMs: atMs }));
   const undoWaits = job.calls.flatMap((call, index) => {
-    const earlier = job.calls[index - 1];
-    if (call.node !== node || earlier?.process !== call.process || !earlier.abort) return [];
+    const earlier = job.calls.slice(0, index).findLast(({ process }) => process === call.process);
+    if (call.node !== node || !earlier?.abort) return [];
     const isUndo =
       facts.executionOf(call)?.outcome === 'undone' ||
+      call.works.some(({ undoes }) => undoes !== undefined) ||
       facts.history.samples.some(({ jobs }) => {
         const seen = jobs.get(job.id);
         return seen?.claimSeq === call.claimSeq && seen.isUndoing;
