@@ -64,19 +64,24 @@ function describeSideBySide(commit: string): void {
 
   it("keep a tenant's job from the old node, which would run it without its tenant", async () => {
     // A release that knows tenants lacks only the option `context.tenant` here.
-    const lacking = [SCHEMA_11_RELEASE, SCHEMA_19_RELEASE].includes(commit) ? 'tenant' : 'tenant-option';
+    const knowsTenants = ![SCHEMA_11_RELEASE, SCHEMA_19_RELEASE].includes(commit);
     // The node keeps the default grace. With a short grace, `explain` would rightly call the node dead after one stall.
     await chaos.start({}, 'old', { library: release.library, script: release.worker }).ready();
     const [row] = await chaos.database.query(
       `select ratchet.enqueue('chaos.hold', '{}', '{"tenant": 7}') as id`,
     );
+    const id = row!['id'] as string;
     const later = await chaos.enqueue('chaos.hold', {}, 1);
     await chaos.go(later[0]!);
     await chaos.ended(later);
-    expect(await chaos.scheduler.explain(row!['id'] as string)).toMatchObject({
+    // A node that knows tenants claims the job and gives it back, possibly after the later job has ended.
+    if (knowsTenants)
+      await chaos.sees(`select from ratchet.job where id = '${id}' and claim_seq > 0 and status <> 1`);
+    expect(await chaos.scheduler.explain(id)).toMatchObject({
       reason: 'version_too_new',
-      lacksFeatures: expect.arrayContaining([lacking]),
+      lacksFeatures: expect.arrayContaining([knowsTenants ? 'tenant-option' : 'tenant']),
     });
+    expect(await chaos.database.query('select from side where job = $1', [id])).toEqual([]);
   }, 60_000);
 
   it('share a limit: the old node respects the permit that a canceled handler on the new node still holds', async () => {
