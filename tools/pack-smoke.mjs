@@ -275,7 +275,7 @@ async function declaredResults() {
     const folder = join(home, type);
     await cp(join(ROOT, 'test/unit/slow/types/declared/results.ts'), join(folder, 'results.ts'));
     await writeFile(join(folder, 'package.json'), JSON.stringify({ type }));
-    const settings = { extends: join(ROOT, 'test/fixtures/released/tsconfig.json'), files: ['results.ts'] };
+    const settings = { extends: join(ROOT, 'test/packaging/tsconfig.app.json'), files: ['results.ts'] };
     await writeFile(join(folder, 'tsconfig.json'), JSON.stringify(settings));
     const errors = await run(join(ROOT, 'node_modules', '.bin', 'tsc'), ['-p', folder]).then(
       () => '',

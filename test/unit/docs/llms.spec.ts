@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { llmsFiles } from '../../../tools/site/llms.mjs';
-import { proseOf } from './anchors.mjs';
+import { proseOf } from './anchors.js';
 import { SECOND_PART } from './guide-files.mjs';
 import { GUIDE } from './guide.js';
 import { readPage } from './markdown.js';
