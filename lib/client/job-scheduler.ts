@@ -477,26 +477,6 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels the jobs that have a tag. With several tags, a job must have all of them.
-   *
-   * @deprecated Use `cancel({ tag }, options)`.
-   */
-  cancelByTag(tag: string | readonly string[], options: PreviewOptions): Promise<BulkPreview>;
-  /** @deprecated Use `cancel({ tag }, options)`. */
-  cancelByTag(tag: string | readonly string[], options?: BulkOptions): Promise<BulkOutcome>;
-  /** @deprecated Use `cancel({ tag }, options)`. */
-  cancelByTag(
-    tag: string | readonly string[],
-    options?: MaybePreviewOptions,
-  ): Promise<BulkOutcome | BulkPreview>;
-  async cancelByTag(
-    tag: string | readonly string[],
-    options?: MaybePreviewOptions,
-  ): Promise<BulkOutcome | BulkPreview> {
-    return await this.#control.bulk('cancelByTag', { kind: 'cancel' }, { tag }, options);
-  }
-
-  /**
    * Pauses one job, or all jobs that match a filter. A paused job does not start until you resume it.
    *
    * A running job is not interrupted, and gets `JobInfo.pauseRequested` instead. The pause takes effect if the job has

@@ -133,7 +133,7 @@ class TenantScope implements JobScope {
 const METHODS = [
   'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
   'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
-  'cancel', 'cancelByTag', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
+  'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
 ] as const;
 
 type Method = (typeof METHODS)[number];

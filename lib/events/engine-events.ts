@@ -67,9 +67,7 @@ export interface EngineEventMap {
     readonly unbegun?: number;
   };
   /** A rescue moved a job to the dead letter. */
-  job_failed_in_rescue: EngineEventMap['buried'];
-  /** @deprecated Use `job_failed_in_rescue`. */
-  buried: {
+  job_failed_in_rescue: {
     readonly jobId: string;
     readonly name: string;
     readonly lane: string;
@@ -113,9 +111,7 @@ export interface EngineEventMap {
   /** This process changed the status of a bucket, for example while draining or rescuing it. */
   bucket: { readonly bucket: string; readonly lane: string; readonly from: string; readonly to: string };
   /** A bucket has processed the database's reply to a request that settled finished jobs or claimed new ones. */
-  round_trip: EngineEventMap['turn'];
-  /** @deprecated Use `round_trip`. */
-  turn: {
+  round_trip: {
     readonly bucket: string;
     readonly lane: string;
     readonly sent: number;
@@ -144,18 +140,18 @@ export interface EngineEventMap {
   /** A job was stored in the spool. */
   spooled: Omit<JobUnsavedEvent, 'error'>;
   /** This process canceled a job. */
-  job_canceled: EngineEventMap['withdrawn'];
-  /** @deprecated Use `job_canceled`. */
-  withdrawn: JobCanceledEvent;
+  job_canceled: JobCanceledEvent;
   /**
    * The steps of a job must now be undone, because this process canceled the job, recorded its permanent failure, or
    * rescued it after too many crashes. Any node may run the compensations.
    */
   undoing: JobUndoingEvent;
   /** The handler of a job has started. `priority` is the number that the store keeps for the job's priority. */
-  job_started: EngineEventMap['claimed'] & { readonly priority?: number };
-  /** @deprecated Use `job_started`. */
-  claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
+  job_started: ExecutionEvent & {
+    readonly bucket: string;
+    readonly waitedMs: number;
+    readonly priority?: number;
+  };
   /** The outcome of an execution has been committed. */
   settled: SettledExecution;
   /**
@@ -177,9 +173,7 @@ export interface EngineEventMap {
    */
   lost: ExecutionEvent & { readonly bucket: string; readonly reason: 'canceled' | 'claim' };
   /** An execution was aborted because its job was canceled. */
-  execution_aborted: EngineEventMap['canceled'];
-  /** @deprecated Use `execution_aborted`. */
-  canceled: { readonly jobId: string; readonly claimSeq: string };
+  execution_aborted: { readonly jobId: string; readonly claimSeq: string };
   /**
    * A handler ended after its execution had already been closed, for example by a timeout. `recorded` is true if the
    * late outcome was added to the stored execution.
@@ -212,9 +206,7 @@ export interface EngineEventMap {
     readonly lost: number;
   };
   /** A bucket was taken away from this node. */
-  bucket_superseded: EngineEventMap['deposed'];
-  /** @deprecated Use `bucket_superseded`. */
-  deposed: { readonly bucket: string; readonly lane: string };
+  bucket_superseded: { readonly bucket: string; readonly lane: string };
   /**
    * To save work, a claim starts its scan of the pending jobs at a remembered position. This event says that a bucket
    * has checked for jobs before that position, which its claims would miss.
@@ -229,9 +221,7 @@ export interface EngineEventMap {
    * A claim starts its scan of the pending jobs at a remembered position (`place`). That position was moved or dropped
    * for one lane and priority.
    */
-  cursor_moved: EngineEventMap['floor'];
-  /** @deprecated Use `cursor_moved`. */
-  floor: {
+  cursor_moved: {
     readonly bucket: string;
     readonly lane: string;
     readonly priority: number;
@@ -314,17 +304,6 @@ export type DrainStep = (typeof DRAIN_STEPS)[number];
 export type EngineEvent = keyof EngineEventMap;
 type Listener = (payload: never) => void;
 
-/** Each deprecated event name, with the name that replaces it. Both names reach the same listeners. */
-const RENAMED_EVENTS: readonly (readonly [EngineEvent, EngineEvent])[] = [
-  ['claimed', 'job_started'],
-  ['withdrawn', 'job_canceled'],
-  ['buried', 'job_failed_in_rescue'],
-  ['canceled', 'execution_aborted'],
-  ['deposed', 'bucket_superseded'],
-  ['turn', 'round_trip'],
-  ['floor', 'cursor_moved'],
-];
-
 /**
  * Says whether a listener currently needs events. A channel of `node:diagnostics_channel` can be passed as it is. Such
  * a channel does not announce new subscribers, so `hasSubscribers` is read again for each event.
@@ -354,10 +333,6 @@ export class EngineEvents {
   ) {
     this.#onListenerError = onListenerError;
     this.logger = new EngineLogger(instance);
-    for (const [deprecated, current] of RENAMED_EVENTS) {
-      const listeners = new Map<Listener, Demand>();
-      this.#listeners.set(deprecated, listeners).set(current, listeners);
-    }
   }
 
   /** Adds a listener, and returns a function that removes it. */

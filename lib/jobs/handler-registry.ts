@@ -25,8 +25,6 @@ export interface RegisteredHandler {
    * `TransactionalJobContext`.
    */
   readonly transactional?: TransactionSettings;
-  /** @deprecated Ratchet neither sets nor reads this. */
-  readonly showsTransactionalStep?: boolean;
   /**
    * True for the method of a schedule with scope `node`. The node calls such a method directly, without a stored job.
    */

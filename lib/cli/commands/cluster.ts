@@ -121,11 +121,8 @@ export const diagnose: Command = {
   usesDefaultInstance: true,
   async run({ session }) {
     const found = await (await session.app({ anySchema: true })).get(Operator).findings();
-    const findings = found.map((finding) => {
-      const fix = session.retargetCommands(finding.fix ?? '');
-      return { ...finding, fix, mend: fix };
-    });
-    const sections = findings.map(({ severity, code, sentence, fix, runbook = '' }) =>
+    const findings = found.map((finding) => ({ ...finding, fix: session.retargetCommands(finding.fix) }));
+    const sections = findings.map(({ severity, code, sentence, fix, runbook }) =>
       section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${fix}`, `Runbook: ${runbook}`]),
     );
     return {

@@ -153,7 +153,7 @@ export const explain: Command = {
       message: (line) => line.message,
     });
     return {
-      json: { ...explanation, fix, mend: fix, job, executions, logs, ...timeline },
+      json: { ...explanation, fix, job, executions, logs, ...timeline },
       lines: paragraphs(
         [explanation.sentence, ...(fix ? [fix] : [])],
         section('Job', job && jobFacts(job)),

@@ -56,7 +56,7 @@ export async function explain(
 ): Promise<Explanation> {
   if (spool) return await spool.explain(id, () => explain(store, id, undefined, jobs));
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
-  if (!facts) return { id, ...withMend(NOT_FOUND) };
+  if (!facts) return { id, ...NOT_FOUND };
   const redrive =
     jobs && facts.job.status === 'failed'
       ? await forecastRedrive(jobs, facts.job.id, facts.owesUndo)
@@ -65,7 +65,7 @@ export async function explain(
     withCancelReason(withSpoolEntry(reasonFor(facts, redrive), facts), facts),
     facts,
   );
-  return defined({ id: facts.job.id, status: facts.job.status, tenant: facts.tenant, ...withMend(because) });
+  return defined({ id: facts.job.id, status: facts.job.status, tenant: facts.tenant, ...because });
 }
 
 /**
@@ -119,12 +119,7 @@ export async function diagnose(
 }
 
 function toFinding(draft: FindingDraft): Finding {
-  return { ...withMend(draft), runbook: runbookOf(draft.code) };
-}
-
-/** Copies `fix` to its deprecated name. */
-export function withMend<T extends { readonly fix?: string | undefined }>(result: T): T & { mend: T['fix'] } {
-  return { ...result, mend: result.fix };
+  return { ...draft, runbook: runbookOf(draft.code) };
 }
 
 function failureOf(check: keyof Examination, error: unknown): FindingDraft {

@@ -189,8 +189,6 @@ export type Because<R extends Reason = Reason> = {
     readonly sentence: string;
     /** How to fix the problem. Absent if there is nothing to do. */
     readonly fix?: string | undefined;
-    /** @deprecated Use `fix`, which has the same value. */
-    readonly mend?: string | undefined;
   };
 }[R];
 

@@ -15,7 +15,6 @@ import { defined } from '../../support/collections/defined.js';
 import { isUuid } from '../../support/input/values.js';
 import { inTime, realTime, within } from '../../support/timing/clock.js';
 import type { JobInfo } from '../job-info.js';
-import { withMend } from '../reasons/examiner.js';
 import type { Because, Explanation, FindingDraft } from '../reasons/explanation.js';
 import { entryTagsOf, holdsJob, type SpareEntries } from './spare-entries.js';
 import type { Spool, SpoolSettings } from './spool.js';
@@ -42,7 +41,7 @@ export class SpoolReasons {
     if (answer && answer.reason !== 'not_found') return answer;
     const lookUp = this.#lookUp(id.toLowerCase(), answer !== undefined);
     const because = await this.#inTime(lookUp).catch(() => undefined);
-    if (because) return { id: id.toLowerCase(), ...withMend(because) };
+    if (because) return { id: id.toLowerCase(), ...because };
     // The job may have been moved between the two lookups.
     return await (answer ? ask() : asking);
   }
@@ -103,8 +102,7 @@ export async function explainHeldJob(
       // The tag is one of the app's own, and may be on any number of jobs.
       if (!job.name.startsWith(ENTRY_JOB_PREFIX)) break;
       // Without the key, the ids in an encrypted payload cannot be read. The tag of a single job is proof enough.
-      if (tag === wanted || holdsJob(job, wanted))
-        return { id: wanted, ...withMend(inSpare(undefined, job)) };
+      if (tag === wanted || holdsJob(job, wanted)) return { id: wanted, ...inSpare(undefined, job) };
     }
   }
   return undefined;

@@ -81,24 +81,16 @@ export interface Finding {
   readonly severity: 'critical' | 'warning' | 'info';
   /** A human-readable description of what was found. */
   readonly sentence: string;
-  /**
-   * Human-readable advice on how to fix the problem. `diagnose` always sets this field. It is optional only so that you
-   * can omit it when you build a finding yourself, for example in a mock.
-   */
-  readonly fix?: string;
-  /** @deprecated Use `fix`, which has the same value. */
-  readonly mend: string;
-  /**
-   * Where the manual explains this problem, such as `node_modules/nestjs-ratchet/docs/operations.md#no_node`. Like `fix`,
-   * this field is always set by `diagnose`.
-   */
-  readonly runbook?: string;
+  /** Human-readable advice on how to fix the problem. */
+  readonly fix: string;
+  /** Where the manual explains this problem, such as `node_modules/nestjs-ratchet/docs/operations.md#no_node`. */
+  readonly runbook: string;
   /** The values that appear in `sentence`, for use in code. */
   readonly data: Readonly<Record<string, unknown>>;
 }
 
-/** A finding as a check reports it. `diagnose` adds `runbook` and the deprecated field `mend`. */
-export type FindingDraft = Omit<Finding, 'mend'> & { readonly fix: string };
+/** A finding as a check reports it. `diagnose` adds `runbook`. */
+export type FindingDraft = Omit<Finding, 'runbook'>;
 
 /** Returns the address of a runbook. `monitoring/alerts.yml` uses the same addresses. */
 export function runbookOf(code: FindingCode): string {

@@ -35,8 +35,6 @@ export interface NodeRegistration {
   readonly schedules?: readonly string[];
   /** The priorities that the node has disabled, by lane. */
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
-  /** @deprecated No node sets this field, and a store may ignore it. */
-  readonly buffers?: boolean;
   /**
    * True if an operator had drained the node before it was declared dead. The node then stays drained when it registers
    * again.
@@ -201,8 +199,6 @@ export interface BeatAnswer {
   readonly scheduleInMs: number | undefined;
   /** True if an operator has drained this node, so it must not have any buckets. */
   readonly cordoned?: boolean;
-  /** @deprecated No node reads this field, and a store may leave it out. */
-  readonly buffersElsewhere?: boolean;
 }
 
 /** One entry in the list of registered nodes. */

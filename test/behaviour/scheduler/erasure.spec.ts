@@ -177,7 +177,7 @@ describe('a job that was enqueued without its definition', () => {
     ['find', async (scheduler) => (await scheduler.find({ tag })).jobs.length],
     ['findAll', async (scheduler) => Number(!(await scheduler.findAll({ tag }).next()).done)],
     ['a preview', async (scheduler) => (await scheduler.cancel({ tag }, { preview: true })).matched],
-    ['cancelByTag', async (scheduler) => (await scheduler.cancelByTag(tag)).changed],
+    ['cancel', async (scheduler) => (await scheduler.cancel({ tag })).changed],
   ])('is found by %s while it is pending, in a process that has the handler', async (_, count) => {
     const outsider = await producer();
     for (const work of [WORK, OTHER]) await outsider.enqueueNamed('tagged', work, { delay: '1d' });

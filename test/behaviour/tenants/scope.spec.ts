@@ -118,7 +118,7 @@ async function targetsOf(owner: TenantScheduler): Promise<Record<Target, string>
 describe('forTenant', () => {
   it('has a test for each of its methods, lacks the cluster-wide methods, and rejects a missing id', async () => {
     const { scheduler, a } = await boot();
-    const tested = [...Object.keys(CALLS), ...Object.keys(ENQUEUES), 'signal', 'cancelByTag'];
+    const tested = [...Object.keys(CALLS), ...Object.keys(ENQUEUES), 'signal'];
     const absent = ['constructor', 'diagnose', 'restore', 'forTenant', 'removeTenant'];
     expect(Object.keys(a).sort()).toEqual(tested.sort());
     expect(Object.getOwnPropertyNames(JobScheduler.prototype).sort()).toEqual([...tested, ...absent].sort());
@@ -165,7 +165,7 @@ describe('forTenant', () => {
     await expect(a.signal(defineSignal<string>('global'), '')).rejects.toThrow('perTenant');
     for (const owner of [scheduler.forTenant(7), b])
       await owner.enqueue(Work, '', { ...LATER, tags: ['tag'] });
-    expect(await scheduler.forTenant('7').cancelByTag('tag')).toMatchObject({ matched: 1, changed: 1 });
+    expect(await scheduler.forTenant('7').cancel({ tag: 'tag' })).toMatchObject({ matched: 1, changed: 1 });
     expect(await b.count({ status: 'pending' })).toBe(1);
   });
 

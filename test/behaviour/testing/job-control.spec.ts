@@ -138,12 +138,12 @@ describe.each(kits)('finding and changing jobs with $name', (kit) => {
     await scheduler.enqueue(Mail, { to: 'c' });
     expect(await scheduler.cancel({ tag: 't' }, { preview: true })).toEqual({ matched: 3 });
     expect(await scheduler.count({ status: 'canceled' })).toBe(0);
-    expect(await scheduler.cancelByTag('t')).toEqual({ matched: 3, changed: 3, aborted: false });
+    expect(await scheduler.cancel({ tag: 't' })).toEqual({ matched: 3, changed: 3, aborted: false });
     expect(ctx.signal.reason).toMatchObject({ code: 'JOB_ABORTED', reason: 'canceled' });
     expect(await end()).toMatchObject({ outcome: 'canceled', result: undefined });
     expect(await scheduler.get(id)).toMatchObject({ status: 'canceled', result: undefined });
     expect(await scheduler.executions(id)).toMatchObject([{ outcome: 'canceled', lateOutcome: 'succeeded' }]);
-    expect(await scheduler.cancelByTag('t')).toEqual({ matched: 0, changed: 0, aborted: false });
+    expect(await scheduler.cancel({ tag: 't' })).toEqual({ matched: 0, changed: 0, aborted: false });
     expect(await scheduler.count({ status: 'pending' })).toBe(1);
   });
 

@@ -326,7 +326,7 @@ describe('an action that cannot join a transaction', () => {
       [buckets, { pauseLane: ['a'], resumeLane: ['a'], drainLane: ['a'], moveLane: ['a', 'b'] }],
       [buckets, { drainBucket: [id], drainNode: ['a'], undrainNode: ['a'] }],
       [scheduler, { abandon: [id], resume: [id], redrive: [id], discard: [id], reschedule: [id, later] }],
-      [scheduler, { cancelByTag: ['a'], restore: ['entry'], move: [id, { lane: 'a' }] }],
+      [scheduler, { restore: ['entry'], move: [id, { lane: 'a' }] }],
       [await scheduler.enqueueBatch(Export, ['acme']), { cancel: [] }],
       [recurring, { cancelRecurringJobsByTag: ['a'] }],
       [

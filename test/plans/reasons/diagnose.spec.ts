@@ -228,8 +228,6 @@ describe('diagnose', () => {
       fix: expect.stringContaining(`pg_terminate_backend(${String(pid)})`),
       data: { pid, state: 'idle in transaction', ageMs: expect.any(Number), query: expect.any(String) },
     });
-    // The deprecated `mend` is an alias of `fix`, which is checked above.
-    expect(finding).toHaveProperty('mend', finding.fix);
     expect(JSON.stringify(finding)).not.toContain('hunter2');
 
     await scene.sql(`

@@ -399,7 +399,8 @@ describe('a guard that refuses to reveal values', () => {
     const longTransaction = {
       code: 'long_transaction',
       severity: 'warning',
-      mend: '',
+      fix: '',
+      runbook: '',
       data: { query: mark('query') },
     } as const;
     jest.spyOn(scheduler, 'diagnose').mockResolvedValue([

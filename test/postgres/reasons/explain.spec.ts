@@ -29,8 +29,7 @@ describe('explain and diagnose', () => {
     });
     await scheduler.pause(id);
     const resume = `To resume the job, run \`npx nestjs-ratchet resume ${id}\`.`;
-    // The deprecated `mend` is an alias of `fix`.
-    await scene.explained(id, 'paused', { fix: resume, mend: resume });
+    await scene.explained(id, 'paused', { fix: resume });
     await scheduler.cancel(id);
     await scene.explained(id, 'canceled');
     await scene.explained(await scene.enqueue('work'), 'succeeded', { node: 'w1', executions: 1 });

@@ -1,6 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
+import { WARNINGS } from '../../../lib/support/warnings/catalogue.js';
 import { anchorsOf, proseOf } from './anchors.js';
 import { pages, readPage, ROOT } from './markdown.js';
 
@@ -72,14 +73,20 @@ describe('links of README and docs', () => {
 });
 
 describe('links from outside the manual', () => {
+  const addressesIn = (text: string) => text.match(/docs\/[\w/-]+\.md(?:#[\w-]+)?/g) ?? [];
+
   it('find every page and anchor that the code or the alert rules mention', () => {
-    const mentions = ['lib', 'monitoring'].flatMap(filesIn).flatMap((file) =>
-      [...readPage(file).matchAll(/docs\/[\w/-]+\.md(?:#[\w-]+)?/g)].map(([address]) => ({
-        file,
-        address,
-      })),
-    );
+    const mentions = ['lib', 'monitoring']
+      .flatMap(filesIn)
+      .flatMap((file) => addressesIn(readPage(file)).map((address) => ({ file, address })));
     expect(mentions.length).toBeGreaterThan(20);
     expect(mentions.filter(({ address }) => isDead(address))).toEqual([]);
+  });
+
+  // The source of a warning does not show the whole address, because constants hold its start.
+  it('find every page and anchor that a warning prints', () => {
+    const addresses = addressesIn(JSON.stringify(WARNINGS));
+    expect(addresses).toContain('docs/operations.md#node_crashed');
+    expect(addresses.filter(isDead)).toEqual([]);
   });
 });

@@ -329,19 +329,19 @@ describe('an action on live jobs', () => {
   });
 });
 
-describe('JobScheduler.cancelByTag', () => {
+describe('JobScheduler.cancel with a tag', () => {
   it('filters by the given tags', async () => {
     const { scheduler, queries } = asked();
-    await scheduler.cancelByTag('a');
-    await expect(scheduler.cancelByTag(['a', 'b'], { preview: true })).resolves.toEqual({ matched: 8 });
+    await scheduler.cancel({ tag: 'a' });
+    await expect(scheduler.cancel({ tag: ['a', 'b'] }, { preview: true })).resolves.toEqual({ matched: 8 });
     expect(queries).toEqual([{ tags: ['a'] }, { tags: ['a', 'b'] }]);
   });
 
   it.each([[undefined], [[]], [''], [7]])('rejects %j', async (tag) => {
     const { scheduler } = asked();
-    await expect(scheduler.cancelByTag(tag as never)).rejects.toMatchObject({
+    await expect(scheduler.cancel({ tag: tag as never })).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',
-      call: 'cancelByTag',
+      call: 'cancel',
     });
   });
 });

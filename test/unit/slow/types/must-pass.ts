@@ -258,7 +258,7 @@ export async function control(): Promise<void> {
   yes<Equal<typeof one, boolean>>();
   const many = await scheduler.cancel(filter, { signal: new AbortController().signal });
   yes<Equal<typeof many, BulkOutcome>>();
-  const preview = await scheduler.cancelByTag(['a', 'b'], { preview: true });
+  const preview = await scheduler.cancel({ tag: ['a', 'b'] }, { preview: true });
   yes<Equal<typeof preview, BulkPreview>>();
   const options: BulkOptions = {};
   yes<Equal<Awaited<ReturnType<typeof pauseAll>>, BulkOutcome>>();
@@ -279,7 +279,6 @@ export async function control(): Promise<void> {
     scheduler.cancel(filter, options),
     scheduler.resume(filter, options),
     scheduler.redrive(filter, options),
-    scheduler.cancelByTag('a', options),
     scheduler.reschedule(filter, { delay: 0 }, options),
   ];
   yes<Equal<Awaited<ReturnType<typeof optional>[number]>, BulkOutcome | BulkPreview>>();
