@@ -352,7 +352,7 @@ export { StoreError, type StoreFaultKind } from './store/faults/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
 // Error classes. To identify an error, compare its `code`.
-export type { RatchetErrorCode } from './errors/error-code.js';
+export { isRatchetError, type RatchetErrorCode, type RatchetErrorOf } from './errors/catalogue.js';
 export type { RatchetWarningCode } from './support/warnings/catalogue.js';
 export {
   DataSourceNotFoundError,

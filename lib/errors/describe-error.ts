@@ -83,10 +83,10 @@ export function errorHeadline(error: unknown): string {
 }
 
 /** Reads one property of a thrown value. Returns `undefined` if the value has no properties or the getter throws. */
-export function propertyOf(from: unknown, key: string): unknown {
+export function propertyOf(from: unknown, key: string | symbol): unknown {
   if ((typeof from !== 'object' && typeof from !== 'function') || from === null) return undefined;
   try {
-    return (from as Record<string, unknown>)[key];
+    return (from as Record<string | symbol, unknown>)[key];
   } catch {
     return undefined;
   }

@@ -1,10 +1,10 @@
-/**
- * The base class of all errors. Users compare the `code` of an error, so a released code must never change.
- * `npm run docs:tables` copies the first paragraph of each subclass's doc comment to docs/errors.md.
- */
+/** The base class of all errors. catalogue.ts lists the errors, and creates most of them. */
+
+/** Marks Ratchet's errors for `isRatchetError`. All realms and all copies of the package share a registered symbol. */
+export const RATCHET_ERROR_MARK = Symbol.for('nestjs-ratchet.error');
 
 /**
- * The base class of every error that Ratchet throws. Compare `code` instead of using `instanceof`, because a code
+ * The base class of every error that Ratchet throws. Use `isRatchetError` instead of `instanceof`, because a code
  * stays the same across versions, across copies of the package, and inside Jest.
  */
 export abstract class RatchetError extends Error {
@@ -12,6 +12,10 @@ export abstract class RatchetError extends Error {
   abstract readonly code: string;
   /** True if the same call may succeed when you repeat it unchanged. */
   readonly retryable: boolean = false;
+
+  static {
+    Object.defineProperty(this.prototype, RATCHET_ERROR_MARK, { value: true });
+  }
 
   constructor(message: string, options?: { cause?: unknown }) {
     super(message, options);

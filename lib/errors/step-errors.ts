@@ -159,7 +159,9 @@ export class StepsChangedError extends RatchetError {
     /** The handler's first call that has no record, such as `ctx.step("mail")`. */
     newCall?: string,
   ) {
-    super(describeChange({ owner, step, how, waitedMs, newCall }, 'Then redrive the job.'));
+    super(
+      `STEPS_CHANGED: ${describeChange({ owner, step, how, waitedMs, newCall }, 'Then redrive the job.')}`,
+    );
   }
 }
 
@@ -172,9 +174,13 @@ export interface StepsChange {
   readonly newCall?: string | undefined;
 }
 
-function describeChange({ owner, step, how, waitedMs, newCall }: StepsChange, nextSentence: string): string {
+/** Returns the text of `STEPS_CHANGED`, without the code. */
+export function describeChange(
+  { owner, step, how, waitedMs, newCall }: StepsChange,
+  nextSentence: string,
+): string {
   return (
-    `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. ` +
+    `${owner} ${how} the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. ` +
     (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
     ` inside if (await ctx.changed('…')). If the recorded step was renamed or removed, restore it. ${nextSentence}` +
     (waitedMs ? ` ${slowBranchMend(waitedMs)}.` : '')
@@ -192,7 +198,7 @@ export const HELD_PREFIX = 'StepsChangedError: STEPS_CHANGED: ';
 
 /** Returns the error to store for a held job. It contains no value of the job, only the names of code and steps. */
 export const heldText = (change: StepsChange): string =>
-  `StepsChangedError: ${describeChange(change, 'The job then continues by itself.')}`;
+  HELD_PREFIX + describeChange(change, 'The job then continues by itself.');
 
 /** Extracts the step's name from a held job's error. Returns an empty string if `limits.errorBytes` has truncated the name. */
 export function heldStepIn(errorText: string): string {

@@ -211,6 +211,7 @@ export {
   type Woken,
 } from './steps/step-store.js';
 export { StoreError, type StoreFaultKind } from './faults/store-fault.js';
+export { ratchetError } from '../errors/catalogue.js';
 export type { Repair, StoreUpkeep, UpkeepTask } from './upkeep/store-upkeep.js';
 export type { SignalRef, TestSupport, TestTraces } from './upkeep/test-support.js';
 export { type JobArrival, TransactionEnd, type TransactionView } from './transactions/transaction-end.js';

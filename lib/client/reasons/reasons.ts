@@ -7,7 +7,7 @@
  */
 import { RETRIES_CAPPED } from '../../jobs/recurrence.js';
 import { UNREADABLE } from '../../encryption/values.js';
-import type { RatchetErrorCode } from '../../errors/error-code.js';
+import type { RatchetErrorCode } from '../../errors/catalogue.js';
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
 import { isoText } from '../../jobs/json-writer.js';

@@ -1,73 +1,59 @@
-/** Builds the tables of docs/errors.md from every class in lib/ that has a `code`, whether or not the package exports it. */
+/** Builds the tables of docs/errors.md from the files of lib/errors/table. */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import ts from 'typescript';
+import { ERRORS } from '../../../lib/errors/catalogue.js';
+import type { ErrorTable } from '../../../lib/errors/table/row.js';
 import { code, type Table, type Tables } from './markdown.js';
 import { readSource, ROOT, summaryOf } from './sources.js';
 
-interface ErrorClass {
-  readonly file: string;
-  readonly code: string;
-  readonly isRetryable: boolean;
-  readonly summary: string;
-}
-
-/** An error belongs to the section whose `codes` match it, or else to the section whose `files` match its file. */
-const SECTIONS: readonly { name: string; files: RegExp; codes?: RegExp }[] = [
-  { name: 'boot', files: /(boot|instance|lock|store|subpath)-error/, codes: /^LIMITS_UNSUPPORTED$/ },
-  { name: 'definitions', files: /(handler|limit)-error/, codes: /^TRANSACTIONAL_|CLASS_SCHEMA/ },
-  {
-    name: 'enqueueing',
-    files: /(enqueue|idempotency|spool|tenant)-error|private-member/,
-    codes: /^(INVALID_LIMIT_KEY|PRIORITY_DISABLED)$/,
-  },
-  { name: 'handlers', files: /execution|chunks|lazy-values/, codes: /^PAYLOAD_UPCAST_FAILED$/ },
-  { name: 'steps', files: /step/ },
-  { name: 'results', files: /(control|result)-error/, codes: /^LIMIT_NOT_FOUND$/ },
-  { name: 'schedules', files: /recurring/, codes: /^(CRON|NODE_RUN)_/ },
-  { name: 'nodes', files: /store-(capability|fault)/, codes: /^(NODE|STORE)_|BUCKET|EVENT|LISTENER/ },
-  { name: 'encryption', files: /encryption/ },
-  { name: 'tests', files: /testing/, codes: /^TRAVEL_REFUSED$/ },
-];
+/** The file of each section. */
+const SECTIONS = {
+  boot: 'boot-errors.ts',
+  definitions: 'definition-errors.ts',
+  enqueueing: 'enqueue-errors.ts',
+  handlers: 'handler-errors.ts',
+  steps: 'step-errors.ts',
+  results: 'result-errors.ts',
+  schedules: 'schedule-errors.ts',
+  nodes: 'node-errors.ts',
+  encryption: 'encryption-errors.ts',
+  tests: 'testing-errors.ts',
+};
 
 export function errorTables(): Tables {
-  const errors = readdirSync(join(ROOT, 'lib'), { recursive: true, encoding: 'utf8' })
+  const classes = readdirSync(join(ROOT, 'lib/errors'))
     .filter((file) => file.endsWith('.ts'))
-    .flatMap(readErrors)
-    .sort((a, b) => (a.code < b.code ? -1 : 1));
-  const tableOf = (section: string): Table => [
+    .flatMap((file) => statementsOf(file).filter(ts.isClassDeclaration));
+  const tableOf = (file: string): Table => [
     ['Code', 'Cause and fix'],
-    ...errors.filter((error) => sectionOf(error) === section).map(rowOf),
+    ...rowsIn(file)
+      .sort((a, b) => (a.name!.getText() < b.name!.getText() ? -1 : 1))
+      .map((row) => cellsOf(row, classes)),
   ];
-  return Object.fromEntries(SECTIONS.map(({ name }) => [name, tableOf(name)]));
+  return Object.fromEntries(Object.entries(SECTIONS).map(([section, file]) => [section, tableOf(file)]));
 }
 
-function rowOf(error: ErrorClass): string[] {
-  const anchor = `<a id="${error.code.toLowerCase()}"></a>`;
-  return [anchor + code(error.code) + (error.isRetryable ? ' (retry)' : ''), error.summary];
+function cellsOf(declaration: ts.ObjectLiteralElementLike, classes: ts.ClassDeclaration[]): string[] {
+  const errorCode = declaration.name!.getText();
+  const row = (ERRORS as ErrorTable)[errorCode]!;
+  const title = `<a id="${errorCode.toLowerCase()}"></a>${code(errorCode)}`;
+  if ('describe' in row)
+    return [title + (row.retryable ? ' (retry)' : ''), summaryOf(errorCode, declaration)];
+  const found = classes.find(({ name }) => name?.text === row.class.name)!;
+  const isRetryable = found.getText().includes('readonly retryable = true');
+  return [title + (isRetryable ? ' (retry)' : ''), summaryOf(errorCode, found)];
 }
 
-function sectionOf(error: ErrorClass): string {
-  const section =
-    SECTIONS.find(({ codes }) => codes?.test(error.code)) ??
-    SECTIONS.find(({ files }) => files.test(error.file));
-  if (section) return section.name;
-  throw new Error(
-    `Add lib/${error.file} to SECTIONS in test/support/tables/errors.ts, and run "npm run docs:tables".`,
-  );
+/** Returns the properties of the file's `{ … } satisfies ErrorTable`. */
+function rowsIn(file: string): ts.ObjectLiteralElementLike[] {
+  const table = statementsOf(`table/${file}`)
+    .filter(ts.isVariableStatement)
+    .flatMap(({ declarationList }) => declarationList.declarations[0]?.initializer ?? [])
+    .find(ts.isSatisfiesExpression)!;
+  return [...(table.expression as ts.ObjectLiteralExpression).properties];
 }
 
-function readErrors(file: string): ErrorClass[] {
-  const text = readSource(`lib/${file}`);
-  if (!text.includes('readonly code = ')) return [];
-  const { statements } = ts.createSourceFile(file, text, ts.ScriptTarget.Latest, true);
-  return statements.filter(ts.isClassDeclaration).flatMap((declaration) => {
-    const valueOf = (property: string) =>
-      declaration.members.filter(ts.isPropertyDeclaration).find(({ name }) => name.getText() === property)
-        ?.initializer;
-    const literal = valueOf('code');
-    if (!literal || !ts.isStringLiteral(literal)) return [];
-    const isRetryable = valueOf('retryable')?.kind === ts.SyntaxKind.TrueKeyword;
-    return [{ file, code: literal.text, isRetryable, summary: summaryOf(literal.text, declaration) }];
-  });
+function statementsOf(file: string): readonly ts.Statement[] {
+  return ts.createSourceFile(file, readSource(`lib/errors/${file}`), ts.ScriptTarget.Latest, true).statements;
 }

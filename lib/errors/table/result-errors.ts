@@ -1,0 +1,275 @@
+/** The errors of calls that await, find or control jobs. row.ts explains the format. */
+import { JobRowHeldError } from '../control-errors.js';
+import { JobCanceledError, JobFailedError } from '../result-errors.js';
+import { counted, nearest, showValue, wrongValue } from '../wording.js';
+import { type ErrorTable, INVALID, UNAVAILABLE, type WithCause } from './row.js';
+
+const MAX_NAMED_LIMITS = 20;
+
+export const RESULT_ERRORS = {
+  /**
+   * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/finding.md#filters.
+   *
+   * No job was read or changed.
+   */
+  INVALID_JOB_FILTER: {
+    name: 'InvalidJobFilterError',
+    http: INVALID,
+    describe: (call: string, path: string, value: unknown, allowed: string, options?: WithCause) => ({
+      text: `${call}: ${path} ${wrongValue(value, allowed)}`,
+      fields: {
+        /** The method that was called, such as `find` or `cancel`. */
+        call,
+        /** The path of the invalid value, such as `status[1]` or `created.from` in the filter, or `options.limit`. */
+        path,
+        value,
+        allowed,
+      },
+      options,
+    }),
+  },
+  /**
+   * The dashboard or command line got an invalid action.
+   *
+   * Nothing was changed.
+   */
+  INVALID_ACTION: {
+    name: 'InvalidActionError',
+    describe: (path: string, value: unknown, allowed: string, options?: WithCause) => ({
+      text: `${path} ${wrongValue(value, allowed)}`,
+      fields: {
+        /** The invalid field of the action, such as `kind`, `id` or `lane`. */
+        path,
+        value,
+        allowed,
+      },
+      options,
+    }),
+  },
+  /**
+   * The database failed during an action on many jobs, after `error.changed` jobs were changed. Repeat the call to
+   * change the rest.
+   */
+  BULK_INTERRUPTED: {
+    name: 'BulkInterruptedError',
+    retryable: true,
+    describe: (action: string, matched: number, changed: number, options: { cause: unknown }) => ({
+      text:
+        `${action}: The database failed after ${counted(changed, 'job')} had been changed. ` +
+        'All changes so far are kept. Repeat the call with the same filter to continue with the remaining jobs.',
+      fields: {
+        /** The action that was interrupted, such as `cancel` or `redrive`. */
+        action,
+        /** The number of matching jobs that are known to have been processed before the failure. */
+        matched,
+        /** The number of jobs that were certainly changed. The statement that failed may have changed more. */
+        changed,
+      },
+      options,
+    }),
+  },
+  JOB_ROW_HELD: { class: JobRowHeldError },
+  /** The job was never committed, or has been deleted or discarded. See docs/jobs/retention.md. */
+  JOB_NOT_FOUND: {
+    name: 'JobNotFoundError',
+    http: [404, 'The job does not exist.'],
+    describe: (jobId: string) => ({
+      text:
+        `There is no job with the id ${showValue(jobId)}. The job was discarded, was never committed, ` +
+        'was deleted after its retention period, ' +
+        "or succeeded and was not kept because its definition has history: 'drop'.",
+      fields: { jobId },
+    }),
+  },
+  /** `redrive` was called for a job that has not failed. Only jobs in the dead letter can be redriven. */
+  JOB_NOT_FAILED: {
+    name: 'JobNotFailedError',
+    http: [409, 'Only a failed job can be retried.'],
+    describe: (jobId: string, status: string) => ({
+      text:
+        `Job ${jobId} cannot be redriven, because its status is ${status}. ` +
+        'Only failed jobs, which are in the dead letter, can be redriven.',
+      fields: {
+        jobId,
+        /** The current status of the job. */
+        status,
+      },
+    }),
+  },
+  /** No worker has declared a limit with this name, or the job that called `ctx.limit` does not have that limit. */
+  LIMIT_NOT_FOUND: {
+    name: 'LimitNotFoundError',
+    describe: (
+      limit: string,
+      known: readonly string[],
+      /** The name of the job, if the limit was looked up among the limits of one job. */
+      jobName?: string,
+    ) => {
+      const near = nearest(limit, known);
+      const listed = known.slice(0, MAX_NAMED_LIMITS).map((name) => showValue(name));
+      const [what, fix] =
+        jobName === undefined
+          ? [
+              'No worker has declared a limit',
+              'A limit is declared when a worker starts with a handler that uses the limit.',
+            ]
+          : [
+              `Job ${showValue(jobName)} has no limit`,
+              'Add the limit to the option limits of defineJob or @Recurring, or use RatchetLimits.hold.',
+            ];
+      return {
+        text:
+          `${what} named ${showValue(limit)}. ` +
+          (near
+            ? `Did you mean ${showValue(near)}?`
+            : `${listed.length > 0 ? `Known limits: ${listed.join(', ')}. ` : ''}${fix}`),
+        fields: { limit, known },
+      };
+    },
+  },
+  JOB_FAILED: { class: JobFailedError },
+  /**
+   * The job succeeded, but its result was too large or unreadable. `get()` shows `{ ratchet, reason }` in place of the
+   * result.
+   *
+   * The job will not run again.
+   */
+  RESULT_NOT_KEPT: {
+    name: 'ResultNotKeptError',
+    describe: (jobId: string, jobName: string, reason: string) => ({
+      text:
+        `Job ${showValue(jobName, 200)} (${jobId}) succeeded, but its result was not kept: ` +
+        `${showValue(reason)}. The job will not run again. For future jobs, raise limits.resultBytes, ` +
+        'or store the result elsewhere and return a reference to it.',
+      fields: {
+        jobId,
+        jobName,
+        /** The reason why the result was not stored, such as `larger than 256000 bytes`. */
+        reason,
+      },
+    }),
+  },
+  JOB_CANCELED: { class: JobCanceledError, http: [409, 'The job was canceled.'] },
+  /**
+   * The job did not end within the `timeout` of `result()`, and continues. With encryption, the job may also have ended
+   * while its key is missing.
+   */
+  RESULT_TIMEOUT: {
+    name: 'ResultTimeoutError',
+    http: [504, 'The job has not ended in time, and continues.'],
+    describe: (
+      jobId: string,
+      timeoutMs: number,
+      /** Set if the job has ended, but the key that decrypts its outcome is unavailable. Becomes the `cause`. */
+      keyError?: Error,
+    ) => ({
+      text: keyError
+        ? `Job ${jobId} has ended, but its outcome could not be decrypted within ${timeoutMs} ms. ` +
+          `Await result() again when the key is back. The error was: ${keyError.message}`
+        : `Job ${jobId} did not end within ${timeoutMs} ms. The job itself is not affected. ` +
+          'Await result() again, or call get(id) to see its status.',
+      fields: { jobId, timeoutMs },
+      options: keyError && { cause: keyError },
+    }),
+  },
+  /** An option of `result()` or `watch()` is invalid. */
+  INVALID_RESULT_OPTION: {
+    name: 'InvalidResultOptionError',
+    describe: (
+      option: string,
+      value: unknown,
+      allowed: string,
+      options?: { cause?: unknown; call?: 'result' | 'watch' },
+    ) => ({
+      text: `${options?.call ?? 'result'}: ${option} ${wrongValue(value, allowed)}`,
+      fields: { option, value, allowed },
+      options,
+    }),
+  },
+  /**
+   * The job id is not a UUID. Pass an id such as `handle.id`.
+   *
+   * No job was read or changed.
+   */
+  INVALID_JOB_ID: {
+    name: 'InvalidJobIdError',
+    http: [400, 'The job id is invalid.'],
+    describe: (call: string, value: unknown) => ({
+      text:
+        `${call}: The job id ` +
+        wrongValue(value, 'a UUID. Pass handle.id, or the id of a job that find() returned.'),
+      fields: {
+        /** The method that was called, such as `handle` or `cancel`. */
+        call,
+        value,
+      },
+    }),
+  },
+  /**
+   * `result()` found that the job has a different definition than the one passed to `enqueue` or `handle`. Check
+   * whether two definitions use the same idempotency key or business key.
+   */
+  RESULT_OF_OTHER_JOB: {
+    name: 'ResultOfOtherJobError',
+    describe: (jobId: string, jobName: string, expectedName: string) => ({
+      text:
+        `Job ${jobId} is a ${showValue(jobName, 200)} job, but the handle was created for ` +
+        `${showValue(expectedName, 200)}. Call handle(definition, id) with the job's own definition, ` +
+        'or call handle(id) without a definition.',
+      fields: {
+        jobId,
+        /** The actual name of the job. */
+        jobName,
+        /** The name of the definition that the handle was created with. */
+        expectedName,
+      },
+    }),
+  },
+  /** A handler awaited the result of its own job, and would have waited forever. */
+  RESULT_OF_ITSELF: {
+    name: 'ResultOfItselfError',
+    describe: (jobId: string, jobName: string) => ({
+      text:
+        `Job ${showValue(jobName, 200)} (${jobId}) awaits its own result. It would wait forever, ` +
+        'because the result only exists after the handler returns. Await another job, or return the value.',
+      fields: { jobId, jobName },
+    }),
+  },
+  /**
+   * A transactional handler awaited a job that it had enqueued or canceled in its own transaction. That job can only
+   * end after the commit.
+   */
+  RESULT_OF_UNCOMMITTED: {
+    name: 'ResultOfUncommittedError',
+    describe: (jobId: string, jobName: string) => ({
+      text:
+        `Job ${showValue(jobName, 200)} awaits job ${jobId}, which it enqueued in its own ` +
+        'transaction. That job can only run after the commit. Return from the handler and await the result ' +
+        'elsewhere, or enqueue the job outside the transaction with transaction: false. The same applies to a cancel.',
+      fields: {
+        /** The id of the awaited job. */
+        jobId,
+        /** The name of the job whose handler is waiting. */
+        jobName,
+      },
+    }),
+  },
+  /**
+   * The application closed, or its `drainTimeout` passed, while `result()` was waiting. The job or batch itself is not
+   * affected.
+   */
+  RESULT_ABANDONED: {
+    name: 'ResultAbandonedError',
+    http: UNAVAILABLE,
+    describe: (jobId: string, kind: 'job' | 'batch' = 'job') => ({
+      text:
+        `The application closed before the result of ${kind} ${jobId} was known. ` +
+        `The ${kind} itself is not affected. To get the result, await ` +
+        `${kind === 'job' ? 'handle' : 'batch'}(id).result() in another process.`,
+      fields: {
+        /** The id of the job, or of the batch. */
+        jobId,
+      },
+    }),
+  },
+} satisfies ErrorTable;

@@ -1,0 +1,128 @@
+/** The errors of steps, waits, signals and batches. row.ts explains the format. */
+import { BatchFailedError, describeChange, StepFailedError } from '../step-errors.js';
+import { showValue, withFullStop, wrongValue } from '../wording.js';
+import type { ErrorTable, WithCause } from './row.js';
+
+export const STEP_ERRORS = {
+  /**
+   * An argument or result of a step, wait, signal or batch is invalid. In a handler, this error fails the job without
+   * retries.
+   */
+  INVALID_STEP: {
+    name: 'InvalidStepError',
+    describe: (call: string, path: string, value: unknown, allowed: string, options?: WithCause) => ({
+      text: `${call}: ${path} ${wrongValue(value, allowed)}`,
+      fields: {
+        /** The call that failed, such as `ctx.step("charge")` or `signal`. */
+        call,
+        /** The path of the invalid value. */
+        path,
+        value,
+        allowed,
+      },
+      options,
+    }),
+  },
+  STEP_FAILED: { class: StepFailedError },
+  BATCH_FAILED: { class: BatchFailedError },
+  /** The batch was never committed, or retention has removed it. */
+  BATCH_NOT_FOUND: {
+    name: 'BatchNotFoundError',
+    http: [404, 'The batch does not exist.'],
+    describe: (batchId: string) => ({
+      text:
+        `There is no batch with the id ${showValue(batchId)}. ` +
+        'The batch was never committed, or was deleted after its retention period.',
+      fields: { batchId },
+    }),
+  },
+  /**
+   * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step. A held job
+   * then continues by itself, and a failed job needs a redrive. See docs/steps.md#changing-a-handler.
+   *
+   * No new step was run, and no step is undone.
+   */
+  STEPS_CHANGED: {
+    name: 'StepsChangedError',
+    describe: (
+      owner: string,
+      step: string,
+      /** The words that complete the message "<handler> … the recorded step X", such as `no longer reaches`. */
+      how: string,
+      /** How long the replay waited for a parallel branch to reach the step, in milliseconds. */
+      waitedMs?: number,
+      /** The handler's first call that has no record, such as `ctx.step("mail")`. */
+      newCall?: string,
+    ) => ({
+      text: describeChange({ owner, step, how, waitedMs, newCall }, 'Then redrive the job.'),
+      fields: { step },
+    }),
+  },
+  /**
+   * The `compensate` function of a step failed permanently. A redrive continues the undo. See docs/steps.md#undo.
+   *
+   * The job is in the dead letter, and may be only partly undone.
+   */
+  UNDO_FAILED: {
+    name: 'UndoFailedError',
+    describe: (
+      /** The reason why the undo failed, as a clause that follows `undo failed: `. */
+      problem: string,
+      /** The error or event that started the undo. The message ends with it. */
+      cause: string,
+    ) =>
+      `undo failed: ${withFullStop(problem)} Fix the problem, and redrive the job to continue the undo. ` +
+      `The undo started for this reason: ${cause}`,
+  },
+  /**
+   * Steps, signals or batches were used where they are not available, such as in a transactional handler, in a handler
+   * with `chunk`, or with a store that does not support them. See docs/steps-reference.md#limits-and-cost.
+   */
+  STEPS_UNSUPPORTED: {
+    name: 'StepsUnsupportedError',
+    describe: (
+      /** The feature that was used, such as `ctx.step`. The message starts with this name. */
+      call: string,
+      /**
+       * The text that follows `call` in the message. It says why the feature is not available, and may say what to do.
+       */
+      why = "needs a store with steps, but this app's store or jobStore has none. Use another store.",
+    ) => `${call} ${withFullStop(why)}`,
+  },
+  /**
+   * The handler called a wait or `ctx.all` inside a transaction of your app. Move the transaction into the steps, and
+   * redrive the job. See docs/steps.md#with-transactional.
+   *
+   * Such a call suspends the job without returning to the handler, so the transaction would never end.
+   */
+  WAIT_IN_TRANSACTION: {
+    name: 'WaitInTransactionError',
+    describe: (call: string, owner: string) =>
+      `${owner} called ${call} inside a database transaction. ` +
+      'A job cannot wait inside a transaction, because the transaction would never commit. ' +
+      'Open the transactions inside the steps instead, and then redrive the job. If the handler has @Transactional(), ' +
+      'move that to the methods that the steps call.',
+  },
+  /**
+   * The execution has ended for a reason other than an abort, so a step or `ctx.cancel` throws. No step has failed.
+   * Rethrow it. See docs/steps-reference.md#what-a-step-rejects-with.
+   */
+  EXECUTION_ENDED: {
+    name: 'ExecutionEndedError',
+    describe: (
+      jobName: string,
+      why: string,
+      advice = 'The step itself has not failed. Rethrow this error, because the handler can no longer change ' +
+        'the outcome of the job.',
+    ) => `This execution of job "${jobName}" has ended, because ${why}. ${advice}`,
+  },
+  /**
+   * The step records of a job exceed `limits.stepBytes`, or do not fit into the heap of the node. See
+   * docs/steps-reference.md#limits-and-cost.
+   */
+  STEPS_TOO_LARGE: {
+    name: 'StepsTooLargeError',
+    describe: (problem: string) =>
+      `${problem} Store large results elsewhere, and return their ids from the steps.`,
+  },
+} satisfies ErrorTable;
