@@ -75,7 +75,7 @@ export abstract class ChunkContext {
   abstract readonly name: string;
   abstract readonly lane: string;
   /** The tenant of all jobs of the chunk. See the module option `context.tenant`. */
-  declare readonly tenant?: string | undefined;
+  abstract readonly tenant: string | undefined;
   /** The earliest time at which a job of the chunk times out, or `undefined` if no job has a timeout. */
   abstract readonly deadline: Date | undefined;
   /** Is aborted when the signals of all jobs are aborted, as after a timeout or at the end of a shutdown. */

@@ -4,14 +4,7 @@
  */
 import type { LoggerService } from '@nestjs/common';
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import type {
-  TransactionOption,
-  DeclaredTransaction,
-  EntityManager,
-  TransactionField,
-} from './transaction-types.js';
-import { LimitNotFoundError } from '../errors/limit-errors.js';
-import { StepsUnsupportedError } from '../errors/step-errors.js';
+import type { TransactionOption, DeclaredTransaction, EntityManager } from './transaction-types.js';
 import type { Duration } from '../support/input/values.js';
 import type { Backoff, ResolvedBackoff } from './backoff.js';
 import type { BatchOptions, BatchPayloads, BatchResult } from './batches.js';
@@ -294,7 +287,6 @@ export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
  *
  * @typeParam P - The payload that the handler receives.
  */
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- see the interface below
 export abstract class JobContext<out P = unknown> {
   abstract readonly jobId: string;
   /** The name of the job's definition. */
@@ -307,6 +299,17 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly execution: number;
   /** The number of failures so far that count against `maxRetries`. */
   abstract readonly failures: number;
+  /** The `maxRetries` that applies to this job, wherever it was configured. */
+  abstract readonly maxRetries: number;
+  /**
+   * True if a plain `Error` that is thrown now would not lead to another attempt. Inside a step, this refers to the
+   * attempts of that step. The value can change while the handler runs, so read it where you handle the error. Reading
+   * it calls the `RetryPolicy` with a placeholder error.
+   *
+   * Outside a step, it is also true during an undo, and from when a step or batch throws its permanent failure until
+   * the next step or wait starts. Rethrowing that failure ends the job, but a new error may still be retried.
+   */
+  abstract readonly isLastAttempt: boolean;
   /**
    * A fencing token that increases each time a node claims this job. Pass it to systems that can reject writes from an
    * outdated execution.
@@ -322,14 +325,15 @@ export abstract class JobContext<out P = unknown> {
    * The idempotency key that the job was enqueued with, even if the key has expired. Pass it to APIs that accept such a
    * key. Two tenants can have the same key for a `perTenant` job, so combine that key with `tenant`.
    */
-  // This field is not abstract, so that apps' existing subclasses without the field still compile.
-  declare readonly idempotencyKey?: string | undefined;
+  abstract readonly idempotencyKey: string | undefined;
   /** The job's tenant, always as a string. See the module option `context.tenant`. */
-  declare readonly tenant?: string | undefined;
+  abstract readonly tenant: string | undefined;
   /** The name of the instance that runs this job, or `'default'`. Pass it to `RatchetInstances.get`. */
-  declare readonly instance?: string | undefined;
+  abstract readonly instance: string;
   /** The id of the OpenTelemetry trace that this execution belongs to. Needs `nestjs-ratchet/metrics`. */
-  declare readonly traceId?: string | undefined;
+  abstract readonly traceId: string | undefined;
+  /** When the job was enqueued. For a debounced job, this is the time of the first call. */
+  abstract readonly createdAt: Date;
   /**
    * The time at which the job was due. For a job of a recurring schedule, this is the planned time of the occurrence,
    * even after retries.
@@ -368,10 +372,7 @@ export abstract class JobContext<out P = unknown> {
    * @example
    * if (response.status === 429) await ctx.limit('stripe').hold('30s');
    */
-  limit(limit: string | LimitDefinition): JobLimit {
-    const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
-    throw new LimitNotFoundError(name, [], this.name);
-  }
+  abstract limit(limit: string | LimitDefinition): JobLimit;
   /**
    * Enqueues a child job, which records this job as its parent. The child is created only if this execution still owns
    * the job. In contrast, `JobScheduler.enqueue` creates an independent job, even inside a handler.
@@ -383,7 +384,6 @@ export abstract class JobContext<out P = unknown> {
     ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
   ): Promise<JobHandle<Result>>;
 
-  /* oxlint-disable no-unused-vars -- the defaults are for contexts that apps have written */
   /**
    * Runs `run` and records its result. When the job continues after a crash, a retry or a wait, the handler starts
    * again at its first line, and this call returns the recorded result without calling `run`. A step that was
@@ -402,21 +402,18 @@ export abstract class JobContext<out P = unknown> {
    *   compensate: ({ id }) => payments.refund(id),
    * });
    */
-  step<Result, Transaction = DeclaredTransaction>(
+  abstract step<Result, Transaction = DeclaredTransaction>(
     name: string,
     run: (
       step: TransactionalStepContext<Transaction>,
     ) => Result | PromiseLike<Result> | NoInfer<Observed<Result>>,
     options: TransactionalStepOptions<NoInfer<Result>, Transaction>,
   ): Promise<Recorded<Result>>;
-  step<Result>(
+  abstract step<Result>(
     name: string,
     run: (step: StepContext) => Result | PromiseLike<Result> | NoInfer<Observed<Result>>,
     options?: StepOptions<NoInfer<Result>>,
   ): Promise<Recorded<Result>>;
-  step(name: string, run: unknown, options?: unknown): Promise<unknown> {
-    return noSteps('step');
-  }
   /**
    * Waits for a duration or until a date, without using a slot. A duration counts from when the job first reaches this
    * call. `until` can also be an ISO 8601 time with a zone, such as a date that a step has returned.
@@ -425,69 +422,57 @@ export abstract class JobContext<out P = unknown> {
    * steps return their recorded results. `catch` and `finally` blocks do not run when the handler stops, and async work
    * outside a step is abandoned.
    */
-  sleep(name: string, time: SleepTime | Date | { until: Date | string }): Promise<void> {
-    return noSteps('sleep');
-  }
+  abstract sleep(name: string, time: SleepTime | Date | { until: Date | string }): Promise<void>;
   /**
    * Waits for the next signal with the given key that this job has not received yet. Returns the signal's payload, or
    * null after `timeout`. Every signal since the job was enqueued counts, even if it was sent before the job reached
    * this call.
    */
-  waitForSignal<Payload>(
+  abstract waitForSignal<Payload>(
     name: string,
     signal: SignalDefinition<Payload> | SignalWait<Payload>,
     options?: WaitForSignalOptions & { timeout?: undefined },
   ): Promise<Payload>;
-  waitForSignal<Payload>(
+  abstract waitForSignal<Payload>(
     name: string,
     signal: SignalDefinition<Payload> | SignalWait<Payload>,
     options: WaitForSignalOptions,
   ): Promise<Payload | null>;
-  waitForSignal(name: string, signal: unknown, options?: unknown): Promise<unknown> {
-    return noSteps('waitForSignal');
-  }
   /**
    * Waits for the first of several signals or timers. Returns its `key` in `waits`, and its `value`.
    *
    * @example
    * const end = await ctx.waitForAny('delivery', { delivered: Delivered.for(order.id), late: ctx.timer('3d') });
    */
-  waitForAny<Waits extends Record<string, Wait>>(name: string, waits: Waits): Promise<WaitAnswer<Waits>> {
-    return noSteps('waitForAny');
-  }
+  abstract waitForAny<Waits extends Record<string, Wait>>(
+    name: string,
+    waits: Waits,
+  ): Promise<WaitAnswer<Waits>>;
   /** Creates a timer to pass to `waitForAny`. The timer is not a promise. To pause the job, use `sleep`. */
-  timer(time: SleepTime | Date | { until: Date | string }): TimerWait {
-    throw new StepsUnsupportedError('ctx.timer', NEEDS_RATCHET_CONTEXT);
-  }
+  abstract timer(time: SleepTime | Date | { until: Date | string }): TimerWait;
   /**
    * Marks a point of no return. The steps before this call are never undone, even if the job fails or is canceled
    * later.
    */
-  commit(name: string): Promise<void> {
-    return noSteps('commit');
-  }
+  abstract commit(name: string): Promise<void>;
   /**
    * Lets you add code to a handler while its jobs are in progress. Returns false for a job that had already passed this
    * point when the call was added, and true for every other job. The result is recorded, so replays take the same
    * branch.
    */
-  changed(name: string): Promise<boolean> {
-    return noSteps('changed');
-  }
+  abstract changed(name: string): Promise<boolean>;
   /**
    * Enqueues a child job for each payload, and waits until all of them have ended, without using a slot. After a crash,
    * the payloads that were already enqueued are skipped by position, so `payloads` must have the same order each time.
    *
    * @throws BatchFailedError if more jobs have failed than the options allow.
    */
-  all<In, Out, Result>(
+  abstract all<In, Out, Result>(
     name: string,
     definition: JobDefinition<In, Out, Result>,
     payloads: BatchPayloads<NoInfer<In>>,
     options?: BatchOptions,
-  ): Promise<BatchResult<Result>> {
-    return noSteps('all');
-  }
+  ): Promise<BatchResult<Result>>;
   /**
    * Runs `cleanup` when this execution ends for any reason. That includes a job that is suspended for a sleep, a signal
    * or a long retry delay, when `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up
@@ -499,9 +484,7 @@ export abstract class JobContext<out P = unknown> {
    * const release = await mutex.acquire();
    * ctx.defer(release);
    */
-  defer(cleanup: () => unknown): void {
-    throw new StepsUnsupportedError('ctx.defer', NEEDS_RATCHET_CONTEXT);
-  }
+  abstract defer(cleanup: () => unknown): void;
   /**
    * Cancels this job from inside its handler, for an expected end such as a declined card. The compensations of the
    * completed steps run, and the job ends as `canceled` with `reason`. The job is not retried, does not go to the dead
@@ -512,36 +495,7 @@ export abstract class JobContext<out P = unknown> {
    * @example
    * if (charge.declined) ctx.cancel('The card was declined.');
    */
-  cancel(reason: string): never {
-    throw new StepsUnsupportedError('ctx.cancel', NEEDS_RATCHET_CONTEXT);
-  }
-  /* oxlint-enable no-unused-vars */
-}
-
-// These fields are optional, so that the contexts that apps have written still compile. They are in an interface,
-// because a getter cannot override a field of a class.
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging, no-unused-vars
-export interface JobContext<out P = unknown> {
-  /** When the job was enqueued. For a debounced job, this is the time of the first call. Ratchet always sets it. */
-  readonly createdAt?: Date;
-  /** The `maxRetries` that applies to this job, wherever it was configured. Ratchet always sets it. */
-  readonly maxRetries?: number;
-  /**
-   * True if a plain `Error` that is thrown now would not lead to another attempt. Inside a step, this refers to the
-   * attempts of that step. The value can change while the handler runs, so read it where you handle the error. Reading
-   * it calls the `RetryPolicy` with a placeholder error. Ratchet always sets it.
-   *
-   * Outside a step, it is also true during an undo, and from when a step or batch throws its permanent failure until
-   * the next step or wait starts. Rethrowing that failure ends the job, but a new error may still be retried.
-   */
-  readonly isLastAttempt?: boolean;
-}
-
-const NEEDS_RATCHET_CONTEXT =
-  'needs the context that Ratchet passes to a handler. In a test, run the job with RatchetTestingModule.';
-
-function noSteps(method: string): Promise<never> {
-  return Promise.reject(new StepsUnsupportedError(`ctx.${method}`, NEEDS_RATCHET_CONTEXT));
+  abstract cancel(reason: string): never;
 }
 
 /**
@@ -558,11 +512,12 @@ export abstract class TransactionalJobContext<out P = unknown> extends JobContex
    * `manager.transaction(…)` for a nested transaction.
    */
   abstract readonly manager: EntityManager;
+  /**
+   * The handler's transaction. This is the same object as `manager`, unless the module option `handlerTransactions`
+   * selects another database client. The type is `unknown` until you declare it in `RatchetTypes`.
+   */
+  abstract readonly transaction: DeclaredTransaction<unknown>;
 }
-
-// This interface adds the field `transaction`, because a class cannot make a field optional on a condition.
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging, typescript/no-empty-object-type, no-unused-vars
-export interface TransactionalJobContext<out P = unknown> extends TransactionField {}
 
 /**
  * The context of a transactional handler for any database client. For TypeORM, see {@link TransactionalJobContext}.
@@ -598,7 +553,7 @@ export abstract class RecurringContext<out P = unknown> extends JobContext<P> im
    * The planned time of the latest run that had succeeded when this job was created, or `undefined` if no run had. A
    * report that starts at this time also covers the periods of failed runs. A retry or redrive gets the same value.
    */
-  declare readonly lastSucceeded?: Date | undefined;
+  abstract readonly lastSucceeded: Date | undefined;
   /** The number of occurrences since the previous run that were missed and will not run. */
   abstract readonly missed: number;
 }

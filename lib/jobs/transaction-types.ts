@@ -79,23 +79,6 @@ export type DeclaredTransaction<Otherwise = EntityManager> = RatchetTypes extend
   : Otherwise;
 
 /**
- * The field `transaction` of `TransactionalJobContext`. The field is optional until the app declares its type, so that
- * apps' existing contexts without the field still compile.
- */
-export type TransactionField = RatchetTypes extends { transaction: infer Declared }
-  ? {
-      /** The transaction that also commits the job's outcome. Await every query, and do not end the transaction. */
-      readonly transaction: Declared;
-    }
-  : {
-      /**
-       * The handler's transaction. This is the same object as `manager`, unless the module option `handlerTransactions`
-       * selects another database client. Declare its type in {@link RatchetTypes}.
-       */
-      readonly transaction?: unknown;
-    };
-
-/**
  * The default type of the option `transaction`, used when you name an options type without a type argument. Methods
  * such as `enqueue` accept the wider {@link TransactionOption}.
  */

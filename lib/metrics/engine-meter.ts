@@ -193,7 +193,7 @@ export class EngineMeter implements JobMeter {
       const { label } = this.#lane(stream.lane);
       for (const state of STATES) backlog.of(label, stream.priority, state).value += stream[state];
       for (const [reason, field] of WAITING_REASONS)
-        waiting.of(label, stream.priority, reason).value += stream[field] ?? 0;
+        waiting.of(label, stream.priority, reason).value += stream[field];
       const age = oldest.of(label, stream.priority);
       age.value = Math.max(age.value, seconds(stream.oldestDueMs) ?? 0);
     }

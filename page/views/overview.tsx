@@ -157,7 +157,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       </div>
     );
   }
-  const rows = findings.map(({ code, severity, sentence, fix = '', runbook, data }) => (
+  const rows = findings.map(({ code, severity, sentence, fix, runbook, data }) => (
     <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
       <Icon name={severity} />
       <div>
@@ -165,7 +165,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
         <p class="muted advice">
           <FixAdvice text={fix} />
         </p>
-        {runbook && <p class="muted">Runbook: {runbook}</p>}
+        <p class="muted">Runbook: {runbook}</p>
       </div>
       <small class="mono">{code}</small>
       {code === 'jobs_failed' && !data['openBreakers'] && (

@@ -68,7 +68,7 @@ function laneTable(lanes: readonly LaneInfo[], backlog: readonly BacklogInfo[]):
   const sum =
     (key: 'due' | 'waiting' | 'heldByLimit' | 'atWait' | 'delayed' | 'running' | 'paused') =>
     ({ parts }: (typeof rows)[number]): string =>
-      `${parts.some((part) => part.estimated) ? '~' : ''}${parts.reduce((jobs, part) => jobs + (part[key] ?? 0), 0)}`;
+      `${parts.some((part) => part.estimated) ? '~' : ''}${parts.reduce((jobs, part) => jobs + part[key], 0)}`;
   const sumIfAny = (key: 'waiting' | 'heldByLimit' | 'atWait') =>
     backlog.some((part) => part[key]) ? sum(key) : () => undefined;
   return table(rows, {

@@ -200,7 +200,7 @@ function countsOf(
 ): Record<'due' | 'heldByLimit' | 'atWait', number> {
   const streams = backlog.filter((stream) => stream.lane === lane);
   const total = (field: 'due' | 'heldByLimit' | 'atWait'): number =>
-    sum(streams.map((stream) => stream[field] ?? 0));
+    sum(streams.map((stream) => stream[field]));
   return { due: total('due'), heldByLimit: total('heldByLimit'), atWait: total('atWait') };
 }
 

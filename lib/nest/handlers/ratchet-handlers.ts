@@ -41,10 +41,6 @@ export type HandlerTypes<Job, Payload> = [Job] extends [JobDefinition<infer In, 
     }
   : { definition: JobDefinition<Payload, Payload>; result: unknown; policy: JobPolicy<Payload> };
 
-/** The fields that Ratchet always sets, although `JobContext` declares them as optional. */
-// oxlint-disable-next-line typescript/no-empty-object-type -- errors show an interface by its name
-interface AttemptFields extends Required<Pick<JobContext, 'createdAt' | 'maxRetries' | 'isLastAttempt'>> {}
-
 /** Lets the compiler infer `T` from `Shape`, and requires nothing of the argument. */
 type InferOnly<T, Shape> = [T] extends [unknown] ? unknown : Shape;
 
@@ -82,7 +78,7 @@ export class RatchetHandlers {
   >(
     job: Job,
     handler: (
-      items: (ChunkItem<HandledPayload<Job, Payload>> & { readonly ctx: AttemptFields })[],
+      items: ChunkItem<HandledPayload<Job, Payload>>[],
       chunk: ChunkContext,
     ) =>
       | ChunkResults<HandlerTypes<Job, Payload>['result']>
@@ -103,8 +99,7 @@ export class RatchetHandlers {
     job: Job,
     handler: (
       payload: HandledPayload<Job, Payload>,
-      context: TransactionalJobContext<HandledPayload<Job, Payload>> &
-        AttemptFields & { readonly transaction: Transaction },
+      context: TransactionalJobContext<HandledPayload<Job, Payload>> & { readonly transaction: Transaction },
     ) => HandlerTypes<Job, Payload>['result'] | Observed<HandlerTypes<Job, Payload>['result']>,
     options: HandlerTypes<Job, Payload>['policy'] & { readonly transactional: Transactional } & InferOnly<
         Option,
@@ -126,7 +121,7 @@ export class RatchetHandlers {
     job: Job,
     handler: (
       payload: HandledPayload<Job, Payload>,
-      context: JobContext<HandledPayload<Job, Payload>> & AttemptFields,
+      context: JobContext<HandledPayload<Job, Payload>>,
     ) => HandlerTypes<Job, Payload>['result'] | Observed<HandlerTypes<Job, Payload>['result']>,
     options?: HandlerTypes<Job, Payload>['policy'] & JobOptions & InferOnly<Size, { chunk?: { size: Size } }>,
     ...none: OnlyWithoutChunk<Size>
@@ -158,7 +153,7 @@ export class RatchetHandlers {
     handler: (
       payload: HandledPayload<Job, Payload>,
       error: JobFailedError,
-      context: JobContext<JobFailure> & AttemptFields,
+      context: JobContext<JobFailure>,
     ) => unknown,
     policy?: JobFailurePolicy,
   ): Promise<HandlerRegistration> {

@@ -103,11 +103,11 @@ export interface BacklogView {
   readonly waiting: number;
   /**
    * The number of due jobs that a limit keeps from starting. The limit may be full, paused or on hold, or the job may
-   * be queued behind an earlier job with the same key. Ratchet always sets this field.
+   * be queued behind an earlier job with the same key.
    */
-  readonly heldByLimit?: number;
-  /** The number of jobs that are waiting for a signal, a time or a batch. Ratchet always sets this field. */
-  readonly atWait?: number;
+  readonly heldByLimit: number;
+  /** The number of jobs that are waiting for a signal, a time or a batch. */
+  readonly atWait: number;
   /** The number of jobs that are due at a later time, including retries and jobs with limits. */
   readonly delayed: number;
   /** The number of jobs that nodes have claimed, including jobs that still wait in a node's buffer. */

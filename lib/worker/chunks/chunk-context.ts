@@ -29,7 +29,7 @@ import { NeedsChunkItemError } from './errors.js';
 export class WholeChunkContext extends JobContext implements ChunkContext {
   override readonly jobId: string;
   override readonly name: string;
-  override readonly instance: string | undefined;
+  override readonly instance: string;
   override readonly tenant: string | undefined;
   override readonly lane: string;
   override readonly priority: JobPriority;
@@ -38,6 +38,8 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   override readonly claimSeq: string;
   override readonly scheduledFor: Date;
   override readonly businessKey = undefined;
+  override readonly idempotencyKey = undefined;
+  override readonly traceId = undefined;
   override readonly recurrence: Recurrence | undefined = undefined;
   readonly #jobs: readonly JobContext[];
   readonly #log: ExecutionLog;
@@ -170,10 +172,40 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   }
 
   override step(): Promise<never> {
-    return Promise.reject(
-      new StepsUnsupportedError('ctx.step', 'cannot run in a handler with the option chunk.'),
-    );
+    return Promise.reject(noSteps('step'));
   }
+
+  override sleep(): Promise<never> {
+    return Promise.reject(noSteps('sleep'));
+  }
+
+  override waitForSignal(): Promise<never> {
+    return Promise.reject(noSteps('waitForSignal'));
+  }
+
+  override waitForAny(): Promise<never> {
+    return Promise.reject(noSteps('waitForAny'));
+  }
+
+  override commit(): Promise<never> {
+    return Promise.reject(noSteps('commit'));
+  }
+
+  override changed(): Promise<never> {
+    return Promise.reject(noSteps('changed'));
+  }
+
+  override all(): Promise<never> {
+    return Promise.reject(noSteps('all'));
+  }
+
+  override timer(): never {
+    throw noSteps('timer');
+  }
+}
+
+function noSteps(method: string): Error {
+  return new StepsUnsupportedError(`ctx.${method}`, 'cannot run in a handler with the option chunk.');
 }
 
 /**

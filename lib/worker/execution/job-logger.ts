@@ -31,7 +31,8 @@ export class JobLogger extends Logger {
       traceId,
       tenant,
       instance = DEFAULT_INSTANCE,
-    }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId' | 'tenant' | 'instance'>,
+    }: Pick<JobContext, 'name' | 'jobId' | 'execution'> &
+      Partial<Pick<JobContext, 'traceId' | 'tenant' | 'instance'>>,
     scope: string,
     kept: KeptLog | undefined,
     unlessRepeated = (write: () => void): void => write(),

@@ -88,12 +88,12 @@ export async function bootOnRatchet(
 
     @Job(page.Charge)
     charge(order: Order, ctx: JobContext) {
-      shop.pay('charge', order, ctx.isLastAttempt!);
+      shop.pay('charge', order, ctx.isLastAttempt);
     }
 
     @Job(page.Refund)
     refund(order: Order, ctx: JobContext) {
-      shop.pay('refund', order, ctx.isLastAttempt!);
+      shop.pay('refund', order, ctx.isLastAttempt);
     }
 
     @Job(PrintLabel)

@@ -580,9 +580,8 @@ export const modules = [
 export function ofTypeOrm(
   options: EnqueueOptions,
   settings: RatchetSettings,
-  byHand: Omit<TransactionalJobContext, 'transaction'>,
-): [EntityManager | QueryRunner | undefined, EntityManager | undefined, TransactionalJobContext] {
-  return [options.transaction, settings.transaction?.(), byHand];
+): [EntityManager | QueryRunner | undefined, EntityManager | undefined] {
+  return [options.transaction, settings.transaction?.()];
 }
 
 export abstract class OwnContext extends JobContext {
