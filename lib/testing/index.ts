@@ -35,12 +35,6 @@ export {
   NoTesterError,
 } from './testing-errors.js';
 
-export { describeBucketStoreContract, type BucketStoreSubject } from './contract/bucket-store-contract.js';
 export { describeCoordinatorContract, type CoordinatorSubject } from './contract/coordinator-contract.js';
-export { describeJobStoreContract, type JobStoreSubject } from './contract/job-store-contract.js';
 export { describeLockStoreContract, type LockStoreSubject } from './contract/lock-store-contract.js';
-export {
-  describeScheduleStoreContract,
-  type ScheduleStoreSubject,
-} from './contract/schedule-store-contract.js';
 export { describeStoreContract, type StoreCapability, type StoreSubject } from './contract/store-contract.js';

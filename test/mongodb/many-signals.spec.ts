@@ -7,7 +7,7 @@ import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { SIGNAL_RETENTION_MS } from '../../lib/jobs/steps.js';
 import { SignalCursors } from '../../lib/stores/mongodb/steps/signal-cursors.js';
 import { identityOf, type SignalDocument, topicOf } from '../../lib/stores/mongodb/steps/step-documents.js';
-import { keyOf } from '../../lib/testing/contract/job-store/subject.js';
+import { keyOf } from '../../lib/testing/contract/store/jobs/bench.js';
 import { HOUR_MS, Scene } from '../../lib/testing/contract/store/scene.js';
 import {
   openWait,

@@ -1,7 +1,7 @@
 /** The store puts names and keys into update pipelines, where a string that begins with `$` would be a field path. */
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { specOf } from '../../lib/testing/contract/schedule-store/subject.js';
+import { specOf } from '../../lib/testing/contract/store/schedules/bench.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
 import { HOUR_MS, idsOf, LANE, Scene } from '../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';

@@ -5,7 +5,7 @@
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { type ClientSession, Collection, type MongoClient } from 'mongodb';
 import { LOCK_WAIT_MS } from '../../lib/stores/mongodb/jobs/change-jobs.js';
-import { noticesOf } from '../../lib/testing/contract/job-store/subject.js';
+import { noticesOf } from '../../lib/testing/contract/store/jobs/bench.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
 import { HOUR_MS, idsOf, Scene } from '../../lib/testing/contract/store/scene.js';
 import { jobAtWait, PAID, paid } from '../../lib/testing/contract/store/steps/helpers.js';
@@ -106,7 +106,7 @@ describe('after one write has waited for a held job', () => {
       expect((await withoutWait(() => scene.steps.write([{ ...ref, records: [] }]))).skipped).toEqual([
         held.id,
       ]);
-      expect(await withoutWait(() => noticesOf(scene.node.store, scene.node.ref))).toEqual([]);
+      expect(await withoutWait(() => noticesOf(scene.node.store.nodes, scene.node.ref))).toEqual([]);
       throw ROLLBACK;
     });
     await expect(holding).rejects.toThrow(ROLLBACK);

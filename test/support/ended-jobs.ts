@@ -1,8 +1,7 @@
 /** Fills a store with jobs that ended some days ago, without running a node. */
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
-import { jobPartsOf } from '../../lib/testing/contract/job-store/job-parts.js';
-import { ContractNode } from '../../lib/testing/contract/job-store/subject.js';
+import { ContractNode } from '../../lib/testing/contract/store/jobs/bench.js';
 import { registrationOf } from '../../lib/testing/contract/store/scene.js';
 
 export const DAY_MS = 86_400_000;
@@ -21,7 +20,7 @@ export async function endedJobs(
   jobs.travel(-daysAgo * DAY_MS);
   await testing?.prepare?.();
   const ref = await nodes.registerNode(registrationOf({ id: 'past' }));
-  const node = new ContractNode(jobPartsOf(connection), ref, await nodes.openBucket(ref, 'past'));
+  const node = new ContractNode(connection, ref, await nodes.openBucket(ref, 'past'));
   const made = Array.from({ length: count }, () => node.job(job));
   await jobs.insert(made);
   const end = failed

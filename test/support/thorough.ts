@@ -1,2 +1,2 @@
-/** The nightly workflow sets `RATCHET_TEST_THOROUGH=1`. The specs then do without two shortcuts, which CONTRIBUTING.md lists. */
+/** The nightly workflow sets `RATCHET_TEST_THOROUGH=1`. Every spec then runs with the heartbeat thread. */
 export const IS_THOROUGH = process.env['RATCHET_TEST_THOROUGH'] === '1';

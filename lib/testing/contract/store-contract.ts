@@ -1,16 +1,15 @@
-/**
- * The contract suite for a whole `Store`, which authors of stores call from their tests. Add new cases to this suite,
- * because the released suites (`describeJobStoreContract` and the others) must not become stricter.
- */
+/** The contract suite for a `Store`, which authors of stores call from their tests. The cases are in store/. */
 import { contractRunner } from './contract-runner.js';
 import { describeArchive } from './store/archive.js';
 import { describeAttributes } from './store/attributes.js';
+import { describeBucketCases } from './store/buckets/cases.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
 import { describeDataKeys } from './store/data-keys.js';
 import { describeDiscard } from './store/discard.js';
 import { describeFeatures } from './store/features.js';
-import { describeFencedLeases, describeJobs } from './store/jobs.js';
+import { describeJobCases } from './store/jobs/cases.js';
+import { describeFencedLeases, describeJobs } from './store/jobs/further.js';
 import { describeTakenKeys } from './store/keys.js';
 import { describeAdmissionCheck } from './store/limits/admission-check.js';
 import { describeConcurrency, describeOrder, describeRates } from './store/limits/admission.js';
@@ -22,10 +21,11 @@ import { describeDebounce } from './store/limits/debounce.js';
 import { describeMove } from './store/move.js';
 import { describeNodeUpdates } from './store/node-updates.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
-import { describeReleasedCases } from './store/released-cases.js';
+import { describeCoordinator, describeLocks } from './store/replaceable-parts.js';
 import { describeRetention } from './store/retention.js';
 import { describeCases } from './store/scene.js';
-import { describeScheduleRuns } from './store/schedule-runs.js';
+import { describeScheduleCases } from './store/schedules/cases.js';
+import { describeScheduleRuns } from './store/schedules/runs.js';
 import { describeSpool } from './store/spool.js';
 import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
 import { describeBatches } from './store/steps/batches.js';
@@ -69,60 +69,57 @@ export function describeStoreContract(
   describe(`${name} keeps the contract of Store`, () => {
     it(`has every optional part and feature${lacks.length > 0 ? ` except ${lacks.join(', ')}` : ''}`, () => {
       const { connection, opened } = suite.current;
-      expect(lackedBy(connection, opened.subject, lacks)).toEqual(lacks);
+      expect(lackedBy(connection, opened.subject)).toEqual(lacks);
       return Promise.resolve();
     });
-    describeCases(suite, 'life cycle', [], describeLifeCycle);
-    describeReleasedCases(suite);
-    describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
-    describeCases(suite, 'changed handlers', ['updateNode'], describeNodeUpdates);
-    describeCases(suite, 'keys of other names and tenants', [], describeTakenKeys);
-    describeCases(suite, 'attributes', [], describeAttributes);
-    describeCases(suite, 'schedules: runs', ['schedules'], describeScheduleRuns);
-    describeCases(suite, 'discard', ['discard'], describeDiscard);
-    describeCases(suite, 'move', ['move'], describeMove);
-    describeCases(suite, 'spool', ['restore'], describeSpool);
-    describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
-    describeCases(suite, 'support for a worker', [], describeWorkerSupport);
-    describeCases(suite, 'steps: records', ['steps'], describeRecords);
-    describeCases(suite, 'steps: waits', ['steps'], describeWaits);
-    describeCases(suite, 'steps: signals', ['steps'], describeSignals);
-    describeCases(suite, 'steps: batches', ['steps'], describeBatches);
-    describeCases(suite, 'steps: undo', ['steps'], describeUndo);
-    describeCases(suite, 'steps: retention', ['steps'], describeRetention);
-    describeCases(suite, 'steps: wait graph', ['steps'], describeWaitGraph);
-    describeCases(suite, 'limits: concurrency', ['limits'], describeConcurrency);
-    describeCases(
-      suite,
-      'limits: claims without admit',
-      ['limits', 'admissionCheck'],
-      describeAdmissionCheck,
-    );
-    describeCases(suite, 'limits: order', ['limits'], describeOrder);
-    describeCases(suite, 'limits: rates', ['limits'], describeRates);
-    describeCases(suite, 'limits: holds and changes', ['limits'], describeChanges);
-    describeCases(suite, 'limits: reserved and debounced jobs', ['limits'], describeInternalLimits);
-    describeCases(suite, 'limits: numbers of one key', ['limits', 'changeKey'], describeKeyNumbers);
-    describeCases(suite, 'limits: breakers', ['limits', 'reportToBreakers'], describeBreakers);
-    describeCases(suite, 'limits: kept permits', ['limits'], describeKeptPermits);
-    describeCases(suite, 'limits: debounce', ['limits'], describeDebounce);
-    describeCases(suite, 'limits: listing', ['limits'], describeListing);
-    describeCases(suite, 'features', ['limits', 'activateFeatures'], describeFeatures);
-    describeCases(suite, 'statistics', ['statistics'], describeStatistics);
-    describeCases(suite, 'tallies', ['statistics', 'tallies'], describeTallies);
-    describeCases(suite, 'actions', ['actions'], describeActions);
-    describeCases(suite, 'data keys', ['dataKeys'], describeDataKeys);
-    describeCases(suite, 'archive', ['archive'], describeArchive);
-    describeCases(suite, 'reasons: one job', ['reasons'], describeJobFacts);
-    describeCases(suite, 'reasons: examination', ['reasons', 'examination'], describeExamination);
-    describeCases(suite, 'transactions of the app', ['transactions'], describeJoining);
-    describeCases(
-      suite,
-      'transactions for handlers',
-      ['transactions', 'handlerTransactions'],
-      describeHandlerTransactions,
-    );
-    describeCases(suite, 'test support', [], describeTestSupport);
+    describeCases(suite, 'life cycle', describeLifeCycle);
+    describe('jobs, queue and nodes', () => describeJobCases(suite));
+    describe('locks', () => describeLocks(suite));
+    describe('buckets', () => describeBucketCases(suite));
+    describe('schedules', () => describeScheduleCases(suite));
+    describe('coordinator', () => describeCoordinator(suite));
+    describeCases(suite, 'jobs and nodes: further cases', describeJobs);
+    describeCases(suite, 'changed handlers', describeNodeUpdates);
+    describeCases(suite, 'keys of other names and tenants', describeTakenKeys);
+    describeCases(suite, 'attributes', describeAttributes);
+    describeCases(suite, 'schedules: runs', describeScheduleRuns);
+    describeCases(suite, 'discard', describeDiscard);
+    describeCases(suite, 'move', describeMove);
+    describeCases(suite, 'spool', describeSpool);
+    describeCases(suite, 'fenced leases', describeFencedLeases);
+    describeCases(suite, 'support for a worker', describeWorkerSupport);
+    describeCases(suite, 'steps: records', describeRecords);
+    describeCases(suite, 'steps: waits', describeWaits);
+    describeCases(suite, 'steps: signals', describeSignals);
+    describeCases(suite, 'steps: batches', describeBatches);
+    describeCases(suite, 'steps: undo', describeUndo);
+    describeCases(suite, 'steps: retention', describeRetention);
+    describeCases(suite, 'steps: wait graph', describeWaitGraph);
+    describeCases(suite, 'limits: concurrency', describeConcurrency);
+    describeCases(suite, 'limits: claims without admit', describeAdmissionCheck, ['admissionCheck']);
+    describeCases(suite, 'limits: order', describeOrder);
+    describeCases(suite, 'limits: rates', describeRates);
+    describeCases(suite, 'limits: holds and changes', describeChanges);
+    describeCases(suite, 'limits: reserved and debounced jobs', describeInternalLimits);
+    describeCases(suite, 'limits: numbers of one key', describeKeyNumbers);
+    describeCases(suite, 'limits: breakers', describeBreakers);
+    describeCases(suite, 'limits: kept permits', describeKeptPermits);
+    describeCases(suite, 'limits: debounce', describeDebounce);
+    describeCases(suite, 'limits: listing', describeListing);
+    describeCases(suite, 'features', describeFeatures);
+    describeCases(suite, 'statistics', describeStatistics);
+    describeCases(suite, 'tallies', describeTallies);
+    describeCases(suite, 'actions', describeActions);
+    describeCases(suite, 'data keys', describeDataKeys);
+    describeCases(suite, 'archive', describeArchive);
+    describeCases(suite, 'reasons: one job', describeJobFacts);
+    describeCases(suite, 'reasons: examination', describeExamination);
+    describeCases(suite, 'transactions of the app', describeJoining, ['transactions']);
+    describeCases(suite, 'transactions for handlers', describeHandlerTransactions, [
+      'transactions',
+      'handlerTransactions',
+    ]);
+    describeCases(suite, 'test support', describeTestSupport);
   });
 }
 

@@ -13,8 +13,7 @@ import {
   type Reason,
 } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
-import { jobPartsOf } from '../../../lib/testing/contract/job-store/job-parts.js';
-import { ContractNode } from '../../../lib/testing/contract/job-store/subject.js';
+import { ContractNode } from '../../../lib/testing/contract/store/jobs/bench.js';
 import { registrationOf } from '../../../lib/testing/contract/store/scene.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf } from '../../support/handler-app.js';
@@ -432,11 +431,7 @@ export const REASON_CASES: AdviceTable<Reason> = {
       async arrange(scene) {
         const connection = await scene.apps.testStore.open();
         const ref = await connection.nodes.registerNode(registrationOf({ id: 'gone' }));
-        const node = new ContractNode(
-          jobPartsOf(connection),
-          ref,
-          await connection.nodes.openBucket(ref, 'default'),
-        );
+        const node = new ContractNode(connection, ref, await connection.nodes.openBucket(ref, 'default'));
         const { id } = await node.claimOne();
         await connection.nodes.removeNode(ref);
         return { id, shows: ['no_node'] };

@@ -6,7 +6,7 @@ import { type BucketRef } from '../../../lib/store/nodes/membership.js';
 import { type ClaimedJob, type Settlement } from '../../../lib/store/queue/exchange.js';
 import { type ControlStep } from '../../../lib/store/jobs/job-control.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
-import { noticesOf } from '../../../lib/testing/contract/job-store/subject.js';
+import { noticesOf } from '../../../lib/testing/contract/store/jobs/bench.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../support/store.js';
 import { until } from '../../support/until.js';

@@ -176,9 +176,29 @@ const BREAKAGES: readonly Control[] = [
   ignoring('receipt', 'a debounced call with a receipt'),
   ignoring('calledAtMs', 'between calledAtMs and its insert'),
   [
-    'lacks a part that is not listed in `lacks`',
-    'has every optional part',
-    (parts) => Object.assign(parts, { limits: undefined }),
+    'ignores the grace period',
+    'rescueLost leaves a node and its jobs alone during the grace period',
+    ({ nodes }) => replace(nodes, 'rescueLost', (rescue) => (request) => rescue({ ...request, graceMs: 0 })),
+  ],
+  [
+    'does not count crashes',
+    'counts one crash for each of its running jobs',
+    ({ jobs }) =>
+      replace(jobs, 'get', (get) => async (id) => {
+        const job = await get(id);
+        return job && { ...job, crashes: 0 };
+      }),
+  ],
+  [
+    'ignores maxCrashRedeliveries',
+    'rescueLost dead-letters a job that exceeds maxCrashRedeliveries',
+    ({ nodes }) =>
+      replace(nodes, 'rescueLost', (rescue) => (request) => rescue({ ...request, maxCrashRedeliveries: 3 })),
+  ],
+  [
+    'lets returnNode take a node id from another process',
+    'returnNode does not take a node id from another process',
+    ({ nodes }) => replace(nodes, 'returnNode', () => (node) => nodes.registerNode(node)),
   ],
 ];
 
@@ -188,26 +208,22 @@ describe('describeStoreContract', () => {
     await expect(runCase(title, breakage)).rejects.toThrow(FAILED_CASE);
   });
 
-  it('fails when `lacks` lists a part that the store has', async () => {
-    await expect(runCase('has every optional part', undefined, [...MEMORY_LACKS, 'steps'])).rejects.toThrow(
-      FAILED_CASE,
-    );
+  it('fails when `lacks` lists a method that the store has', async () => {
+    const addition: Breakage = (parts) => Object.assign(parts, { load: () => ({ pooled: false }) });
+    await runCase('has every optional part');
+    await expect(runCase('has every optional part', addition)).rejects.toThrow(FAILED_CASE);
   });
 
-  it('fails for a store without an optional method until `lacks` lists it, and then registers none of its cases', async () => {
-    const breakage: Breakage = ({ nodes }) => Object.assign(nodes, { updateNode: undefined });
-    const lacks = [...MEMORY_LACKS, 'updateNode', 'keyCheck'] as const;
-    await expect(runCase('has every optional part', breakage)).rejects.toThrow(FAILED_CASE);
-    await runCase('has every optional part', breakage, lacks);
-    for (const title of ['updateNode replaces', 'keyCheck reports'])
-      expect(() => runCase(title, breakage, lacks)).toThrow('0 cases');
+  it.each(MEMORY_LACKS)('fails for a store without %s that does not list it in `lacks`', async (lacked) => {
+    const lacks = MEMORY_LACKS.filter((capability) => capability !== lacked);
+    await expect(runCase('has every optional part', undefined, lacks)).rejects.toThrow(FAILED_CASE);
   });
 
   it('registers no case for a part that is listed in `lacks`', () => {
     const groupsWith = (lacks: StoreCapability[]): string[] =>
       [
         ...collectCases(() => describeStoreContract('', () => ({ store: memoryStore() }), { lacks })).keys(),
-      ].filter((title) => title.startsWith('steps:'));
-    expect([groupsWith([]).length > 0, groupsWith(['steps'])]).toEqual([true, []]);
+      ].filter((title) => title.startsWith('transactions '));
+    expect([groupsWith([]).length > 0, groupsWith(['transactions'])]).toEqual([true, []]);
   });
 });

@@ -1,5 +1,4 @@
 /** Registers a contract suite with a stand-in for the test runner, so that a spec can list its cases and run some of them. */
-import { describe, it } from '@jest/globals';
 
 export type CollectedCases = ReadonlyMap<string, () => Promise<void>>;
 
@@ -19,22 +18,6 @@ export function collectCases(register: () => void): CollectedCases {
   };
   withGlobals(standIn, register);
   return cases;
-}
-
-/** Registers a contract suite with the test runner, but only the cases whose titles `wants` accepts. The titles are those of `collectCases`. */
-export function registerOnly(wants: (title: string) => boolean, register: () => void): void {
-  const groups: string[] = [];
-  const standIn = {
-    describe(name: string, body: () => void) {
-      groups.push(name);
-      describe(name, body);
-      groups.pop();
-    },
-    it(name: string, body: () => Promise<void>) {
-      if (wants([...groups.slice(1), name].join(' > '))) it(name, body);
-    },
-  };
-  withGlobals(standIn, register);
 }
 
 function withGlobals(standIn: object, register: () => void): void {

@@ -47,7 +47,7 @@ export async function firstSpan(
   return undefined;
 }
 
-export function describeArchive({ it, itWith, expect }: Cases): void {
+export function describeArchive({ it, expect }: Cases): void {
   it('saves progress only for the run that took over last, and only while archiving is on', async (scene) => {
     const [archive, other] = [archiveOf(scene), archiveOf(await scene.peer())];
     const progress: ArchiveProgress = {
@@ -122,11 +122,8 @@ export function describeArchive({ it, itWith, expect }: Cases): void {
     expect(await scene.jobs.get(id)).toBe(undefined);
   });
 
-  itWith('reasons', 'examination')(
-    'the examination of the nodes includes the state of archiving',
-    async (scene) => {
-      await archiveOf(scene).turnOn();
-      expect((await scene.reasons.examination?.nodes())?.archive).toEqual(await archiveOf(scene).state());
-    },
-  );
+  it('the examination of the nodes includes the state of archiving', async (scene) => {
+    await archiveOf(scene).turnOn();
+    expect((await scene.reasons.examination?.nodes())?.archive).toEqual(await archiveOf(scene).state());
+  });
 }

@@ -8,8 +8,8 @@ import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { defined } from '../../../support/collections/defined.js';
-import { keyOf } from '../job-store/subject.js';
-import { ScheduleCase } from '../schedule-store/subject.js';
+import { keyOf } from './jobs/bench.js';
+import { ScheduleCase } from './schedules/bench.js';
 import { firstSpan } from './archive.js';
 import { EXAMPLES, type GivenAttribute } from './attribute-examples.js';
 import { Limited } from './limits/helpers.js';
@@ -67,7 +67,7 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
     for (const values of [[FIRST], [SECOND, KEYLESS]]) await checks.inserted(scene, values, insert);
   });
 
-  itWith('insertClaimed')('a job that is inserted as claimed has its attributes', async (scene) => {
+  it('a job that is inserted as claimed has its attributes', async (scene) => {
     await scene.node.claim();
     const job = scene.node.job(fieldsOf(KEYLESS));
     const [claimed] = (await scene.connection.queue.insertClaimed?.(scene.node.bucket, [job])) ?? [];
@@ -86,13 +86,13 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
       );
   });
 
-  itWith('steps')('the jobs of a batch have their attributes', async (scene) => {
+  it('the jobs of a batch have their attributes', async (scene) => {
     const { id } = await scene.steps.openBatch(newBatch());
     await scene.jobs.insert(batchJobs(scene, id, 0, 1, fieldsOf(KEYLESS)));
     await checks.claimed(scene, await scene.claimNext(), { ...KEYLESS, parentId: id });
   });
 
-  itWith('restore')('a job that is restored from the spool has its attributes', async (scene) => {
+  it('a job that is restored from the spool has its attributes', async (scene) => {
     const acceptedAt = await scene.jobs.now();
     const restore = (jobs: NewJob[]) =>
       required(
@@ -102,7 +102,7 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
     await checks.inserted(scene, [{ ...FIRST, businessKey: undefined }, KEYLESS], restore);
   });
 
-  itWith('limits')('jobs with limits have their attributes', async (scene) => {
+  it('jobs with limits have their attributes', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 10 });
     for (const [count, values] of [
       [1, FIRST],
@@ -116,22 +116,18 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
     }
   });
 
-  itWith('limits')(
-    'a debounced job has the attributes of the last call that was merged into it',
-    async (scene) => {
-      const limited = new Limited(scene, [
-        { name: JOB_NAME + DEBOUNCE_SUFFIX, concurrency: 1, isKeyed: true, order: 'kept' },
-      ]);
-      const debounced = { debounce: { periodMs: HOUR_MS, maxWaitMs: HOUR_MS }, delayMs: HOUR_MS };
-      for (const [key, last] of Object.entries({ changed: SECOND, cleared: NONE })) {
-        const values = { ...last, businessKey: undefined };
-        for (const call of [KEYLESS, values])
-          await limited.insert(1, key, { ...debounced, ...fieldsOf(call) });
-        scene.travel(HOUR_MS);
-        await checks.claimed(scene, await limited.admitOne(), values);
-      }
-    },
-  );
+  it('a debounced job has the attributes of the last call that was merged into it', async (scene) => {
+    const limited = new Limited(scene, [
+      { name: JOB_NAME + DEBOUNCE_SUFFIX, concurrency: 1, isKeyed: true, order: 'kept' },
+    ]);
+    const debounced = { debounce: { periodMs: HOUR_MS, maxWaitMs: HOUR_MS }, delayMs: HOUR_MS };
+    for (const [key, last] of Object.entries({ changed: SECOND, cleared: NONE })) {
+      const values = { ...last, businessKey: undefined };
+      for (const call of [KEYLESS, values]) await limited.insert(1, key, { ...debounced, ...fieldsOf(call) });
+      scene.travel(HOUR_MS);
+      await checks.claimed(scene, await limited.admitOne(), values);
+    }
+  });
 
   it('a job that replaces another job has its own attributes, and the replaced job keeps its attributes', async (scene) => {
     const replace = (jobs: NewJob[]) =>
@@ -153,10 +149,10 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
   });
 }
 
-function describeInheritance({ it, itWith, expect }: Cases, checks: Checks): void {
-  itWith('schedules')('a schedule keeps its attributes, and its jobs inherit them', async (scene) => {
+function describeInheritance({ it, expect }: Cases, checks: Checks): void {
+  it('a schedule keeps its attributes, and its jobs inherit them', async (scene) => {
     const schedules = required(scene.connection.schedules, 'schedules');
-    const each = await ScheduleCase.begin({ expect }, { schedules, jobs: scene.node.store });
+    const each = await ScheduleCase.begin({ expect }, scene.connection);
     const [template, expected] = inherited('fromSchedule');
     const { id } = await each.createSchedule({ overlap: 'queue', template: { ...template, lane: LANE } });
     checks.equal((await each.row(id)).template, template, 'the schedule, from byIds');
@@ -230,7 +226,7 @@ function describeCopies({ it, itWith }: Cases, checks: Checks): void {
     },
   );
 
-  itWith('archive')('the archive reads the attributes of a job', async (scene) => {
+  it('the archive reads the attributes of a job', async (scene) => {
     await scene.node.settle(await scene.node.claimOne(fieldsOf(FIRST)), { outcome: 'succeeded' });
     await fail(scene, SECOND);
     scene.travel(32 * DAY_MS);

@@ -186,7 +186,7 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
     },
   );
 
-  itWith('countConnections', 'coordinator')(
+  itWith('countConnections')(
     'countConnections counts the connections of a worker, and the count is within the limit of the server',
     async ({ connection, opened }) => {
       const coordinator = required(connection.coordinator?.(), 'a coordinator');

@@ -2,7 +2,7 @@
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import type { ControlCursor, JobQuery } from '../../../store/jobs/job-control.js';
-import { noticesOf } from '../job-store/subject.js';
+import { noticesOf } from './jobs/bench.js';
 import { Limited } from './limits/helpers.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
 import { awaitChildren, batchJobs, endNext, FAILED, FINAL, newBatch, step, write } from './steps/helpers.js';
@@ -27,8 +27,8 @@ async function cancelFailureJobs({ jobs }: Scene): Promise<void> {
   await jobs.control({ kind: 'cancel' }, { names: [FAILURE_JOB] });
 }
 
-export function describeDiscard({ it, itWith, expect }: Cases): void {
-  itWith('addTags')('addTags adds tags to live and ended jobs, and marks their metadata', async (scene) => {
+export function describeDiscard({ it, expect }: Cases): void {
+  it('addTags adds tags to live and ended jobs, and marks their metadata', async (scene) => {
     const { node, jobs } = scene;
     const failed = await scene.failOne('no', { tags: ['own', 'a'], metadata: '{"n":1}' });
     const running = await node.claimOne({ metadata: '"text"' });
@@ -73,8 +73,10 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
     const { id, claimSeq } = await node.claimOne();
     await jobs.cancel(id);
     expect(await discard(scene, { ids: [id] })).toMatchObject({ deleted: 1 });
-    expect(await noticesOf(node.store, node.ref)).toEqual([{ jobId: id, claimSeq, reason: 'canceled' }]);
-    expect(await noticesOf(node.store, node.ref)).toEqual([]);
+    expect(await noticesOf(node.store.nodes, node.ref)).toEqual([
+      { jobId: id, claimSeq, reason: 'canceled' },
+    ]);
+    expect(await noticesOf(node.store.nodes, node.ref)).toEqual([]);
   });
 
   it('discard keeps a job until its failure job has ended, and then deletes both', async (scene) => {
@@ -117,7 +119,7 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
     expect([deleted, await scene.jobs.count({})]).toEqual(outcome === 'redriven' ? [0, 1] : [1, 0]);
   });
 
-  itWith('steps')('discard deletes the step records of a job', async (scene) => {
+  it('discard deletes the step records of a job', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('charge', 1)] });
     await scene.node.settle(job, { outcome: 'succeeded' });
@@ -125,54 +127,45 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
     expect(await scene.steps.steps(job.id)).toEqual([]);
   });
 
-  itWith('steps')(
-    'discard keeps the jobs of a batch while the batch or its parent is live',
-    async (scene) => {
-      const parent = await scene.node.claimOne();
-      const { batchId } = await awaitChildren(scene, parent, 2);
-      await endNext(scene, 'failed');
-      expect(await discard(scene, { batchId })).toEqual({ matched: 1, deleted: 0, leftOut: 1 });
-      await endNext(scene, 'succeeded');
-      await scene.steps.checkBatches({ ids: [batchId] });
-      expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 0, leftOut: 2 });
-      await scene.jobs.control({ kind: 'cancel', abandon: true }, { ids: [parent.id] });
-      expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 2, leftOut: 0 });
-    },
-  );
+  it('discard keeps the jobs of a batch while the batch or its parent is live', async (scene) => {
+    const parent = await scene.node.claimOne();
+    const { batchId } = await awaitChildren(scene, parent, 2);
+    await endNext(scene, 'failed');
+    expect(await discard(scene, { batchId })).toEqual({ matched: 1, deleted: 0, leftOut: 1 });
+    await endNext(scene, 'succeeded');
+    await scene.steps.checkBatches({ ids: [batchId] });
+    expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 0, leftOut: 2 });
+    await scene.jobs.control({ kind: 'cancel', abandon: true }, { ids: [parent.id] });
+    expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 2, leftOut: 0 });
+  });
 
-  itWith('steps')(
-    'a discarded failed job does not count as succeeded when its batch is reopened',
-    async (scene) => {
-      const { steps, jobs } = scene;
-      const { id } = await steps.openBatch(newBatch());
-      await jobs.insert(batchJobs(scene, id, 0, 2));
-      await steps.closeBatch(id, 'sent');
-      const first = await endNext(scene, 'failed');
-      expect(await discard(scene, { ids: [first] })).toMatchObject({ leftOut: 1 });
-      const second = await endNext(scene, 'failed');
-      await steps.checkBatches({ ids: [id] });
-      expect(await discard(scene, { ids: [first] })).toMatchObject({ deleted: 1 });
-      await jobs.redrive(second);
-      await endNext(scene, 'succeeded');
-      await steps.checkBatches({ ids: [id] });
-      expect(await steps.batchProgress(id)).toMatchObject({ status: 'failed', succeeded: 1, canceled: 1 });
-    },
-  );
+  it('a discarded failed job does not count as succeeded when its batch is reopened', async (scene) => {
+    const { steps, jobs } = scene;
+    const { id } = await steps.openBatch(newBatch());
+    await jobs.insert(batchJobs(scene, id, 0, 2));
+    await steps.closeBatch(id, 'sent');
+    const first = await endNext(scene, 'failed');
+    expect(await discard(scene, { ids: [first] })).toMatchObject({ leftOut: 1 });
+    const second = await endNext(scene, 'failed');
+    await steps.checkBatches({ ids: [id] });
+    expect(await discard(scene, { ids: [first] })).toMatchObject({ deleted: 1 });
+    await jobs.redrive(second);
+    await endNext(scene, 'succeeded');
+    await steps.checkBatches({ ids: [id] });
+    expect(await steps.batchProgress(id)).toMatchObject({ status: 'failed', succeeded: 1, canceled: 1 });
+  });
 
-  itWith('steps')(
-    'discard keeps the succeeded jobs of a batch for the redrive of its failed parent',
-    async (scene) => {
-      const { batchId } = await awaitChildren(scene, await scene.node.claimOne(), 2);
-      const [kept] = [await endNext(scene, 'succeeded'), await endNext(scene, 'failed')];
-      await scene.steps.checkBatches({ ids: [batchId] });
-      await scene.steps.wake();
-      await scene.node.settle(await scene.claimNext(), FINAL);
-      expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 1, leftOut: 1 });
-      expect((await scene.jobs.get(kept))?.status).toBe('succeeded');
-    },
-  );
+  it('discard keeps the succeeded jobs of a batch for the redrive of its failed parent', async (scene) => {
+    const { batchId } = await awaitChildren(scene, await scene.node.claimOne(), 2);
+    const [kept] = [await endNext(scene, 'succeeded'), await endNext(scene, 'failed')];
+    await scene.steps.checkBatches({ ids: [batchId] });
+    await scene.steps.wake();
+    await scene.node.settle(await scene.claimNext(), FINAL);
+    expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 1, leftOut: 1 });
+    expect((await scene.jobs.get(kept))?.status).toBe('succeeded');
+  });
 
-  itWith('limits')('discarding a failed job unblocks its ordered key', async (scene) => {
+  it('discarding a failed job unblocks its ordered key', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, order: 'held' });
     const [, next] = await limited.insert(2);
     await scene.node.settle(await limited.admitOne(), FAILED);

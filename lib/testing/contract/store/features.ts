@@ -14,7 +14,7 @@ const reservations = ({ connection: { nodes } }: Scene, name = JOB_NAME) =>
   required(nodes.reservations?.([name]), 'reservations');
 
 /** The node of each scene, `first`, has no features. */
-export function describeFeatures({ it, itWith, expect }: Cases): void {
+export function describeFeatures({ it, expect }: Cases): void {
   it('activates a feature only after the last node without it has left', async (scene) => {
     await scene.peer({ id: 'newer', ...NEWER });
     expect(await activate(scene)).toEqual([]);
@@ -71,13 +71,10 @@ export function describeFeatures({ it, itWith, expect }: Cases): void {
     expect(await reservations(scene)).toBe('unused');
   });
 
-  itWith('reasons', 'examination')(
-    'the reasons name the features that a job and the cluster wait for',
-    async (scene) => {
-      await activate(scene, FEATURE);
-      const { id } = await scene.node.inserted({ limits: reserveFor([FEATURE], undefined) });
-      expect((await scene.reasons.job(id))?.job).toMatchObject(NEWER);
-      expect((await scene.reasons.examination?.nodes())?.wantedFeatures).toEqual([FEATURE]);
-    },
-  );
+  it('the reasons name the features that a job and the cluster wait for', async (scene) => {
+    await activate(scene, FEATURE);
+    const { id } = await scene.node.inserted({ limits: reserveFor([FEATURE], undefined) });
+    expect((await scene.reasons.job(id))?.job).toMatchObject(NEWER);
+    expect((await scene.reasons.examination?.nodes())?.wantedFeatures).toEqual([FEATURE]);
+  });
 }

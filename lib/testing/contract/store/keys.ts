@@ -26,7 +26,7 @@ function jobOf({ node }: Scene, kind: Kind, bare: string, { tenant, isScoped, ..
   return node.job({ ...keyed, ...(tenant && extras({ tenant })), ...rest });
 }
 
-export function describeTakenKeys({ itWith, expect }: Cases): void {
+export function describeTakenKeys({ it, expect }: Cases): void {
   const check = (kind: Kind, rules: readonly Rule[]) => async (scene: Scene) => {
     for (const [no, [first, second, result]] of rules.entries())
       for (const others of [[], [scene.node.job()]]) {
@@ -50,7 +50,7 @@ export function describeTakenKeys({ itWith, expect }: Cases): void {
       }
   };
 
-  itWith('keyCheck')(
+  it(
     'keyCheck reports the status and another name of the owner of an idempotency key, or rejects that name',
     check('idempotencyKey', [
       [{}, { keyCheck: 'strict' }, { ...EXISTING, status: 'pending' }],
@@ -60,65 +60,55 @@ export function describeTakenKeys({ itWith, expect }: Cases): void {
     ]),
   );
 
-  itWith('keyCheck')(
-    'keyCheck reports the status of an ended owner, and none for a deleted owner',
-    async (scene) => {
-      for (const status of ['succeeded', 'failed', undefined] as const) {
-        const call = (): NewJob => jobOf(scene, 'idempotencyKey', String(status), { keyCheck: 'strict' });
-        const owner = await scene.node.claimOne(call());
-        await scene.node.settle(owner, { outcome: status ?? 'succeeded', error: 'no', drop: !status });
-        expect(await scene.jobs.insert([call()])).toEqual([{ ...EXISTING, id: owner.id, status }]);
-      }
-    },
-  );
+  it('keyCheck reports the status of an ended owner, and none for a deleted owner', async (scene) => {
+    for (const status of ['succeeded', 'failed', undefined] as const) {
+      const call = (): NewJob => jobOf(scene, 'idempotencyKey', String(status), { keyCheck: 'strict' });
+      const owner = await scene.node.claimOne(call());
+      await scene.node.settle(owner, { outcome: status ?? 'succeeded', error: 'no', drop: !status });
+      expect(await scene.jobs.insert([call()])).toEqual([{ ...EXISTING, id: owner.id, status }]);
+    }
+  });
 
-  itWith('keyCheck')(
-    'an idempotency key is not bound to a job of another name that holds the business key',
-    async (scene) => {
-      for (const others of [() => [], () => [scene.node.job()]]) {
-        const key = String(others().length);
-        const idempotencyKey = { key, expiresInMs: HOUR_MS };
-        const call = (): NewJob => jobOf(scene, 'businessKey', key, { idempotencyKey, keyCheck: 'strict' });
-        const insert = async (job: NewJob) => (await scene.jobs.insert([job, ...others()]))[0];
-        const holder = await scene.node.inserted(jobOf(scene, 'businessKey', key, OTHER_NAME));
-        const returned = { ...EXISTING, id: holder.id, holderName: 'other' };
-        expect([await insert(call()), await insert(call())]).toEqual([returned, returned]);
-        await scene.jobs.cancel(holder.id);
-        const own = call();
-        expect(await insert(own)).toMatchObject({ ...CREATED, id: own.id });
-        expect(await insert(call())).toEqual({ ...EXISTING, id: own.id, status: 'pending' });
-      }
-    },
-  );
+  it('an idempotency key is not bound to a job of another name that holds the business key', async (scene) => {
+    for (const others of [() => [], () => [scene.node.job()]]) {
+      const key = String(others().length);
+      const idempotencyKey = { key, expiresInMs: HOUR_MS };
+      const call = (): NewJob => jobOf(scene, 'businessKey', key, { idempotencyKey, keyCheck: 'strict' });
+      const insert = async (job: NewJob) => (await scene.jobs.insert([job, ...others()]))[0];
+      const holder = await scene.node.inserted(jobOf(scene, 'businessKey', key, OTHER_NAME));
+      const returned = { ...EXISTING, id: holder.id, holderName: 'other' };
+      expect([await insert(call()), await insert(call())]).toEqual([returned, returned]);
+      await scene.jobs.cancel(holder.id);
+      const own = call();
+      expect(await insert(own)).toMatchObject({ ...CREATED, id: own.id });
+      expect(await insert(call())).toEqual({ ...EXISTING, id: own.id, status: 'pending' });
+    }
+  });
 
-  itWith('keyCheck')(
-    'a job that gets a holder of another name leaves its idempotency key to the next job of the insert',
-    async (scene) => {
-      for (const isStored of [true, false]) {
-        const idempotencyKey = { key: String(isStored), expiresInMs: HOUR_MS };
-        const jobBy = (key: string, call: Call): NewJob =>
-          jobOf(scene, 'businessKey', `${key} ${isStored}`, call);
-        const holder = jobBy('held', OTHER_NAME);
-        const next = jobBy('free', { idempotencyKey, onConflict: 'reject' });
-        const jobs = [
-          jobBy('held', { idempotencyKey }),
-          next,
-          jobBy('free', {}),
-          jobBy('held', { idempotencyKey }),
-        ];
-        if (isStored) await scene.jobs.insert([holder]);
-        const results = await scene.jobs.insert(isStored ? jobs : [holder, ...jobs]);
-        expect(results.slice(-jobs.length)).toMatchObject([
-          { ...EXISTING, id: holder.id, holderName: 'other' },
-          CREATED,
-          { ...EXISTING, id: next.id },
-          { ...EXISTING, id: next.id },
-        ]);
-      }
-    },
-  );
+  it('a job that gets a holder of another name leaves its idempotency key to the next job of the insert', async (scene) => {
+    for (const isStored of [true, false]) {
+      const idempotencyKey = { key: String(isStored), expiresInMs: HOUR_MS };
+      const jobBy = (key: string, call: Call): NewJob =>
+        jobOf(scene, 'businessKey', `${key} ${isStored}`, call);
+      const holder = jobBy('held', OTHER_NAME);
+      const next = jobBy('free', { idempotencyKey, onConflict: 'reject' });
+      const jobs = [
+        jobBy('held', { idempotencyKey }),
+        next,
+        jobBy('free', {}),
+        jobBy('held', { idempotencyKey }),
+      ];
+      if (isStored) await scene.jobs.insert([holder]);
+      const results = await scene.jobs.insert(isStored ? jobs : [holder, ...jobs]);
+      expect(results.slice(-jobs.length)).toMatchObject([
+        { ...EXISTING, id: holder.id, holderName: 'other' },
+        CREATED,
+        { ...EXISTING, id: next.id },
+        { ...EXISTING, id: next.id },
+      ]);
+    }
+  });
 
-  const it = itWith('tenants');
   for (const kind of ['businessKey', 'idempotencyKey'] as const) {
     const foreign = { ...HELD, tenantFault: kind };
     const inContext = extras({ context: { org: 'a' } });

@@ -13,7 +13,7 @@ async function factsOf({ reasons }: Scene, { id }: { readonly id: string }): Pro
   return required(await reasons.job(id), `facts of the job ${id}`);
 }
 
-export function describeJobFacts({ it, itWith, expect }: Cases): void {
+export function describeJobFacts({ it, expect }: Cases): void {
   it('reasons.job returns undefined for an unknown id', async ({ reasons }) => {
     expect(await reasons.job(uuidv7())).toBe(undefined);
   });
@@ -59,7 +59,7 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     const { node } = await scene.peer({ id: 'second', process: 'one', profile });
     await node.claimOne();
     const vitals = { text: '{"lagMs":12}', takenMs: performance.now() };
-    await node.store.beat({ node: node.ref, graceMs: DAY_MS, running: 1, lagMs: 0, vitals });
+    await node.store.nodes.beat({ node: node.ref, graceMs: DAY_MS, running: 1, lagMs: 0, vitals });
     const bucket = { lane: LANE, kind: 'standard', status: 'active' };
     expect((await factsOf(scene, await node.inserted())).cluster.nodes).toMatchObject([
       { id: 'first', state: 'running', silent: true, lanes: [LANE], handlers: [JOB_NAME], buckets: [bucket] },
@@ -74,24 +74,21 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     expect((await factsOf(scene, job)).cluster).toMatchObject({ nodes: [], lastHandlers });
   });
 
-  itWith('buckets')('reasons.job lists the paused lanes', async (scene) => {
+  it('reasons.job lists the paused lanes', async (scene) => {
     await scene.connection.buckets?.pauseLane(LANE);
     expect((await factsOf(scene, await scene.node.inserted())).cluster.pausedLanes).toMatchObject([
       { lane: LANE },
     ]);
   });
 
-  itWith('steps')(
-    'reasons.job describes the wait of a job, with the time from which signals count',
-    async (scene) => {
-      const facts = await factsOf(scene, await jobAtWait(scene, { ...PAID, sinceMs: HOUR_MS }));
-      const job = { status: 'waiting', hasSteps: true, waitingFor: { reason: 'step' } };
-      expect(facts).toMatchObject({ job, steps: { records: [{ name: 'wait', failures: 0 }] } });
-      expect(await scene.isIn(facts.steps?.records[0]?.countsFromAt, -HOUR_MS)).toBe(true);
-    },
-  );
+  it('reasons.job describes the wait of a job, with the time from which signals count', async (scene) => {
+    const facts = await factsOf(scene, await jobAtWait(scene, { ...PAID, sinceMs: HOUR_MS }));
+    const job = { status: 'waiting', hasSteps: true, waitingFor: { reason: 'step' } };
+    expect(facts).toMatchObject({ job, steps: { records: [{ name: 'wait', failures: 0 }] } });
+    expect(await scene.isIn(facts.steps?.records[0]?.countsFromAt, -HOUR_MS)).toBe(true);
+  });
 
-  itWith('steps')('reasons.job counts the jobs of the batch that a parent waits for', async (scene) => {
+  it('reasons.job counts the jobs of the batch that a parent waits for', async (scene) => {
     const parent = await scene.node.claimOne();
     const { batchId: id, children } = await awaitChildren(scene, parent, 2);
     await scene.node.settle(await scene.claimNext(), { outcome: 'failed', error: 'no' });
@@ -99,7 +96,7 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     expect((await factsOf(scene, parent)).steps).toMatchObject({ batch });
   });
 
-  itWith('steps')('reasons.job returns the error that caused an undo', async (scene) => {
+  it('reasons.job returns the error that caused an undo', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1, { compensates: true })], undo: 'owed' });
     await scene.node.settle(job, { outcome: 'failed', error: 'no' });
@@ -109,29 +106,23 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     });
   });
 
-  itWith('steps', 'limits')(
-    'reasons.job returns the limit that a job waits for, and the cycle of waiting jobs that it is part of',
-    async (scene) => {
-      const { parentId, childId } = await makeCycle(scene);
-      const { job, cycle } = await factsOf(scene, { id: childId });
-      expect(job.waitingFor).toMatchObject({ reason: 'limit', limit: LIMIT, cause: 'order' });
-      expect(cycle?.map(({ jobId }) => jobId)).toEqual([childId, parentId]);
-    },
-  );
+  it('reasons.job returns the limit that a job waits for, and the cycle of waiting jobs that it is part of', async (scene) => {
+    const { parentId, childId } = await makeCycle(scene);
+    const { job, cycle } = await factsOf(scene, { id: childId });
+    expect(job.waitingFor).toMatchObject({ reason: 'limit', limit: LIMIT, cause: 'order' });
+    expect(cycle?.map(({ jobId }) => jobId)).toEqual([childId, parentId]);
+  });
 
-  itWith('outages', 'tenants')(
-    'reasons.job returns the tenant, the expiry, the first due time and the start of an outage',
-    async (scene) => {
-      const given = { tenant: 'a', expiresInMs: DAY_MS };
-      const job = await scene.node.claimOne(extras(given));
-      await scene.node.settle(job, { outcome: 'snoozed', error: 'down', outage: true, delayMs: HOUR_MS });
-      const facts = await factsOf(scene, job);
-      expect(facts).toMatchObject({ ...given, firstDueAt: job.scheduledAt });
-      expect(await scene.isIn(facts.outageAt, 0)).toBe(true);
-    },
-  );
+  it('reasons.job returns the tenant, the expiry, the first due time and the start of an outage', async (scene) => {
+    const given = { tenant: 'a', expiresInMs: DAY_MS };
+    const job = await scene.node.claimOne(extras(given));
+    await scene.node.settle(job, { outcome: 'snoozed', error: 'down', outage: true, delayMs: HOUR_MS });
+    const facts = await factsOf(scene, job);
+    expect(facts).toMatchObject({ ...given, firstDueAt: job.scheduledAt });
+    expect(await scene.isIn(facts.outageAt, 0)).toBe(true);
+  });
 
-  itWith('steps')('reasons.job names a signal that was sent too early for a wait', async (scene) => {
+  it('reasons.job names a signal that was sent too early for a wait', async (scene) => {
     await scene.steps.signal(paid());
     scene.travel(HOUR_MS);
     const { steps } = await factsOf(scene, await jobAtWait(scene, PAID));
@@ -139,21 +130,18 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
   });
 }
 
-export function describeExamination({ it, itWith, expect }: Cases): void {
+export function describeExamination({ it, expect }: Cases): void {
   const examine = ({ reasons }: Scene): Examination => required(reasons.examination, 'an examination');
 
-  itWith('plainJobs')(
-    'plainJobs counts unencrypted jobs only if there is a key or none is needed',
-    async (scene) => {
-      const examination = examine(scene);
-      const payloads = ['{"a":1}', '"text"', 'null', `"${ENVELOPE_PREFIX}abc"`];
-      await scene.jobs.insert(payloads.map((payload) => scene.node.job({ payload })));
-      expect(await examination.plainJobs?.(false)).toEqual([]);
-      expect(await examination.plainJobs?.(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
-    },
-  );
+  it('plainJobs counts unencrypted jobs only if there is a key or none is needed', async (scene) => {
+    const examination = examine(scene);
+    const payloads = ['{"a":1}', '"text"', 'null', `"${ENVELOPE_PREFIX}abc"`];
+    await scene.jobs.insert(payloads.map((payload) => scene.node.job({ payload })));
+    expect(await examination.plainJobs?.(false)).toEqual([]);
+    expect(await examination.plainJobs?.(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
+  });
 
-  itWith('steps', 'kept')('kept lists an expired failure that owes an undo', async (scene) => {
+  it('kept lists an expired failure that owes an undo', async (scene) => {
     const examination = examine(scene);
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1, { compensates: true })], undo: 'owed' });
@@ -207,29 +195,26 @@ export function describeExamination({ it, itWith, expect }: Cases): void {
     expect((await examine(scene).jobs()).failed).toEqual([{ name: JOB_NAME, count: 2 }]);
   });
 
-  itWith('schedules')('examination.jobs lists the broken schedules', async (scene) => {
+  it('examination.jobs lists the broken schedules', async (scene) => {
     await scene.addSchedule('sound', HOUR_MS);
     const { id, revision } = await scene.addSchedule('broken', HOUR_MS);
     await scene.connection.schedules?.mark(id, revision, { kind: 'broken', fault: 'unreadable' });
     expect((await examine(scene).jobs()).brokenSchedules).toEqual([{ id, fault: 'unreadable' }]);
   });
 
-  itWith('limits')(
-    'examination.jobs lists the paused limits and the blocked keys that jobs wait for',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'held' });
-      const [jobId] = await limited.insert(2, 'a');
-      await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
-      await scene.limits.change(LIMIT, { kind: 'pause' });
-      expect(await examine(scene).jobs()).toMatchObject({
-        waiting: [{ limited: true, cause: 'paused' }],
-        pausedLimits: [{ limit: LIMIT, count: 1 }],
-        blockedLines: [{ limit: LIMIT, key: 'a', jobId }],
-      });
-    },
-  );
+  it('examination.jobs lists the paused limits and the blocked keys that jobs wait for', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'held' });
+    const [jobId] = await limited.insert(2, 'a');
+    await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
+    await scene.limits.change(LIMIT, { kind: 'pause' });
+    expect(await examine(scene).jobs()).toMatchObject({
+      waiting: [{ limited: true, cause: 'paused' }],
+      pausedLimits: [{ limit: LIMIT, count: 1 }],
+      blockedLines: [{ limit: LIMIT, key: 'a', jobId }],
+    });
+  });
 
-  itWith('steps', 'limits')('examination.jobs lists the jobs that wait for each other', async (scene) => {
+  it('examination.jobs lists the jobs that wait for each other', async (scene) => {
     const { parentId, childId } = await makeCycle(scene);
     const { cycles } = await examine(scene).jobs();
     expect(cycles?.map((cycle) => cycle.map(({ jobId }) => jobId).sort())).toEqual([[parentId, childId]]);

@@ -2,7 +2,7 @@
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { NOTES, type StepRecord } from '../../../store/steps/step-store.js';
-import { keyOf } from '../job-store/subject.js';
+import { keyOf } from './jobs/bench.js';
 import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, DAY_MS, idsOf, JOB_NAME, LANE, type Scene } from './scene.js';
 import {
@@ -35,7 +35,7 @@ async function end(scene: Scene, job: ClaimedJob, status: string, records = [ste
   else await scene.node.settle(job, status === 'failed' ? FINAL : { outcome: 'succeeded', result: '42' });
 }
 
-export function describeRetention({ it, itWith, expect }: Cases): void {
+export function describeRetention({ it, expect }: Cases): void {
   const claim = ({ node }: Scene, parent?: ClaimedJob) =>
     node.claimOne({ payload: `"${LARGE}"`, ...(parent && { parent: keyOf(parent) }) });
 
@@ -126,28 +126,25 @@ export function describeRetention({ it, itWith, expect }: Cases): void {
     expect(await retain(scene, 0, false)).toEqual([]);
   });
 
-  itWith('limits')(
-    'keepNeeded keeps a failed job until it no longer blocks its ordered key',
-    async (scene) => {
-      const failIn = async (order: 'kept' | 'held'): Promise<Limited> => {
-        const limited = await Limited.declare(scene, {
-          name: order === 'held' ? LIMIT : order,
-          concurrency: 1,
-          order,
-        });
-        await limited.insert(1, '', { tags: [order] });
-        await scene.node.settle(await limited.admitOne(), FAILED);
-        return limited;
-      };
-      await failIn('kept');
-      const held = await failIn('held');
-      await held.insert(1);
-      await expectKept(scene, 'order', idsOf((await scene.jobs.find({ tags: ['held'] }, { limit: 1 })).jobs));
-      expect(await held.admitIds()).toEqual([]);
-      await scene.limits.change(LIMIT, { kind: 'unblock', key: '' });
-      expect(await retain(scene, 0)).toEqual([]);
-    },
-  );
+  it('keepNeeded keeps a failed job until it no longer blocks its ordered key', async (scene) => {
+    const failIn = async (order: 'kept' | 'held'): Promise<Limited> => {
+      const limited = await Limited.declare(scene, {
+        name: order === 'held' ? LIMIT : order,
+        concurrency: 1,
+        order,
+      });
+      await limited.insert(1, '', { tags: [order] });
+      await scene.node.settle(await limited.admitOne(), FAILED);
+      return limited;
+    };
+    await failIn('kept');
+    const held = await failIn('held');
+    await held.insert(1);
+    await expectKept(scene, 'order', idsOf((await scene.jobs.find({ tags: ['held'] }, { limit: 1 })).jobs));
+    expect(await held.admitIds()).toEqual([]);
+    await scene.limits.change(LIMIT, { kind: 'unblock', key: '' });
+    expect(await retain(scene, 0)).toEqual([]);
+  });
 
   it('keepNeeded keeps the children of a job only while that job has steps and can still run', async (scene) => {
     const kept: ClaimedJob[] = [];
@@ -240,11 +237,7 @@ export function describeRetention({ it, itWith, expect }: Cases): void {
     expect(await scene.jobs.executions(job.id)).toMatchObject([{ outcome: 'failed', error: 'no' }]);
   });
 
-  itWith(
-    'reasons',
-    'examination',
-    'kept',
-  )('kept counts the expired signals, and names the oldest job that can still run', async (scene) => {
+  it('kept counts the expired signals, and names the oldest job that can still run', async (scene) => {
     await end(scene, await claim(scene), 'succeeded');
     const { id, createdAt } = await scene.failOne();
     await scene.steps.signal(paid());

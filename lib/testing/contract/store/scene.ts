@@ -10,9 +10,8 @@ import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { ScheduleRow } from '../../../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../../../store/store.js';
 import type { ContractRunner } from '../contract-runner.js';
-import { jobPartsOf } from '../job-store/job-parts.js';
-import { ContractNode } from '../job-store/subject.js';
-import { specOf } from '../schedule-store/subject.js';
+import { ContractNode } from './jobs/bench.js';
+import { specOf } from './schedules/bench.js';
 import type { StoreCapability } from './capabilities.js';
 import { type OpenedSubject, required, type StoreSuite } from './subject.js';
 
@@ -32,8 +31,6 @@ export interface Cases {
   readonly it: (title: string, body: (scene: Scene) => Promise<void>) => void;
   /** Returns an `it` for tests that need more store capabilities than the rest of their `describe` block. */
   readonly itWith: (...needs: StoreCapability[]) => Cases['it'];
-  /** Returns an `it` for cases that apply only to a store that lacks the given capability. */
-  readonly itWithout: (lacked: StoreCapability) => Cases['it'];
   readonly expect: ContractRunner['expect'];
 }
 
@@ -41,8 +38,8 @@ export interface Cases {
 export function describeCases(
   suite: StoreSuite,
   title: string,
-  needs: readonly StoreCapability[],
   define: (cases: Cases) => void,
+  needs: readonly StoreCapability[] = [],
 ): void {
   if (!suite.has(...needs)) return;
   const { describe, expect, it } = suite.runner;
@@ -55,8 +52,7 @@ export function describeCases(
         await body(await Scene.begin({ opened, connections: [], offsetMs: 0 }, connection, { id: 'first' }));
       });
     };
-  const itWithout: Cases['itWithout'] = (lacked) => (suite.has(lacked) ? () => undefined : itWith());
-  describe(title, () => define({ it: itWith(), itWith, itWithout, expect }));
+  describe(title, () => define({ it: itWith(), itWith, expect }));
 }
 
 /** The state that all simulated nodes of one test case share. */
@@ -86,7 +82,7 @@ export class Scene {
     connection.jobs.travel(cluster.offsetMs);
     const { nodes } = connection;
     const ref = await nodes.registerNode(registrationOf(registration));
-    const node = new ContractNode(jobPartsOf(connection), ref, await nodes.openBucket(ref, LANE));
+    const node = new ContractNode(connection, ref, await nodes.openBucket(ref, LANE));
     return new Scene(cluster, connection, node);
   }
 

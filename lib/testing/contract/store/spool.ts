@@ -17,7 +17,7 @@ async function restore({ jobs }: Scene, ...spooled: SpooledJob[]): Promise<strin
   return (await required(jobs.restore?.(spooled), 'restore')).map(({ outcome }) => outcome);
 }
 
-export function describeSpool({ it, itWith, expect }: Cases): void {
+export function describeSpool({ it, expect }: Cases): void {
   it('restores a job once with the time of its call, and then rejects its late insert', async (scene) => {
     const job = await spooledJob(scene);
     const outcomes = await Promise.all([restore(scene, job), restore(scene, job)]);
@@ -32,26 +32,23 @@ export function describeSpool({ it, itWith, expect }: Cases): void {
     expect(await scene.jobs.count({})).toBe(0);
   });
 
-  itWith('tenants')(
-    'gives a key the declared scope, and removeTenant frees only the keys of that tenant',
-    async (scene) => {
-      const { jobs } = scene;
-      await jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
-      const call = async (tenant: string): Promise<string[]> =>
-        restore(
-          scene,
-          await spooledJob(scene, {
-            ...extras({ tenant }),
-            idempotencyKey: MINUTE_KEY,
-            isScopeUnknown: true,
-          }),
-        );
-      for (const tenant of ['a', 'ab']) await call(tenant);
-      await jobs.removeTenant?.('a');
-      expect([await call('a'), await call('ab')]).toEqual([['created'], ['existing']]);
-      expect(await jobs.count({ statuses: ['pending'] })).toBe(3);
-    },
-  );
+  it('gives a key the declared scope, and removeTenant frees only the keys of that tenant', async (scene) => {
+    const { jobs } = scene;
+    await jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+    const call = async (tenant: string): Promise<string[]> =>
+      restore(
+        scene,
+        await spooledJob(scene, {
+          ...extras({ tenant }),
+          idempotencyKey: MINUTE_KEY,
+          isScopeUnknown: true,
+        }),
+      );
+    for (const tenant of ['a', 'ab']) await call(tenant);
+    await jobs.removeTenant?.('a');
+    expect([await call('a'), await call('ab')]).toEqual([['created'], ['existing']]);
+    expect(await jobs.count({ statuses: ['pending'] })).toBe(3);
+  });
 
   it('does not restore a job that was inserted and has ended', async (scene) => {
     const job = await spooledJob(scene);
@@ -137,30 +134,24 @@ export function describeSpool({ it, itWith, expect }: Cases): void {
     ['keyCheck', { name: 'other' }, { keyCheck: 'strict' }],
     ['tenants', extras({ tenant: 'a' }), extras({ tenant: 'b' })],
   ] as const)
-    itWith(need)(
-      `restores a job into the dead letter, and only once, if its key conflicts because of ${need}`,
-      async (scene) => {
-        const idempotencyKey = { key: 'key', expiresInMs: 2 * HOUR_MS };
-        await scene.node.inserted({ ...owner, idempotencyKey });
-        const [job, repeat] = [
-          await spooledJob(scene, { ...call, idempotencyKey }),
-          await spooledJob(scene, { ...call, idempotencyKey }),
-        ];
-        const results = await scene.jobs.restore?.([job]);
-        const { status, error } = await scene.view(job);
-        expect([status, results]).toMatchObject(['failed', [{ outcome: 'created', error }]]);
-        expect([await restore(scene, repeat), await scene.jobs.count({})]).toEqual([['existing'], 2]);
-      },
-    );
+    it(`restores a job into the dead letter, and only once, if its key conflicts because of ${need}`, async (scene) => {
+      const idempotencyKey = { key: 'key', expiresInMs: 2 * HOUR_MS };
+      await scene.node.inserted({ ...owner, idempotencyKey });
+      const [job, repeat] = [
+        await spooledJob(scene, { ...call, idempotencyKey }),
+        await spooledJob(scene, { ...call, idempotencyKey }),
+      ];
+      const results = await scene.jobs.restore?.([job]);
+      const { status, error } = await scene.view(job);
+      expect([status, results]).toMatchObject(['failed', [{ outcome: 'created', error }]]);
+      expect([await restore(scene, repeat), await scene.jobs.count({})]).toEqual([['existing'], 2]);
+    });
 
-  itWith('tenants')(
-    'restores a job into the dead letter if it has no tenant, but its declared scope needs one',
-    async (scene) => {
-      await scene.jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
-      const job = await spooledJob(scene, { idempotencyKey: MINUTE_KEY, isScopeUnknown: true });
-      expect([await restore(scene, job), (await scene.view(job)).status]).toEqual([['created'], 'failed']);
-    },
-  );
+  it('restores a job into the dead letter if it has no tenant, but its declared scope needs one', async (scene) => {
+    await scene.jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+    const job = await spooledJob(scene, { idempotencyKey: MINUTE_KEY, isScopeUnknown: true });
+    expect([await restore(scene, job), (await scene.view(job)).status]).toEqual([['created'], 'failed']);
+  });
 
   it('a rejected restore leaves no receipt and takes no key, so it can be repeated', async (scene) => {
     const { node } = await scene.peer({ lanes: ['other'], disabled: { other: [0] } });

@@ -26,7 +26,7 @@ import {
 import { jobAtWait, PAID } from './steps/helpers.js';
 import { required } from './subject.js';
 
-export function describeStatistics({ it, itWith, expect }: Cases): void {
+export function describeStatistics({ it, expect }: Cases): void {
   it('an empty store has no backlog, no dead letter and no jobs', async ({ statistics }) => {
     expect(await statistics.backlog()).toEqual([]);
     expect(await statistics.deadLetter()).toEqual({ total: 0, estimated: false, groups: [] });
@@ -34,7 +34,7 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(await statistics.count({})).toEqual({ count: 0, estimated: false });
   });
 
-  itWith('tenants')("search, cancel and a rescue name a job's tenant", async (scene) => {
+  it("search, cancel and a rescue name a job's tenant", async (scene) => {
     const { jobs, node, statistics } = scene;
     const named = { tenant: 'a' };
     const metadata = extras(named);
@@ -78,19 +78,16 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(await statistics.backlog()).toMatchObject(streams);
   });
 
-  itWith('limits')(
-    'backlog counts as due only as many jobs as their limit would let start',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { concurrency: 2 });
-      await limited.insert(5);
-      await limited.admit({ want: 1 });
-      expect(await scene.statistics.backlog()).toMatchObject([
-        { running: 1, due: 1, waiting: 3, heldByLimit: 3 },
-      ]);
-    },
-  );
+  it('backlog counts as due only as many jobs as their limit would let start', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 2 });
+    await limited.insert(5);
+    await limited.admit({ want: 1 });
+    expect(await scene.statistics.backlog()).toMatchObject([
+      { running: 1, due: 1, waiting: 3, heldByLimit: 3 },
+    ]);
+  });
 
-  itWith('steps')('backlog counts a job at a wait as waiting, and not as delayed', async (scene) => {
+  it('backlog counts a job at a wait as waiting, and not as delayed', async (scene) => {
     await jobAtWait(scene, PAID);
     await jobAtWait(scene, { branch: 'timer', delayMs: HOUR_MS });
     expect(await scene.statistics.backlog()).toMatchObject([{ due: 0, delayed: 0, waiting: 2, atWait: 2 }]);
@@ -112,16 +109,13 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect([await scene.isIn(firstAt, -HOUR_MS), await scene.isIn(lastAt, 0)]).toEqual([true, true]);
   });
 
-  itWith('errorGroups')(
-    'the errorGroup of a dead-letter group selects the jobs of that group in a query',
-    async (scene) => {
-      const ids = idsOf([await scene.failOne('no order 1'), await scene.failOne('no order 2')]);
-      await scene.failOne('timeout');
-      const errorGroups = [required((await scene.statistics.deadLetter()).groups[0], 'a group').errorGroup];
-      expect(idsOf((await scene.jobs.find({ errorGroups }, { limit: 10 })).jobs)).toEqual(ids.toReversed());
-      expect((await scene.statistics.count({ errorGroups })).count).toBe(2);
-    },
-  );
+  it('the errorGroup of a dead-letter group selects the jobs of that group in a query', async (scene) => {
+    const ids = idsOf([await scene.failOne('no order 1'), await scene.failOne('no order 2')]);
+    await scene.failOne('timeout');
+    const errorGroups = [required((await scene.statistics.deadLetter()).groups[0], 'a group').errorGroup];
+    expect(idsOf((await scene.jobs.find({ errorGroups }, { limit: 10 })).jobs)).toEqual(ids.toReversed());
+    expect((await scene.statistics.count({ errorGroups })).count).toBe(2);
+  });
 
   it('search pages through the matching jobs, newest first', async (scene) => {
     const tags = ['wanted'];
@@ -158,38 +152,32 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(jobs).toMatchObject([{ status: 'failed', error: 'first' }, { status: 'succeeded' }]);
   });
 
-  itWith('payloads')(
-    'payloads returns the payloads of live and ended jobs, and only marks those that are too large',
-    async (scene) => {
-      const { node, statistics } = scene;
-      const payloadOf = (length: number) => ({ payload: JSON.stringify({ text: 'x'.repeat(length) }) });
-      const succeeded = await node.claimOne(payloadOf(1));
-      await node.settle(succeeded, { outcome: 'succeeded' });
-      const failed = await scene.failOne('no', payloadOf(3_000));
-      const live = await node.inserted(payloadOf(2));
-      const large = await node.inserted(payloadOf(6_000));
-      await node.inserted(payloadOf(3));
-      const ids = idsOf([succeeded, failed, live, large]);
-      const found = await statistics.payloads?.([...ids, uuidv7()], 5_000);
-      expect(found?.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
-        { id: succeeded.id, payload: { text: 'x' } },
-        { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
-        { id: live.id, payload: { text: 'xx' } },
-        { id: large.id, isTooLarge: true },
-      ]);
-    },
-  );
+  it('payloads returns the payloads of live and ended jobs, and only marks those that are too large', async (scene) => {
+    const { node, statistics } = scene;
+    const payloadOf = (length: number) => ({ payload: JSON.stringify({ text: 'x'.repeat(length) }) });
+    const succeeded = await node.claimOne(payloadOf(1));
+    await node.settle(succeeded, { outcome: 'succeeded' });
+    const failed = await scene.failOne('no', payloadOf(3_000));
+    const live = await node.inserted(payloadOf(2));
+    const large = await node.inserted(payloadOf(6_000));
+    await node.inserted(payloadOf(3));
+    const ids = idsOf([succeeded, failed, live, large]);
+    const found = await statistics.payloads?.([...ids, uuidv7()], 5_000);
+    expect(found?.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
+      { id: succeeded.id, payload: { text: 'x' } },
+      { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
+      { id: live.id, payload: { text: 'xx' } },
+      { id: large.id, isTooLarge: true },
+    ]);
+  });
 
-  itWith('jobNames')(
-    'jobNames returns each name of live and ended jobs once, up to the limit',
-    async (scene) => {
-      const { node, statistics } = scene;
-      await scene.failOne();
-      await scene.jobs.insert([node.job({ name: 'other' }), node.job({ name: 'other' })]);
-      expect((await statistics.jobNames?.(10))?.toSorted()).toEqual([JOB_NAME, 'other'].sort());
-      expect((await statistics.jobNames?.(1))?.length).toBe(1);
-    },
-  );
+  it('jobNames returns each name of live and ended jobs once, up to the limit', async (scene) => {
+    const { node, statistics } = scene;
+    await scene.failOne();
+    await scene.jobs.insert([node.job({ name: 'other' }), node.job({ name: 'other' })]);
+    expect((await statistics.jobNames?.(10))?.toSorted()).toEqual([JOB_NAME, 'other'].sort());
+    expect((await statistics.jobNames?.(1))?.length).toBe(1);
+  });
 
   it('count returns the number of matching jobs, or only of those that a given action would change', async (scene) => {
     const { node, statistics } = scene;
@@ -330,7 +318,7 @@ export function describeTallies({ it, expect }: Cases): void {
   });
 }
 
-export function describeActions({ it, itWith, expect }: Cases): void {
+export function describeActions({ it, expect }: Cases): void {
   const act = (sentence: string) => ({ actor: 'Zoë', via: 'cli', kind: 'cancel', sentence }) as const;
 
   it('latest returns the requested number of actions, newest first, with timestamps from the clock of the store', async (scene) => {
@@ -345,7 +333,7 @@ export function describeActions({ it, itWith, expect }: Cases): void {
     expect(await scene.isIn(latest[1]?.at, -HOUR_MS)).toBe(true);
   });
 
-  itWith('tenants')('removeTenant deletes only the actions of that tenant', async ({ connection }) => {
+  it('removeTenant deletes only the actions of that tenant', async ({ connection }) => {
     const actions = required(connection.actions, 'actions');
     for (const tenant of ['a', 'ab']) await actions.record(uuidv7(), act(tenant), tenant);
     expect(await actions.removeTenant?.('a')).toBe(1);

@@ -10,7 +10,7 @@ import type {
   JoinedCall,
   Transactions,
 } from '../../../store/transactions/transactions.js';
-import { keyOf } from '../job-store/subject.js';
+import { keyOf } from './jobs/bench.js';
 import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, errorOf, HOUR_MS, idsOf, type Scene } from './scene.js';
 import {
@@ -90,7 +90,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await jobs.insert([node.job(keys)])).toMatchObject([{ outcome: 'created' }]);
   });
 
-  itWith('cancelWithin')('cancelWithin ends a job only if its transaction commits', async (scene) => {
+  itWith('transactions')('cancelWithin ends a job only if its transaction commits', async (scene) => {
     const { jobs, node } = scene;
     const job = await node.inserted({ businessKey: 'key' });
     for (const end of ['rollback', 'commit'] as const)
@@ -109,21 +109,18 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
   });
 
-  itWith('limits', 'limits.within')(
-    'limits.within changes a limit only if its transaction commits',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
-      const ids = await limited.insert(3, 'a');
-      for (const end of ['rollback', 'commit'] as const)
-        await joined(scene, end, async (transaction) => {
-          const limits = await scene.limits.within?.(transaction);
-          expect(await limits?.find(LIMIT)).toMatchObject({ keyed: { concurrency: true } });
-          expect(await limits?.override({ limit: LIMIT, key: 'a', numbers: { concurrency: 2 } })).toBe(true);
-          expect(await limited.admitIds()).toEqual(end === 'rollback' ? ids.slice(0, 1) : []);
-        });
-      expect(await limited.admitIds()).toEqual(ids.slice(1, 2));
-    },
-  );
+  itWith('transactions')('limits.within changes a limit only if its transaction commits', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    const ids = await limited.insert(3, 'a');
+    for (const end of ['rollback', 'commit'] as const)
+      await joined(scene, end, async (transaction) => {
+        const limits = await scene.limits.within?.(transaction);
+        expect(await limits?.find(LIMIT)).toMatchObject({ keyed: { concurrency: true } });
+        expect(await limits?.override({ limit: LIMIT, key: 'a', numbers: { concurrency: 2 } })).toBe(true);
+        expect(await limited.admitIds()).toEqual(end === 'rollback' ? ids.slice(0, 1) : []);
+      });
+    expect(await limited.admitIds()).toEqual(ids.slice(1, 2));
+  });
 
   it('insert rejects and writes nothing after its transaction has ended', async (scene) => {
     for (const end of ['commit', 'rollback'] as const) {
@@ -225,23 +222,20 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     return Promise.resolve();
   });
 
-  itWith('schedules')(
-    'a schedule that is deleted within a transaction is gone only after a commit',
-    async (scene) => {
-      const schedules = required(scene.connection.schedules, 'schedules');
-      const ids = [(await scene.addSchedule('hourly', HOUR_MS)).id];
-      for (const end of ['rollback', 'commit'] as const) {
-        await joined(scene, end, async (transaction) => {
-          const within = await schedules.within(transaction);
-          await within.delete(ids);
-          expect((await within.byIds(ids)).schedules).toEqual([]);
-        });
-        expect(idsOf((await schedules.byIds(ids)).schedules)).toEqual(end === 'commit' ? [] : ids);
-      }
-    },
-  );
+  it('a schedule that is deleted within a transaction is gone only after a commit', async (scene) => {
+    const schedules = required(scene.connection.schedules, 'schedules');
+    const ids = [(await scene.addSchedule('hourly', HOUR_MS)).id];
+    for (const end of ['rollback', 'commit'] as const) {
+      await joined(scene, end, async (transaction) => {
+        const within = await schedules.within(transaction);
+        await within.delete(ids);
+        expect((await within.byIds(ids)).schedules).toEqual([]);
+      });
+      expect(idsOf((await schedules.byIds(ids)).schedules)).toEqual(end === 'commit' ? [] : ids);
+    }
+  });
 
-  itWith('steps')('a signal counts only after the commit of its transaction', async (scene) => {
+  it('a signal counts only after the commit of its transaction', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [PAID]);
     for (const end of ['rollback', 'commit'] as const)
@@ -252,7 +246,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect((await signalsOf(scene, job)).length).toBe(1);
   });
 
-  itWith('steps')('a batch exists with its jobs only after the commit of its transaction', async (scene) => {
+  it('a batch exists with its jobs only after the commit of its transaction', async (scene) => {
     const batch = newBatch();
     for (const end of ['rollback', 'commit'] as const) {
       expect(await scene.steps.batch(batch.id)).toBe(undefined);
@@ -265,46 +259,40 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await scene.steps.batchProgress(batch.id)).toMatchObject({ status: 'running', total: 2, live: 2 });
   });
 
-  itWith('steps')(
-    'a record with needsCommit counts as rolled back unless the transaction of its noteWithin has committed',
-    async (scene) => {
-      const job = keyOf(await scene.node.claimOne());
-      for (const [index, end] of (['commit', 'rollback'] as const).entries())
-        await joined(scene, end, async (transaction) => {
-          expect(await scene.steps.isWritable(transaction)).toBe(true);
-          const before = await scene.steps.noteWithin(transaction, job, end);
-          expect(await scene.steps.noteWithin(transaction, job, end)).toBe(
-            before === undefined ? undefined : before + 1,
-          );
-          const record = step(end, index + 1, { needsCommit: true, answerNo: index + 1 });
-          expect((await write(scene, job, { records: [record] })).skipped).toEqual([]);
-        });
-      expect((await recordsOf(scene, job)).map(({ isRolledBack = false }) => isRolledBack)).toEqual([
-        false,
-        true,
-      ]);
-      expect(await scene.steps.steps(job.id)).toMatchObject([{ state: 'succeeded' }, { state: 'open' }]);
-    },
-  );
-
-  itWith('steps')(
-    'a transaction cannot commit after noteWithin with STOPPED, or after its job was claimed again',
-    async (scene) => {
-      const job = keyOf(await scene.node.claimOne());
-      const commitWith = (name: string, meanwhile?: () => Promise<unknown>) =>
-        errorOf(() =>
-          joined(scene, 'commit', async (transaction) => {
-            await scene.jobs.insert([scene.node.job({ lane: 'written' })], transaction);
-            await scene.steps.noteWithin(transaction, job, name);
-            await meanwhile?.();
-          }),
+  it('a record with needsCommit counts as rolled back unless the transaction of its noteWithin has committed', async (scene) => {
+    const job = keyOf(await scene.node.claimOne());
+    for (const [index, end] of (['commit', 'rollback'] as const).entries())
+      await joined(scene, end, async (transaction) => {
+        expect(await scene.steps.isWritable(transaction)).toBe(true);
+        const before = await scene.steps.noteWithin(transaction, job, end);
+        expect(await scene.steps.noteWithin(transaction, job, end)).toBe(
+          before === undefined ? undefined : before + 1,
         );
-      await commitWith('kept');
-      await commitWith(STOPPED);
-      await commitWith('late', () => reclaim(scene, job));
-      expect(await scene.jobs.count({ lanes: ['written'] })).toBe(1);
-    },
-  );
+        const record = step(end, index + 1, { needsCommit: true, answerNo: index + 1 });
+        expect((await write(scene, job, { records: [record] })).skipped).toEqual([]);
+      });
+    expect((await recordsOf(scene, job)).map(({ isRolledBack = false }) => isRolledBack)).toEqual([
+      false,
+      true,
+    ]);
+    expect(await scene.steps.steps(job.id)).toMatchObject([{ state: 'succeeded' }, { state: 'open' }]);
+  });
+
+  it('a transaction cannot commit after noteWithin with STOPPED, or after its job was claimed again', async (scene) => {
+    const job = keyOf(await scene.node.claimOne());
+    const commitWith = (name: string, meanwhile?: () => Promise<unknown>) =>
+      errorOf(() =>
+        joined(scene, 'commit', async (transaction) => {
+          await scene.jobs.insert([scene.node.job({ lane: 'written' })], transaction);
+          await scene.steps.noteWithin(transaction, job, name);
+          await meanwhile?.();
+        }),
+      );
+    await commitWith('kept');
+    await commitWith(STOPPED);
+    await commitWith('late', () => reclaim(scene, job));
+    expect(await scene.jobs.count({ lanes: ['written'] })).toBe(1);
+  });
 }
 
 export function sourceOf(scene: Scene): AppTransactions {
@@ -367,18 +355,15 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     expect([end, await written(scene), await source.fateOf(keyOf(job))]).toEqual(['refused', 0, 'lost']);
   });
 
-  itWith('claimAhead')(
-    'a commit counts the execution of a job that was claimed ahead, with its actual start time',
-    async (scene) => {
-      await scene.node.inserted();
-      const job = required((await scene.node.exchange({ wantAhead: 1 })).claimed[0], 'a due job');
-      const transaction = await beginAndWrite(scene, job);
-      await transaction.commit(() => sourceOf(scene).settle(transaction, { ...success(job), ranMs: 2_000 }));
-      await transaction.end();
-      const { status, executions, begunAt, endedAt } = await scene.view(job);
-      expect([status, executions, Number(endedAt) - Number(begunAt)]).toEqual(['succeeded', 1, 2_000]);
-    },
-  );
+  it('a commit counts the execution of a job that was claimed ahead, with its actual start time', async (scene) => {
+    await scene.node.inserted();
+    const job = required((await scene.node.exchange({ wantAhead: 1 })).claimed[0], 'a due job');
+    const transaction = await beginAndWrite(scene, job);
+    await transaction.commit(() => sourceOf(scene).settle(transaction, { ...success(job), ranMs: 2_000 }));
+    await transaction.end();
+    const { status, executions, begunAt, endedAt } = await scene.view(job);
+    expect([status, executions, Number(endedAt) - Number(begunAt)]).toEqual(['succeeded', 1, 2_000]);
+  });
 
   it('begin returns no transaction for a stale claim', async (scene) => {
     const claim = keyOf(await scene.node.claimOne());
@@ -427,7 +412,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     },
   );
 
-  itWith('steps')('writeWithin commits a record together with what the step wrote', async (scene) => {
+  it('writeWithin commits a record together with what the step wrote', async (scene) => {
     const job = await scene.node.claimOne();
     const transaction = await beginAndWrite(scene, job);
     const record = { ...keyOf(job), records: [step('a', 1)] };
@@ -444,7 +429,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     expect([await recordsOf(scene, job), await written(scene)]).toMatchObject([[{ name: 'a' }], 1]);
   });
 
-  itWith('steps')('writeWithin rejects a stale claim', async (scene) => {
+  it('writeWithin rejects a stale claim', async (scene) => {
     const stale = keyOf(await scene.node.claimOne());
     const current = await reclaim(scene, stale);
     const transaction = await beginAndWrite(scene, current);

@@ -21,7 +21,7 @@ export async function makeCycle(
   return { parentId: parent.id, childId: required(children[0], 'a child').id };
 }
 
-export function describeWaitGraph({ it, itWith, expect }: Cases): void {
+export function describeWaitGraph({ it, expect }: Cases): void {
   it('the wait graph has no links and no queues for a job that waits for nothing, or for an unknown job', async ({
     node,
     waitGraph,
@@ -30,7 +30,7 @@ export function describeWaitGraph({ it, itWith, expect }: Cases): void {
       expect([await waitGraph.linksFrom([id]), await waitGraph.queuesOfAncestors(id)]).toEqual([[], []]);
   });
 
-  itWith('limits')('queuesOfAncestors finds the ordered queue of a grandparent that waits', async (scene) => {
+  it('queuesOfAncestors finds the ordered queue of a grandparent that waits', async (scene) => {
     const limited = await Limited.declare(scene, ORDERED);
     await limited.insert(1, 'a');
     const grandparent = await limited.admitOne();
@@ -42,27 +42,21 @@ export function describeWaitGraph({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  itWith('limits')(
-    'linksFrom links a parent to its child, and the child to the first job of its queue',
-    async (scene) => {
-      const { parentId, childId } = await makeCycle(scene);
-      expect(await scene.waitGraph.linksFrom([parentId])).toEqual([{ jobId: parentId, waitsFor: childId }]);
-      expect(await scene.waitGraph.linksFrom([childId])).toEqual([
-        { jobId: childId, waitsFor: parentId, limit: LIMIT, key: 'a' },
-      ]);
-    },
-  );
+  it('linksFrom links a parent to its child, and the child to the first job of its queue', async (scene) => {
+    const { parentId, childId } = await makeCycle(scene);
+    expect(await scene.waitGraph.linksFrom([parentId])).toEqual([{ jobId: parentId, waitsFor: childId }]);
+    expect(await scene.waitGraph.linksFrom([childId])).toEqual([
+      { jobId: childId, waitsFor: parentId, limit: LIMIT, key: 'a' },
+    ]);
+  });
 
-  itWith('limits')(
-    'linksFrom returns no link through an ordered queue whose concurrency is no longer 1',
-    async (scene) => {
-      const { childId } = await makeCycle(scene);
-      await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
-      expect(await scene.waitGraph.linksFrom([childId])).toEqual([]);
-    },
-  );
+  it('linksFrom returns no link through an ordered queue whose concurrency is no longer 1', async (scene) => {
+    const { childId } = await makeCycle(scene);
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
+    expect(await scene.waitGraph.linksFrom([childId])).toEqual([]);
+  });
 
-  itWith('limits')('a parent that also waits for a timer has no links to its children', async (scene) => {
+  it('a parent that also waits for a timer has no links to its children', async (scene) => {
     const { parentId } = await makeCycle(scene);
     await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, { ids: [parentId] });
     const parent = await new Limited(scene, [ORDERED]).admitOne();

@@ -8,7 +8,7 @@ import {
   type ExchangeAnswer,
   type ExchangeRequest,
 } from '../../../../lib/store/queue/exchange.js';
-import { ContractNode, keyOf } from '../../../../lib/testing/contract/job-store/subject.js';
+import { ContractNode, keyOf } from '../../../../lib/testing/contract/store/jobs/bench.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, registerTestNode } from '../../../support/store.js';
 
@@ -32,7 +32,11 @@ afterAll(async () => {
 
 async function newNode(): Promise<ContractNode> {
   const ref = await registerTestNode(store);
-  return new ContractNode(store, ref, await store.openBucket(ref, `lane-${ref.id}`));
+  return new ContractNode(
+    { jobs: store, queue: store, nodes: store },
+    ref,
+    await store.openBucket(ref, `lane-${ref.id}`),
+  );
 }
 
 describe('PostgresJobStore with requests that have the field ahead', () => {

@@ -4,7 +4,7 @@
  */
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
-import { keyOf } from '../../job-store/subject.js';
+import { keyOf } from '../jobs/bench.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { openWait, PAID, paid, suspendAtWait } from '../steps/helpers.js';
 import { LIMIT, Limited } from './helpers.js';
@@ -12,7 +12,7 @@ import { LIMIT, Limited } from './helpers.js';
 const SUCCEEDED = { outcome: 'succeeded' } as const;
 const FAILED = { outcome: 'failed', error: 'no' } as const;
 
-export function describeConcurrency({ it, itWith, expect }: Cases): void {
+export function describeConcurrency({ it, expect }: Cases): void {
   it('a job with limits is claimed by admit and not by exchange, and comes with its permits and its payload', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const payload = { text: 'x'.repeat(5_000) };
@@ -73,35 +73,29 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(-1));
   });
 
-  itWith('hasWaitingJobs')(
-    'hasWaitingJobs finds a due job in any lane that needs the permit, also before an admission has seen the job',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { name: 'all' }, { concurrency: 1, isKeyed: true });
-      const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
-      await limited.insert(1, 'a');
-      await limited.admitOne();
-      expect(await waitsFor('a')).toBe(false);
-      await limited.insert(1, 'a', { lane: 'other' });
-      expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
-      await limited.admitAll();
-      expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
-      await limited.insert(150, 'a');
-      await limited.insert(1, 'c');
-      expect(await waitsFor('c')).toBe(true);
-    },
-  );
+  it('hasWaitingJobs finds a due job in any lane that needs the permit, also before an admission has seen the job', async (scene) => {
+    const limited = await Limited.declare(scene, { name: 'all' }, { concurrency: 1, isKeyed: true });
+    const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
+    await limited.insert(1, 'a');
+    await limited.admitOne();
+    expect(await waitsFor('a')).toBe(false);
+    await limited.insert(1, 'a', { lane: 'other' });
+    expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
+    await limited.admitAll();
+    expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
+    await limited.insert(150, 'a');
+    await limited.insert(1, 'c');
+    expect(await waitsFor('c')).toBe(true);
+  });
 
-  itWith('hasWaitingJobs')(
-    'hasWaitingJobs finds the next job of an ordered key, even if that job is not due',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
-      const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
-      for (const key of ['a', 'b']) await limited.insert(1, key);
-      await limited.insert(1, 'a', { lane: 'other', delayMs: HOUR_MS });
-      await limited.admitAll();
-      expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
-    },
-  );
+  it('hasWaitingJobs finds the next job of an ordered key, even if that job is not due', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
+    const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
+    for (const key of ['a', 'b']) await limited.insert(1, key);
+    await limited.insert(1, 'a', { lane: 'other', delayMs: HOUR_MS });
+    await limited.admitAll();
+    expect([await waitsFor('a'), await waitsFor('b')]).toEqual([true, false]);
+  });
 
   it('a job that is rescued or redriven waits for its limits again', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
@@ -204,26 +198,23 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admit()).toMatchObject({ owned: false, claimed: [] });
   });
 
-  itWith('buckets')('admit claims nothing in a paused lane', async (scene) => {
+  it('admit claims nothing in a paused lane', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     await limited.insert(1);
     await scene.connection.buckets?.pauseLane(LANE);
     expect(await limited.admit()).toMatchObject({ owned: true, paused: true, claimed: [] });
   });
 
-  itWith('claimAhead')(
-    'admit claims ahead under a limit by key, but not under a shared limit',
-    async (scene) => {
-      const keyed = await Limited.declare(scene, { name: 'user', concurrency: 1, isKeyed: true });
-      for (const key of ['a', 'b']) await keyed.insert(2, key);
-      const { claimed } = await keyed.admit({ want: 1, wantAhead: 5 });
-      expect(claimed.map(({ begun }) => begun).sort()).toEqual([false, true]);
-      await scene.jobs.control({ kind: 'cancel' }, {});
-      const shared = await Limited.declare(scene, { concurrency: 5 });
-      await shared.insert(3);
-      expect((await shared.admit({ want: 1, wantAhead: 5 })).claimed).toMatchObject([{ begun: true }]);
-    },
-  );
+  it('admit claims ahead under a limit by key, but not under a shared limit', async (scene) => {
+    const keyed = await Limited.declare(scene, { name: 'user', concurrency: 1, isKeyed: true });
+    for (const key of ['a', 'b']) await keyed.insert(2, key);
+    const { claimed } = await keyed.admit({ want: 1, wantAhead: 5 });
+    expect(claimed.map(({ begun }) => begun).sort()).toEqual([false, true]);
+    await scene.jobs.control({ kind: 'cancel' }, {});
+    const shared = await Limited.declare(scene, { concurrency: 5 });
+    await shared.insert(3);
+    expect((await shared.admit({ want: 1, wantAhead: 5 })).claimed).toMatchObject([{ begun: true }]);
+  });
 
   it('insert reports replacedLimited only if the replaced job had limits', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
@@ -306,7 +297,7 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
   });
 }
 
-export function describeOrder({ it, itWith, expect }: Cases): void {
+export function describeOrder({ it, expect }: Cases): void {
   const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
   const HELD = { ...ORDERED, order: 'held' } as const;
 
@@ -374,39 +365,33 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(1));
   });
 
-  itWith('steps')(
-    'an ordered job keeps its position in the key queue during a wait, and runs first when it is woken',
-    async (scene) => {
-      const limited = await Limited.declare(scene, ORDERED);
-      await limited.insert(2, 'a');
-      const job = await limited.admitOne();
-      await openWait(scene, job, [PAID]);
-      await suspendAtWait(scene, job);
-      expect(await limited.admitIds()).toEqual([]);
-      await scene.steps.signal(paid());
-      await scene.steps.wake();
-      expect(await limited.admitIds()).toEqual([job.id]);
-    },
-  );
+  it('an ordered job keeps its position in the key queue during a wait, and runs first when it is woken', async (scene) => {
+    const limited = await Limited.declare(scene, ORDERED);
+    await limited.insert(2, 'a');
+    const job = await limited.admitOne();
+    await openWait(scene, job, [PAID]);
+    await suspendAtWait(scene, job);
+    expect(await limited.admitIds()).toEqual([]);
+    await scene.steps.signal(paid());
+    await scene.steps.wake();
+    expect(await limited.admitIds()).toEqual([job.id]);
+  });
 
-  itWith('steps')(
-    'an unordered job frees its permit during a wait, and runs before the backlog when it is woken',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { concurrency: 1 });
-      await limited.insert(5);
-      const job = await limited.admitOne();
-      await openWait(scene, job, [PAID]);
-      await suspendAtWait(scene, job);
-      const next = await limited.admitOne();
-      await scene.steps.signal(paid());
-      await scene.steps.wake();
-      expect(await limited.admitIds()).toEqual([]);
-      await scene.node.settle(next, SUCCEEDED);
-      expect(await limited.admitIds()).toEqual([job.id]);
-    },
-  );
+  it('an unordered job frees its permit during a wait, and runs before the backlog when it is woken', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    await limited.insert(5);
+    const job = await limited.admitOne();
+    await openWait(scene, job, [PAID]);
+    await suspendAtWait(scene, job);
+    const next = await limited.admitOne();
+    await scene.steps.signal(paid());
+    await scene.steps.wake();
+    expect(await limited.admitIds()).toEqual([]);
+    await scene.node.settle(next, SUCCEEDED);
+    expect(await limited.admitIds()).toEqual([job.id]);
+  });
 
-  itWith('steps')('a job that sleeps in a loop does not starve the backlog of its limit', async (scene) => {
+  it('a job that sleeps in a loop does not starve the backlog of its limit', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const [looping, next] = await limited.insert(2);
     let job = await limited.admitOne();

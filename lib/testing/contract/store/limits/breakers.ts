@@ -23,7 +23,7 @@ async function open(scene: Scene, limited: Limited, key = ''): Promise<ClaimedJo
   return job;
 }
 
-export function describeBreakers({ it, itWith, expect }: Cases): void {
+export function describeBreakers({ it, expect }: Cases): void {
   const stateOf = async ({ limits }: Scene) => (await limits.list(LIMIT))[0]?.breaker?.state;
 
   it('a breaker opens when the failures of all nodes within its window reach the maximum', async (scene) => {
@@ -65,19 +65,16 @@ export function describeBreakers({ it, itWith, expect }: Cases): void {
     expect([(await limited.admitOne()).isTrial, await stateOf(scene)]).toEqual([undefined, 'closed']);
   });
 
-  itWith('isBreakerOpen')(
-    'isBreakerOpen is true until the trial of that key has succeeded',
-    async (scene) => {
-      const isOpen = async (key: string) => scene.limits.isBreakerOpen?.(LIMIT, key);
-      const limited = await Limited.declare(scene, { breaker: BREAKER });
-      await open(scene, limited);
-      await limited.insert(1);
-      scene.travel(HOUR_MS);
-      expect([await isOpen(''), await isOpen('a')]).toEqual([true, false]);
-      await report(scene, await limited.admitOne(), 'succeeded');
-      expect(await isOpen('')).toBe(false);
-    },
-  );
+  it('isBreakerOpen is true until the trial of that key has succeeded', async (scene) => {
+    const isOpen = async (key: string) => scene.limits.isBreakerOpen?.(LIMIT, key);
+    const limited = await Limited.declare(scene, { breaker: BREAKER });
+    await open(scene, limited);
+    await limited.insert(1);
+    scene.travel(HOUR_MS);
+    expect([await isOpen(''), await isOpen('a')]).toEqual([true, false]);
+    await report(scene, await limited.admitOne(), 'succeeded');
+    expect(await isOpen('')).toBe(false);
+  });
 
   it('a node that declares no breaker respects the hold, and afterwards starts its jobs without a trial', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 5, breaker: BREAKER });
@@ -132,15 +129,12 @@ export function describeBreakers({ it, itWith, expect }: Cases): void {
     expect((await limited.admit({ want: 1, wantAhead: 5 })).claimed.length).toBe(1);
   });
 
-  itWith('reasons', 'examination')(
-    'examination.jobs lists an open breaker with the jobs that it holds',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { breaker: BREAKER });
-      await open(scene, limited);
-      await limited.insert(2);
-      const { openBreakers = [] } = (await scene.reasons.examination?.jobs()) ?? {};
-      expect(openBreakers).toMatchObject([{ limit: LIMIT, openKeys: 0, count: 2 }]);
-      expect(await scene.isIn(openBreakers[0]?.heldUntil, HOUR_MS)).toBe(true);
-    },
-  );
+  it('examination.jobs lists an open breaker with the jobs that it holds', async (scene) => {
+    const limited = await Limited.declare(scene, { breaker: BREAKER });
+    await open(scene, limited);
+    await limited.insert(2);
+    const { openBreakers = [] } = (await scene.reasons.examination?.jobs()) ?? {};
+    expect(openBreakers).toMatchObject([{ limit: LIMIT, openKeys: 0, count: 2 }]);
+    expect(await scene.isIn(openBreakers[0]?.heldUntil, HOUR_MS)).toBe(true);
+  });
 }

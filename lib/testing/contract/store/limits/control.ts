@@ -2,7 +2,7 @@
  * Cases of `describeStoreContract` for changing limits at run time and for listing limits. They also cover jobs that
  * keep counting against a limit after a timeout or cancel, because their handler is still running.
  */
-import { keyOf } from '../../job-store/subject.js';
+import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { LIMIT, Limited, limitOf } from './helpers.js';
 

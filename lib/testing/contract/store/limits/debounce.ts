@@ -20,7 +20,7 @@ async function successorOf({ limits }: Scene, { id }: { id: string }): Promise<s
   return (await limits.successorsOf?.([id]))?.get(id);
 }
 
-export function describeDebounce({ it, itWith, expect }: Cases): void {
+export function describeDebounce({ it, expect }: Cases): void {
   it('a debounced job replaces the payload of the waiting job, and postpones that job up to maxWait', async (scene) => {
     const { call } = debouncing(scene);
     const first = call('a', 1);
@@ -73,28 +73,25 @@ export function describeDebounce({ it, itWith, expect }: Cases): void {
     expect((await scene.view(first)).payload).toBe(3);
   });
 
-  itWith('tenants')(
-    'a debounced call is merged only into the last job of its tenant, whichever form its key has',
-    async (scene) => {
-      const { call } = debouncing(scene);
-      const ids: unknown[] = [];
-      for (const [tenant, key] of [
-        ['a', 'k'],
-        ['b', 'k'],
-        [undefined, 'k'],
-        ['a', 'k'],
-        ['a', scopedKey('a', 'k')],
-        ['a', 'k'],
-      ] as const) {
-        const [result] = await scene.jobs.insert([
-          { ...call(key, 1), tenantField: 'org', ...(tenant && extras({ tenant })) },
-        ]);
-        ids.push(result && 'id' in result && result.id);
-        scene.travel(MINUTE_MS);
-      }
-      expect(ids.map((id) => ids.indexOf(id))).toEqual([0, 1, 2, 0, 4, 5]);
-    },
-  );
+  it('a debounced call is merged only into the last job of its tenant, whichever form its key has', async (scene) => {
+    const { call } = debouncing(scene);
+    const ids: unknown[] = [];
+    for (const [tenant, key] of [
+      ['a', 'k'],
+      ['b', 'k'],
+      [undefined, 'k'],
+      ['a', 'k'],
+      ['a', scopedKey('a', 'k')],
+      ['a', 'k'],
+    ] as const) {
+      const [result] = await scene.jobs.insert([
+        { ...call(key, 1), tenantField: 'org', ...(tenant && extras({ tenant })) },
+      ]);
+      ids.push(result && 'id' in result && result.id);
+      scene.travel(MINUTE_MS);
+    }
+    expect(ids.map((id) => ids.indexOf(id))).toEqual([0, 1, 2, 0, 4, 5]);
+  });
 
   /** Returns a running debounced job. A later call with the same key is due. */
   async function beforeLaterCall(scene: Scene, later: Partial<NewJob> = {}) {
@@ -135,94 +132,80 @@ export function describeDebounce({ it, itWith, expect }: Cases): void {
     'canceled',
   ] as const) {
     const counts = later !== 'failed' && later !== 'canceled';
-    itWith('successorsOf')(
-      `successorsOf ${counts ? 'names' : 'ignores'} a later job that was ${later} when a paused job was resumed`,
-      async (scene) => {
-        const { jobs, node } = scene;
-        const { limited, job, successor } = await beforeLaterCall(scene);
-        await node.settle(job, { outcome: 'snoozed', delayMs: 0 });
-        await jobs.control({ kind: 'pause' }, { ids: [job.id] });
-        if (later === 'paused' || later === 'canceled')
-          await jobs.control({ kind: counts ? 'pause' : 'cancel' }, { ids: [successor.id] });
-        const claim = ['waiting', 'paused', 'canceled'].includes(later)
-          ? undefined
-          : await limited.admitOne();
-        const end =
-          later === 'failed' ? FAILED : ({ outcome: 'succeeded', drop: later === 'dropped' } as const);
-        if (claim && later !== 'running') await node.settle(claim, end);
-        await jobs.control({ kind: 'resume' }, { ids: [job.id] });
-        if (claim && later === 'running') await node.settle(claim, end);
-        expect(await limited.admitOne()).toMatchObject({ id: job.id, wasPaused: true });
-        expect(await successorOf(scene, job)).toBe(counts ? successor.id : undefined);
-      },
-    );
+    it(`successorsOf ${counts ? 'names' : 'ignores'} a later job that was ${later} when a paused job was resumed`, async (scene) => {
+      const { jobs, node } = scene;
+      const { limited, job, successor } = await beforeLaterCall(scene);
+      await node.settle(job, { outcome: 'snoozed', delayMs: 0 });
+      await jobs.control({ kind: 'pause' }, { ids: [job.id] });
+      if (later === 'paused' || later === 'canceled')
+        await jobs.control({ kind: counts ? 'pause' : 'cancel' }, { ids: [successor.id] });
+      const claim = ['waiting', 'paused', 'canceled'].includes(later) ? undefined : await limited.admitOne();
+      const end =
+        later === 'failed' ? FAILED : ({ outcome: 'succeeded', drop: later === 'dropped' } as const);
+      if (claim && later !== 'running') await node.settle(claim, end);
+      await jobs.control({ kind: 'resume' }, { ids: [job.id] });
+      if (claim && later === 'running') await node.settle(claim, end);
+      expect(await limited.admitOne()).toMatchObject({ id: job.id, wasPaused: true });
+      expect(await successorOf(scene, job)).toBe(counts ? successor.id : undefined);
+    });
   }
 
   for (const merged of ['before its enqueue', 'before its success', 'after its success'] as const) {
     const counts = merged === 'before its enqueue';
-    itWith('successorsOf')(
-      `a success ${counts ? 'supersedes' : 'does not supersede'} a paused job into which a call was merged ${merged}`,
-      async (scene) => {
-        const { jobs, node } = scene;
-        const { limited, call } = debouncing(scene);
-        const old = await node.inserted(call('a', 1));
-        const mergeAt = async (when: typeof merged): Promise<void> => {
-          scene.travel(MINUTE_MS);
-          if (when === merged) expect(await jobs.insert([call('a', 3)])).toMatchObject([{ id: old.id }]);
-          scene.travel(MINUTE_MS);
-        };
-        await jobs.control({ kind: 'pause' }, {});
-        await mergeAt('before its enqueue');
-        // This job gets its key at its first claim, so a call is still merged into the paused job.
-        const later = await node.claimOne();
-        await mergeAt('before its success');
-        await node.settle(later, { outcome: 'released', limits: { ...later, ...limited.turns('a') } });
-        await node.settle(await limited.admitOne(), { outcome: 'succeeded', drop: true });
-        await mergeAt('after its success');
-        await jobs.control({ kind: 'resume' }, {});
-        scene.travel(2 * HOUR_MS);
-        const resumed = await limited.admitOne();
-        expect(await successorOf(scene, resumed)).toBe(counts ? later.id : undefined);
-        await node.settle(resumed, FAILED);
-        expect((await jobs.control({ kind: 'redrive' }, {})).changed.length).toBe(counts ? 0 : 1);
-        if (counts) await jobs.redrive(old.id);
-        const redriven = await limited.admitOne();
-        expect([redriven.wasPaused, await successorOf(scene, redriven)]).toEqual([
-          undefined,
-          counts ? later.id : undefined,
-        ]);
-      },
-    );
+    it(`a success ${counts ? 'supersedes' : 'does not supersede'} a paused job into which a call was merged ${merged}`, async (scene) => {
+      const { jobs, node } = scene;
+      const { limited, call } = debouncing(scene);
+      const old = await node.inserted(call('a', 1));
+      const mergeAt = async (when: typeof merged): Promise<void> => {
+        scene.travel(MINUTE_MS);
+        if (when === merged) expect(await jobs.insert([call('a', 3)])).toMatchObject([{ id: old.id }]);
+        scene.travel(MINUTE_MS);
+      };
+      await jobs.control({ kind: 'pause' }, {});
+      await mergeAt('before its enqueue');
+      // This job gets its key at its first claim, so a call is still merged into the paused job.
+      const later = await node.claimOne();
+      await mergeAt('before its success');
+      await node.settle(later, { outcome: 'released', limits: { ...later, ...limited.turns('a') } });
+      await node.settle(await limited.admitOne(), { outcome: 'succeeded', drop: true });
+      await mergeAt('after its success');
+      await jobs.control({ kind: 'resume' }, {});
+      scene.travel(2 * HOUR_MS);
+      const resumed = await limited.admitOne();
+      expect(await successorOf(scene, resumed)).toBe(counts ? later.id : undefined);
+      await node.settle(resumed, FAILED);
+      expect((await jobs.control({ kind: 'redrive' }, {})).changed.length).toBe(counts ? 0 : 1);
+      if (counts) await jobs.redrive(old.id);
+      const redriven = await limited.admitOne();
+      expect([redriven.wasPaused, await successorOf(scene, redriven)]).toEqual([
+        undefined,
+        counts ? later.id : undefined,
+      ]);
+    });
   }
 
-  itWith('steps')('a bulk redrive takes a superseded debounced job that owes an undo', async (scene) => {
+  it('a bulk redrive takes a superseded debounced job that owes an undo', async (scene) => {
     const { job } = await beforeLaterCall(scene);
     await write(scene, job, { records: [CHARGE], undo: 'owed' });
     await scene.node.settle(job, FINAL);
     expect(idsOf((await scene.jobs.control({ kind: 'redrive' }, {})).changed)).toEqual([job.id]);
   });
 
-  itWith('tenants')(
-    'the later call of another tenant does not supersede a failed debounced job',
-    async (scene) => {
-      const { limited, job } = await beforeLaterCall(scene, extras({ tenant: 'b' }));
-      await scene.node.settle(job, FAILED);
-      await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' });
-      await scene.jobs.insert([{ ...debouncing(scene).call('a', 3), ...extras({ tenant: 'b' }) }]);
-      expect(idsOf((await scene.jobs.control({ kind: 'redrive' }, {})).changed)).toEqual([job.id]);
-      expect(await successorOf(scene, await limited.admitOne())).toBe(undefined);
-    },
-  );
+  it('the later call of another tenant does not supersede a failed debounced job', async (scene) => {
+    const { limited, job } = await beforeLaterCall(scene, extras({ tenant: 'b' }));
+    await scene.node.settle(job, FAILED);
+    await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' });
+    await scene.jobs.insert([{ ...debouncing(scene).call('a', 3), ...extras({ tenant: 'b' }) }]);
+    expect(idsOf((await scene.jobs.control({ kind: 'redrive' }, {})).changed)).toEqual([job.id]);
+    expect(await successorOf(scene, await limited.admitOne())).toBe(undefined);
+  });
 
-  itWith('reasons')(
-    'reasons.job names the debounce key of a job, and says whether another job waits for it',
-    async (scene) => {
-      const { job, successor } = await beforeLaterCall(scene);
-      const facts = await Promise.all([job, successor].map(({ id }) => scene.reasons.job(id)));
-      expect(facts.map((one) => `${one?.debounceKey} ${!!one?.sharesDebounceKey}`)).toEqual([
-        'a true',
-        'a false',
-      ]);
-    },
-  );
+  it('reasons.job names the debounce key of a job, and says whether another job waits for it', async (scene) => {
+    const { job, successor } = await beforeLaterCall(scene);
+    const facts = await Promise.all([job, successor].map(({ id }) => scene.reasons.job(id)));
+    expect(facts.map((one) => `${one?.debounceKey} ${!!one?.sharesDebounceKey}`)).toEqual([
+      'a true',
+      'a false',
+    ]);
+  });
 }

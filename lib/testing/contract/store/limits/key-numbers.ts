@@ -5,7 +5,7 @@ import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js'
 import { required } from '../subject.js';
 import { LIMIT, Limited, limitOf } from './helpers.js';
 
-export function describeKeyNumbers({ it, itWith, expect }: Cases): void {
+export function describeKeyNumbers({ it, expect }: Cases): void {
   const setKey = ({ limits }: Scene, key: string, numbers?: LimitNumbers): Promise<boolean> =>
     required(limits.changeKey?.(LIMIT, key, numbers), 'changeKey');
 
@@ -32,27 +32,24 @@ export function describeKeyNumbers({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual([b[1]]);
   });
 
-  itWith('tenants')(
-    'removeTenant deletes only the keys that the declaration gives to the tenant',
-    async (scene) => {
-      const { limits } = scene;
-      const [ownKey, otherKey] = [tenantKey('a', 'k'), tenantKey('ab', 'k')];
-      for (const perTenant of [undefined, true]) {
-        await limits.declare([{ ...limitOf({ concurrency: 2 }), perTenant }]);
-        expect((await limits.declarationOf?.(LIMIT))?.perTenant).toBe(perTenant);
-        for (const key of ['a', ownKey, otherKey]) await setKey(scene, key, { concurrency: 1 });
-        await limits.hold(LIMIT, ownKey, HOUR_MS);
-        expect([Boolean(await limits.removeTenant?.('a')), await limits.removeTenant?.('a')]).toEqual([
-          true,
-          0,
-        ]);
-        const keys = await limits.keys(LIMIT, { most: 9 });
-        expect(keys.map(({ key }) => key)).toEqual(perTenant ? [otherKey] : [otherKey, 'a']);
-      }
-    },
-  );
+  it('removeTenant deletes only the keys that the declaration gives to the tenant', async (scene) => {
+    const { limits } = scene;
+    const [ownKey, otherKey] = [tenantKey('a', 'k'), tenantKey('ab', 'k')];
+    for (const perTenant of [undefined, true]) {
+      await limits.declare([{ ...limitOf({ concurrency: 2 }), perTenant }]);
+      expect((await limits.declarationOf?.(LIMIT))?.perTenant).toBe(perTenant);
+      for (const key of ['a', ownKey, otherKey]) await setKey(scene, key, { concurrency: 1 });
+      await limits.hold(LIMIT, ownKey, HOUR_MS);
+      expect([Boolean(await limits.removeTenant?.('a')), await limits.removeTenant?.('a')]).toEqual([
+        true,
+        0,
+      ]);
+      const keys = await limits.keys(LIMIT, { most: 9 });
+      expect(keys.map(({ key }) => key)).toEqual(perTenant ? [otherKey] : [otherKey, 'a']);
+    }
+  });
 
-  itWith('tenants')('queueFronts lists the running job and the first job of a queue', async (scene) => {
+  it('queueFronts lists the running job and the first job of a queue', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, order: 'kept' });
     const [running, first] = await limited.insert(3);
     await limited.admitIds();
@@ -63,60 +60,51 @@ export function describeKeyNumbers({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  itWith('fullPermits')(
-    'fullPermits lists the keys that have used up the concurrency that applies to them',
-    async (scene) => {
-      const limited = await Limited.declare(scene, { concurrency: 2, isKeyed: true });
-      const permits = ['a', 'b', 'c'].map((key) => ({ limit: LIMIT, key, rateKey: key, concurrency: 2 }));
-      const fullKeys = async () => (await scene.limits.fullPermits?.(permits))?.map(({ key }) => key);
-      await limited.insert(3, 'a');
-      await limited.insert(1, 'b');
-      await limited.admitIds();
-      expect(await fullKeys()).toEqual(['a']);
-      await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 1 } });
-      expect(await fullKeys()).toEqual(['a', 'b']);
-      await setKey(scene, 'a', { concurrency: 3 });
-      expect(await fullKeys()).toEqual(['b']);
-    },
-  );
+  it('fullPermits lists the keys that have used up the concurrency that applies to them', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 2, isKeyed: true });
+    const permits = ['a', 'b', 'c'].map((key) => ({ limit: LIMIT, key, rateKey: key, concurrency: 2 }));
+    const fullKeys = async () => (await scene.limits.fullPermits?.(permits))?.map(({ key }) => key);
+    await limited.insert(3, 'a');
+    await limited.insert(1, 'b');
+    await limited.admitIds();
+    expect(await fullKeys()).toEqual(['a']);
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 1 } });
+    expect(await fullKeys()).toEqual(['a', 'b']);
+    await setKey(scene, 'a', { concurrency: 3 });
+    expect(await fullKeys()).toEqual(['b']);
+  });
 
-  itWith('forgetQueues')(
-    'a declared queue postpones a job with a stated key until forgetQueues',
-    async (scene) => {
-      const { limits, jobs, node } = scene;
-      const { name } = node.job();
-      const queues = [
-        { job: name, limit: LIMIT, order: 'kept', delayMs: HOUR_MS, keySource: 'payload' },
-      ] as const;
-      const keyed = { concurrency: true, rateLimit: false };
-      await limits.declare([{ name: LIMIT, concurrency: 1, keyed, jobs: [], queues }]);
-      const isPostponed = async (): Promise<boolean> => {
-        const job = node.job();
-        await jobs.insert([{ ...job, limits: statedPermits(job, 'a') }]);
-        const { createdAt, scheduledAt } = await scene.view(job);
-        return scheduledAt.getTime() - createdAt.getTime() > HOUR_MS - MINUTE_MS;
-      };
-      await limits.forgetQueues?.(['another job']);
-      expect(await isPostponed()).toBe(true);
-      await limits.forgetQueues?.([name]);
-      expect(await isPostponed()).toBe(false);
-    },
-  );
+  it('a declared queue postpones a job with a stated key until forgetQueues', async (scene) => {
+    const { limits, jobs, node } = scene;
+    const { name } = node.job();
+    const queues = [
+      { job: name, limit: LIMIT, order: 'kept', delayMs: HOUR_MS, keySource: 'payload' },
+    ] as const;
+    const keyed = { concurrency: true, rateLimit: false };
+    await limits.declare([{ name: LIMIT, concurrency: 1, keyed, jobs: [], queues }]);
+    const isPostponed = async (): Promise<boolean> => {
+      const job = node.job();
+      await jobs.insert([{ ...job, limits: statedPermits(job, 'a') }]);
+      const { createdAt, scheduledAt } = await scene.view(job);
+      return scheduledAt.getTime() - createdAt.getTime() > HOUR_MS - MINUTE_MS;
+    };
+    await limits.forgetQueues?.(['another job']);
+    expect(await isPostponed()).toBe(true);
+    await limits.forgetQueues?.([name]);
+    expect(await isPostponed()).toBe(false);
+  });
 
-  itWith('forgetQueues')(
-    'declaring a queue moves the waiting jobs with a stated key into that queue',
-    async (scene) => {
-      const job = scene.node.job();
-      await scene.jobs.insert([{ ...job, limits: statedPermits(job, 'a') }]);
-      const queues = [
-        { job: job.name, limit: LIMIT, order: 'kept', delayMs: HOUR_MS, keySource: 'payload' },
-      ] as const;
-      for (let count = 0; count < 2; count += 1)
-        await scene.limits.declare([{ ...limitOf({ concurrency: 1, isKeyed: true }), queues }]);
-      expect(await scene.isIn((await scene.view(job)).scheduledAt, HOUR_MS)).toBe(true);
-      expect(await scene.jobs.count({ limit: LIMIT, limitKey: 'a' })).toBe(1);
-    },
-  );
+  it('declaring a queue moves the waiting jobs with a stated key into that queue', async (scene) => {
+    const job = scene.node.job();
+    await scene.jobs.insert([{ ...job, limits: statedPermits(job, 'a') }]);
+    const queues = [
+      { job: job.name, limit: LIMIT, order: 'kept', delayMs: HOUR_MS, keySource: 'payload' },
+    ] as const;
+    for (let count = 0; count < 2; count += 1)
+      await scene.limits.declare([{ ...limitOf({ concurrency: 1, isKeyed: true }), queues }]);
+    expect(await scene.isIn((await scene.view(job)).scheduledAt, HOUR_MS)).toBe(true);
+    expect(await scene.jobs.count({ limit: LIMIT, limitKey: 'a' })).toBe(1);
+  });
 
   it('a key of an ordered limit runs several jobs at once if its concurrency is raised', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });

@@ -16,29 +16,26 @@ async function sendBatch(scene: Scene, count: number, overrides: Partial<NewBatc
 
 const NO_CHANGE = { ended: [], stopping: [] };
 
-export function describeBatches({ it, itWith, expect }: Cases): void {
-  itWith('progressOfBatches')(
-    'watched reports the open batches of a job, and when they have ended',
-    async (scene) => {
-      const { jobs } = scene;
-      const parent = await scene.node.claimOne();
-      const { batchId } = await awaitChildren(scene, parent, 2);
-      const watch = async (mark?: string) =>
-        (await jobs.watched([parent.id], true, new Map([[parent.id, mark]]))).live[0];
-      const first = await watch();
-      expect(first?.openBatchIds).toEqual([batchId]);
-      await endNext(scene, 'failed');
-      expect(await jobs.progressOfBatches?.([batchId, newBatchId()])).toMatchObject([
-        { id: batchId, total: 2, live: 1, failed: 1 },
-      ]);
-      await endNext(scene, 'succeeded');
-      await scene.steps.checkBatches({ ids: [batchId] });
-      const last = await watch(first?.mark);
-      expect([last?.id, last?.openBatchIds ?? []]).toEqual([parent.id, []]);
-    },
-  );
+export function describeBatches({ it, expect }: Cases): void {
+  it('watched reports the open batches of a job, and when they have ended', async (scene) => {
+    const { jobs } = scene;
+    const parent = await scene.node.claimOne();
+    const { batchId } = await awaitChildren(scene, parent, 2);
+    const watch = async (mark?: string) =>
+      (await jobs.watched([parent.id], true, new Map([[parent.id, mark]]))).live[0];
+    const first = await watch();
+    expect(first?.openBatchIds).toEqual([batchId]);
+    await endNext(scene, 'failed');
+    expect(await jobs.progressOfBatches?.([batchId, newBatchId()])).toMatchObject([
+      { id: batchId, total: 2, live: 1, failed: 1 },
+    ]);
+    await endNext(scene, 'succeeded');
+    await scene.steps.checkBatches({ ids: [batchId] });
+    const last = await watch(first?.mark);
+    expect([last?.id, last?.openBatchIds ?? []]).toEqual([parent.id, []]);
+  });
 
-  itWith('tenants')('removeBatches deletes only the batches of that tenant', async ({ steps }) => {
+  it('removeBatches deletes only the batches of that tenant', async ({ steps }) => {
     const [own, other] = [newBatch({ tenant: 'a' }), newBatch({ tenant: 'ab' })];
     for (const batch of [own, other]) await steps.openBatch(batch);
     expect(await steps.removeBatches?.('a')).toBe(1);

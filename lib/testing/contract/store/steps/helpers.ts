@@ -17,7 +17,7 @@ import {
   type Unserved,
   type WaitBranch,
 } from '../../../../store/steps/step-store.js';
-import { keyOf } from '../../job-store/subject.js';
+import { keyOf } from '../jobs/bench.js';
 import { JOB_NAME, type Scene } from '../scene.js';
 import { required } from '../subject.js';
 

@@ -4,7 +4,7 @@
  */
 import { uuidv7 } from 'uuidv7';
 import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../../jobs/steps.js';
-import { keyOf } from '../../job-store/subject.js';
+import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, errorOf, isAbout, MINUTE_MS } from '../scene.js';
 import { ALL_SERVED, pagesOf, parsed, reclaim, recordsOf, step, write } from './helpers.js';
 

@@ -5,7 +5,7 @@
 import { HELD_PREFIX } from '../../../../errors/step-errors.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import { NOTES } from '../../../../store/steps/step-store.js';
-import { keyOf } from '../../job-store/subject.js';
+import { keyOf } from '../jobs/bench.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
 import {
   awaitChildren,
@@ -51,7 +51,7 @@ async function causeOfUndo(scene: Scene, job: ClaimedJob): Promise<unknown> {
   return parsed((await recordsOf(scene, job)).find(({ name }) => name === NOTES.undo)?.value);
 }
 
-export function describeUndo({ it, itWith, expect }: Cases): void {
+export function describeUndo({ it, expect }: Cases): void {
   it('a failure makes a job with compensations due for its undo, and records the error as the cause', async (scene) => {
     const job = await claimJobWithCompensation(scene);
     expect(await scene.node.settle(job, FAILED)).toMatchObject({ recorded: [job.id], undoing: [job.id] });
@@ -170,23 +170,20 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'paused', undoing: true });
   });
 
-  itWith('countWorkflows')('countWorkflows counts the jobs that a cancel would undo', async (scene) => {
+  it('countWorkflows counts the jobs that a cancel would undo', async (scene) => {
     await claimJobWithCompensation(scene);
     const plain = await scene.node.claimOne();
     expect(await scene.jobs.countWorkflows?.('cancel', {})).toEqual({ toUndo: 1 });
     expect(await scene.jobs.countWorkflows?.('cancel', { ids: [plain.id] })).toEqual({});
   });
 
-  itWith('countWorkflows')(
-    'countWorkflows counts the jobs that a redrive would restart or continue to undo',
-    async (scene) => {
-      await failAndUndo(scene, await claimJobWithCompensation(scene));
-      await scene.node.settle(await claimJobWithCompensation(scene), FAILED);
-      await scene.node.settle(await scene.claimNext(), FAILED);
-      await scene.failOne();
-      expect(await scene.jobs.countWorkflows?.('redrive', {})).toEqual({ startOver: 1, toUndo: 1 });
-    },
-  );
+  it('countWorkflows counts the jobs that a redrive would restart or continue to undo', async (scene) => {
+    await failAndUndo(scene, await claimJobWithCompensation(scene));
+    await scene.node.settle(await claimJobWithCompensation(scene), FAILED);
+    await scene.node.settle(await scene.claimNext(), FAILED);
+    await scene.failOne();
+    expect(await scene.jobs.countWorkflows?.('redrive', {})).toEqual({ startOver: 1, toUndo: 1 });
+  });
 
   it('a bulk redrive leaves out the failed children of a parent that was undone', async (scene) => {
     const parent = await scene.node.claimOne();
@@ -233,47 +230,41 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.jobs.count({ statuses: ['failed'] })).toBe(0);
   });
 
-  itWith('failedWorkflows')(
-    'failedWorkflows lists the records and the failed batches of failed jobs',
-    async (scene) => {
-      const [other, parent] = [await claimJobWithCompensation(scene), await scene.node.claimOne()];
-      const { id } = await scene.steps.openBatch(newBatch({ parentId: parent.id, maxFailures: 2 }));
-      const batch = step('all', 1, {
-        kind: 'batch',
-        state: 'failed',
-        value: JSON.stringify({ batchId: id }),
-      });
-      await write(scene, parent, {
-        records: [batch, step(NOTES.escaped, 2, { kind: 'note', value: '["all"]' })],
-      });
-      for (const job of [other, parent, await scene.node.claimOne()]) await scene.node.settle(job, FINAL);
-      const list = async (onlyParents: boolean) =>
-        (await scene.jobs.failedWorkflows?.({}, { onlyParents }))?.workflows ?? [];
-      expect(idsOf(await list(false))).toEqual([other.id, parent.id]);
-      const [found, ...others] = await list(true);
-      expect(others).toEqual([]);
-      expect(found?.batches).toMatchObject([{ id, failed: 0, canceled: 0, maxFailures: -1 }]);
-      const values = found?.records
-        .toSorted((a, b) => a.no - b.no)
-        .map(({ value = '' }): unknown => JSON.parse(value));
-      expect(values).toEqual([{ batchId: id }, ['all']]);
-      await scene.steps.closeBatch(id, 'sent');
-      expect(await list(true)).toMatchObject([{ batches: [{ maxFailures: 2 }] }]);
-    },
-  );
+  it('failedWorkflows lists the records and the failed batches of failed jobs', async (scene) => {
+    const [other, parent] = [await claimJobWithCompensation(scene), await scene.node.claimOne()];
+    const { id } = await scene.steps.openBatch(newBatch({ parentId: parent.id, maxFailures: 2 }));
+    const batch = step('all', 1, {
+      kind: 'batch',
+      state: 'failed',
+      value: JSON.stringify({ batchId: id }),
+    });
+    await write(scene, parent, {
+      records: [batch, step(NOTES.escaped, 2, { kind: 'note', value: '["all"]' })],
+    });
+    for (const job of [other, parent, await scene.node.claimOne()]) await scene.node.settle(job, FINAL);
+    const list = async (onlyParents: boolean) =>
+      (await scene.jobs.failedWorkflows?.({}, { onlyParents }))?.workflows ?? [];
+    expect(idsOf(await list(false))).toEqual([other.id, parent.id]);
+    const [found, ...others] = await list(true);
+    expect(others).toEqual([]);
+    expect(found?.batches).toMatchObject([{ id, failed: 0, canceled: 0, maxFailures: -1 }]);
+    const values = found?.records
+      .toSorted((a, b) => a.no - b.no)
+      .map(({ value = '' }): unknown => JSON.parse(value));
+    expect(values).toEqual([{ batchId: id }, ['all']]);
+    await scene.steps.closeBatch(id, 'sent');
+    expect(await list(true)).toMatchObject([{ batches: [{ maxFailures: 2 }] }]);
+  });
 
-  itWith('examination', 'failedWorkflows')(
-    'the reasons list the jobs that are held because of changed steps',
-    async (scene) => {
-      const [held, down] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
-      const error = `${HELD_PREFIX}The handler has changed.`;
-      await scene.node.settle(held, { outcome: 'snoozed', delayMs: 60_000, outage: true, error });
-      await scene.node.settle(down, { outcome: 'snoozed', delayMs: 60_000, outage: true, error: 'down' });
-      expect((await scene.reasons.examination?.jobs())?.heldJobs).toEqual([
-        { id: held.id, name: held.name, error },
-      ]);
-    },
-  );
+  it('the reasons list the jobs that are held because of changed steps', async (scene) => {
+    const [held, down] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
+    const error = `${HELD_PREFIX}The handler has changed.`;
+    await scene.node.settle(held, { outcome: 'snoozed', delayMs: 60_000, outage: true, error });
+    await scene.node.settle(down, { outcome: 'snoozed', delayMs: 60_000, outage: true, error: 'down' });
+    expect((await scene.reasons.examination?.jobs())?.heldJobs).toEqual([
+      { id: held.id, name: held.name, error },
+    ]);
+  });
 
   it('after a redrive, a failure starts an undo only if the job has not been undone', async (scene) => {
     const [owing, undone] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
@@ -303,30 +294,24 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect([status, error?.startsWith('undo failed: ')]).toEqual(['failed', true]);
   });
 
-  itWith('countWorkflows')(
-    'countWorkflows also counts the children that a cancel would undo',
-    async (scene) => {
-      const parent = await scene.node.claimOne();
-      await awaitChildren(scene, parent, 2);
-      await write(scene, await scene.claimNext(), { records: [CHARGE], undo: 'owed' });
-      expect(await scene.jobs.countWorkflows?.('cancel', { ids: [parent.id] })).toEqual({ toUndo: 2 });
-    },
-  );
+  it('countWorkflows also counts the children that a cancel would undo', async (scene) => {
+    const parent = await scene.node.claimOne();
+    await awaitChildren(scene, parent, 2);
+    await write(scene, await scene.claimNext(), { records: [CHARGE], undo: 'owed' });
+    expect(await scene.jobs.countWorkflows?.('cancel', { ids: [parent.id] })).toEqual({ toUndo: 2 });
+  });
 
-  itWith('reasons', 'examination')(
-    'the reasons say which failed jobs owe an undo, and which were undone',
-    async (scene) => {
-      const [owing, undone] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
-      await scene.node.settle(owing, FINAL);
-      await failAndUndo(scene, undone);
-      const facts = await Promise.all([owing, undone].map(({ id }) => scene.reasons.job(id)));
-      expect(facts.map((one) => [!!one?.owesUndo, !!one?.isUndone])).toEqual([
-        [true, false],
-        [false, true],
-      ]);
-      expect((await scene.reasons.examination?.jobs())?.owedUndos).toEqual([
-        { id: owing.id, name: owing.name },
-      ]);
-    },
-  );
+  it('the reasons say which failed jobs owe an undo, and which were undone', async (scene) => {
+    const [owing, undone] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
+    await scene.node.settle(owing, FINAL);
+    await failAndUndo(scene, undone);
+    const facts = await Promise.all([owing, undone].map(({ id }) => scene.reasons.job(id)));
+    expect(facts.map((one) => [!!one?.owesUndo, !!one?.isUndone])).toEqual([
+      [true, false],
+      [false, true],
+    ]);
+    expect((await scene.reasons.examination?.jobs())?.owedUndos).toEqual([
+      { id: owing.id, name: owing.name },
+    ]);
+  });
 }

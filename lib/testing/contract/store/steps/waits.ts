@@ -5,7 +5,7 @@
 import { realTime } from '../../../../support/timing/clock.js';
 import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
 import { RETRY_WAIT, type SentSignal, type Unserved } from '../../../../store/steps/step-store.js';
-import { keyOf } from '../../job-store/subject.js';
+import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';
 import {
   ALL_SERVED,
@@ -29,7 +29,7 @@ async function wakeAll(scene: Scene): Promise<void> {
   if ((await scene.steps.wake()).again) await wakeAll(scene);
 }
 
-export function describeWaits({ it, itWith, expect }: Cases): void {
+export function describeWaits({ it, expect }: Cases): void {
   it('checkWaits returns the remaining time of a timer, and reports when the timer has expired', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [TIMER]);
@@ -114,21 +114,18 @@ export function describeWaits({ it, itWith, expect }: Cases): void {
     expect(await recordsOf(scene, job)).toMatchObject([{ name: 'a' }, { name: 'c' }]);
   });
 
-  itWith('tenants')(
-    'a perTenant wait gets no signal of another tenant, and removeTenant deletes what a tenant sent',
-    async (scene) => {
-      const { steps } = scene;
-      const job = await scene.node.claimOne();
-      await openWait(scene, job, [PAID]);
-      await openWait(scene, job, [{ ...PAID, tenant: 'a', perTenant: true }]);
-      for (const tenant of ['a', 'b']) {
-        expect(await steps.isAwaitedPerTenant?.(paid({ tenant }))).toBe(tenant === 'a');
-        for (const perTenant of [true, false]) await steps.signal(paid({ tenant, perTenant }));
-      }
-      expect((await signalsOf(scene, job)).length).toBe(2);
-      expect([await steps.removeTenant?.('a'), await signalsOf(scene, job)]).toEqual([2, []]);
-    },
-  );
+  it('a perTenant wait gets no signal of another tenant, and removeTenant deletes what a tenant sent', async (scene) => {
+    const { steps } = scene;
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID]);
+    await openWait(scene, job, [{ ...PAID, tenant: 'a', perTenant: true }]);
+    for (const tenant of ['a', 'b']) {
+      expect(await steps.isAwaitedPerTenant?.(paid({ tenant }))).toBe(tenant === 'a');
+      for (const perTenant of [true, false]) await steps.signal(paid({ tenant, perTenant }));
+    }
+    expect((await signalsOf(scene, job)).length).toBe(2);
+    expect([await steps.removeTenant?.('a'), await signalsOf(scene, job)]).toEqual([2, []]);
+  });
 
   it('isAwaited and isInUse are true only while a live job waits for a signal', async (scene) => {
     const { steps } = scene;
@@ -151,7 +148,7 @@ export function describeWaits({ it, itWith, expect }: Cases): void {
   });
 }
 
-export function describeSignals({ it, itWith, expect }: Cases): void {
+export function describeSignals({ it, expect }: Cases): void {
   it('a wait finds an earlier signal, even if wake ran before the wait was written', async (scene) => {
     const job = await scene.node.claimOne();
     await scene.steps.signal(paid());
@@ -364,14 +361,11 @@ export function describeSignals({ it, itWith, expect }: Cases): void {
     expect((await signalsOf(scene, job)).length).toBe(1);
   });
 
-  itWith('tenants')(
-    'a perTenant signal wakes only the jobs of its tenant, and those without a tenant',
-    async (scene) => {
-      const jobs = [];
-      for (const tenant of ['a', undefined, 'b']) jobs.push(await jobAtWait(scene, { ...PAID, tenant }));
-      await scene.steps.signal(paid({ tenant: 'a', perTenant: true }));
-      await scene.steps.wake();
-      expect(idsOf(await scene.node.claim()).sort()).toEqual(idsOf(jobs.slice(0, 2)));
-    },
-  );
+  it('a perTenant signal wakes only the jobs of its tenant, and those without a tenant', async (scene) => {
+    const jobs = [];
+    for (const tenant of ['a', undefined, 'b']) jobs.push(await jobAtWait(scene, { ...PAID, tenant }));
+    await scene.steps.signal(paid({ tenant: 'a', perTenant: true }));
+    await scene.steps.wake();
+    expect(idsOf(await scene.node.claim()).sort()).toEqual(idsOf(jobs.slice(0, 2)));
+  });
 }

@@ -1,13 +1,13 @@
 /** Cases of `describeStoreContract` for the jobs of a schedule, together with outcomes, nodes and tenants. */
 import { uuidv7 } from 'uuidv7';
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { recurrenceOf, type ScheduleSpec } from '../../../jobs/recurrence.js';
-import { scopedKey } from '../../../jobs/tenants.js';
-import type { FiringOutcome } from '../../../store/schedules/schedule-store.js';
-import { specOf } from '../schedule-store/subject.js';
-import { type Cases, extras, JOB_NAME, LANE, MINUTE_MS, type Scene } from './scene.js';
-import { FAILED } from './steps/helpers.js';
-import { required } from './subject.js';
+import { FAILURE_SUFFIX } from '../../../../jobs/define-job.js';
+import { recurrenceOf, type ScheduleSpec } from '../../../../jobs/recurrence.js';
+import { scopedKey } from '../../../../jobs/tenants.js';
+import type { FiringOutcome } from '../../../../store/schedules/schedule-store.js';
+import { specOf } from './bench.js';
+import { type Cases, extras, JOB_NAME, LANE, MINUTE_MS, type Scene } from '../scene.js';
+import { FAILED } from '../steps/helpers.js';
+import { required } from '../subject.js';
 
 const ID = 'report';
 const FAILURE_JOB = JOB_NAME + FAILURE_SUFFIX;
@@ -43,27 +43,24 @@ async function failRun(scene: Scene, spec?: ScheduleSpec): ReturnType<typeof add
 const jobIdOf = (firing: FiringOutcome | undefined): string =>
   required(firing && 'jobs' in firing ? firing.jobs[0]?.jobId : undefined, 'a job');
 
-export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
-  itWith('lastSucceeded')(
-    'lastSucceeded is the time of the latest run that has succeeded, even without history',
-    async (scene) => {
-      const fire = await addSchedule(scene);
-      let lastSucceeded: Date | undefined;
-      for (const end of ['failed', 'succeeded', 'failed', 'canceled', 'dropped', 'failed']) {
-        await fire();
-        const job = await scene.claimNext();
-        const run = required(recurrenceOf(job.metadata), 'a run');
-        expect([end, run.lastSucceeded]).toEqual([end, lastSucceeded]);
-        if (end === 'canceled') await scene.jobs.cancel(job.id);
-        else
-          await scene.node.settle(
-            job,
-            end === 'failed' ? FAILED : { outcome: 'succeeded', drop: end === 'dropped' },
-          );
-        if (end === 'succeeded' || end === 'dropped') lastSucceeded = run.scheduledFor;
-      }
-    },
-  );
+export function describeScheduleRuns({ it, expect }: Cases): void {
+  it('lastSucceeded is the time of the latest run that has succeeded, even without history', async (scene) => {
+    const fire = await addSchedule(scene);
+    let lastSucceeded: Date | undefined;
+    for (const end of ['failed', 'succeeded', 'failed', 'canceled', 'dropped', 'failed']) {
+      await fire();
+      const job = await scene.claimNext();
+      const run = required(recurrenceOf(job.metadata), 'a run');
+      expect([end, run.lastSucceeded]).toEqual([end, lastSucceeded]);
+      if (end === 'canceled') await scene.jobs.cancel(job.id);
+      else
+        await scene.node.settle(
+          job,
+          end === 'failed' ? FAILED : { outcome: 'succeeded', drop: end === 'dropped' },
+        );
+      if (end === 'succeeded' || end === 'dropped') lastSucceeded = run.scheduledFor;
+    }
+  });
 
   it('the job of a failure handler does not count as a run of the schedule', async (scene) => {
     const fire = await failRun(scene);
@@ -71,13 +68,10 @@ export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
     expect(await fire()).toMatchObject({ jobs: [{ scheduleId: ID }], skipped: [] });
   });
 
-  itWith('tenants', 'supportsExtendedSchedules')(
-    'the failure handler of a run keeps the tenant of the schedule',
-    async (scene) => {
-      await failRun(scene, specOf(ID, LANE, { template: { extras: '{"tenant":"a"}' } }));
-      expect(await scene.jobs.count({ names: [FAILURE_JOB], tenant: 'a' })).toBe(1);
-    },
-  );
+  it('the failure handler of a run keeps the tenant of the schedule', async (scene) => {
+    await failRun(scene, specOf(ID, LANE, { template: { extras: '{"tenant":"a"}' } }));
+    expect(await scene.jobs.count({ names: [FAILURE_JOB], tenant: 'a' })).toBe(1);
+  });
 
   it('a schedule creates no job while every node of its lane has disabled its priority', async (scene) => {
     const { schedules } = scene.connection;
@@ -93,20 +87,17 @@ export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
     expect((await schedules?.byIds([ID]))?.schedules).toMatchObject([{ switchedOff: true, liveJobs: 0 }]);
   });
 
-  itWith('tenants', 'supportsExtendedSchedules')(
-    'the schedule of a tenant is skipped while a job holds the perTenant form of its business key',
-    async (scene) => {
-      const named = { tenant: 'a' };
-      const fire = await addSchedule(
-        scene,
-        specOf(ID, LANE, { businessKey: 'key', template: { extras: JSON.stringify(named) } }),
-      );
-      const { id } = await scene.node.inserted({ ...extras(named), businessKey: scopedKey('a', 'key') });
-      expect(await fire()).toMatchObject({ jobs: [], held: [{ heldBy: id }] });
-      await scene.jobs.cancel(id);
-      expect(await fire()).toMatchObject({ jobs: [named] });
-    },
-  );
+  it('the schedule of a tenant is skipped while a job holds the perTenant form of its business key', async (scene) => {
+    const named = { tenant: 'a' };
+    const fire = await addSchedule(
+      scene,
+      specOf(ID, LANE, { businessKey: 'key', template: { extras: JSON.stringify(named) } }),
+    );
+    const { id } = await scene.node.inserted({ ...extras(named), businessKey: scopedKey('a', 'key') });
+    expect(await fire()).toMatchObject({ jobs: [], held: [{ heldBy: id }] });
+    await scene.jobs.cancel(id);
+    expect(await fire()).toMatchObject({ jobs: [named] });
+  });
 
   it('deleting a schedule does not cancel the jobs that the caller spares', async (scene) => {
     const fire = await addSchedule(scene, specOf(ID, LANE, { overlap: 'allow' }), 'run');

@@ -1,8 +1,8 @@
-/** Cases for schedule-store-contract.ts: when a schedule is due, and that each occurrence becomes exactly one job. */
+/** Cases for schedules: when a schedule is due, and that each occurrence becomes exactly one job. */
 import { uuidv7 } from 'uuidv7';
-import { recurrenceOf } from '../../../jobs/recurrence.js';
-import type { ScheduleRow } from '../../../store/schedules/schedule-store.js';
-import { HOLDER, LEASE_MS, type ScheduleBench } from './subject.js';
+import { recurrenceOf } from '../../../../jobs/recurrence.js';
+import type { ScheduleRow } from '../../../../store/schedules/schedule-store.js';
+import { HOLDER, LEASE_MS, type ScheduleBench } from './bench.js';
 
 export function describeFiring(bench: ScheduleBench): void {
   bench.it(
@@ -43,7 +43,7 @@ export function describeFiring(bench: ScheduleBench): void {
 
   bench.it('the reply to a heartbeat contains the time until the next schedule is due', async (each) => {
     const beat = async (): Promise<number | undefined> =>
-      (await each.jobs.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 })).scheduleInMs;
+      (await each.nodes.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 })).scheduleInMs;
     each.expect(await beat()).toBe(undefined);
     const { id } = await each.createSchedule({}, each.at(3_600_000));
     const inMs = (await beat()) ?? 0;

@@ -1,11 +1,11 @@
 /**
  * Contract cases for `insert`: business keys, idempotency keys, the caller's transaction, and the check that the claim
- * of a parent job is still held. `describeJobCases` registers them.
+ * of a parent job is still held.
  */
 import { uuidv7 } from 'uuidv7';
-import type { ContractBench } from './subject.js';
+import type { JobBench } from './bench.js';
 
-export function describeKeys(bench: ContractBench): void {
+export function describeKeys(bench: JobBench): void {
   const { it } = bench.runner;
 
   it('insert rejects a job while a live job holds its business key, and accepts it after that job has ended', async () => {
@@ -14,14 +14,14 @@ export function describeKeys(bench: ContractBench): void {
     const first = await node.inserted({ businessKey });
     const second = node.job({ businessKey });
     bench
-      .expect(await bench.store.insert([second]))
+      .expect(await bench.jobs.insert([second]))
       .toEqual([{ outcome: 'held', holder: first.id, running: false }]);
     const [claimed] = await node.claim();
     bench
-      .expect(await bench.store.insert([second]))
+      .expect(await bench.jobs.insert([second]))
       .toEqual([{ outcome: 'held', holder: first.id, running: true }]);
     await node.settle({ id: first.id, claimSeq: claimed?.claimSeq ?? '' }, { outcome: 'succeeded' });
-    bench.expect(await bench.store.insert([second])).toEqual([{ outcome: 'created', id: second.id }]);
+    bench.expect(await bench.jobs.insert([second])).toEqual([{ outcome: 'created', id: second.id }]);
   });
 
   it('on a business key conflict, "return" returns the existing job, and "replace" replaces it unless it is running', async () => {
@@ -29,18 +29,18 @@ export function describeKeys(bench: ContractBench): void {
     const businessKey = uuidv7();
     const first = await node.inserted({ businessKey });
     bench
-      .expect(await bench.store.insert([node.job({ businessKey, onConflict: 'return' })]))
+      .expect(await bench.jobs.insert([node.job({ businessKey, onConflict: 'return' })]))
       .toEqual([{ outcome: 'existing', id: first.id }]);
     const next = node.job({ businessKey, onConflict: 'replace' });
     bench
-      .expect(await bench.store.insert([next]))
+      .expect(await bench.jobs.insert([next]))
       .toEqual([{ outcome: 'created', id: next.id, replaced: first.id }]);
     bench
-      .expect(await bench.store.get(first.id))
+      .expect(await bench.jobs.get(first.id))
       .toMatchObject({ status: 'canceled', error: `superseded by ${next.id}` });
     await node.claim();
     bench
-      .expect(await bench.store.insert([node.job({ businessKey, onConflict: 'replace' })]))
+      .expect(await bench.jobs.insert([node.job({ businessKey, onConflict: 'replace' })]))
       .toEqual([{ outcome: 'held', holder: next.id, running: true }]);
   });
 
@@ -49,11 +49,11 @@ export function describeKeys(bench: ContractBench): void {
     const idempotencyKey = { key: uuidv7(), expiresInMs: 60_000 };
     const first = await node.claimOne({ idempotencyKey });
     const repeat = node.job({ idempotencyKey });
-    bench.expect(await bench.store.insert([repeat])).toEqual([{ outcome: 'existing', id: first.id }]);
+    bench.expect(await bench.jobs.insert([repeat])).toEqual([{ outcome: 'existing', id: first.id }]);
     await node.settle(first, { outcome: 'succeeded' });
-    bench.expect(await bench.store.insert([repeat])).toEqual([{ outcome: 'existing', id: first.id }]);
+    bench.expect(await bench.jobs.insert([repeat])).toEqual([{ outcome: 'existing', id: first.id }]);
     await bench.later(61_000, async () => {
-      bench.expect(await bench.store.insert([repeat])).toEqual([{ outcome: 'created', id: repeat.id }]);
+      bench.expect(await bench.jobs.insert([repeat])).toEqual([{ outcome: 'created', id: repeat.id }]);
     });
   });
 
@@ -61,7 +61,7 @@ export function describeKeys(bench: ContractBench): void {
     const node = await bench.node();
     const keys = [{ businessKey: uuidv7() }, { idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } }];
     for (const key of keys) {
-      const answers = await Promise.all(Array.from({ length: 8 }, () => bench.store.insert([node.job(key)])));
+      const answers = await Promise.all(Array.from({ length: 8 }, () => bench.jobs.insert([node.job(key)])));
       bench.expect(answers.flat().filter(({ outcome }) => outcome === 'created').length).toBe(1);
     }
   });
@@ -73,12 +73,12 @@ export function describeKeys(bench: ContractBench): void {
     const holder = await node.inserted({ businessKey });
     const both = node.job({ businessKey, idempotencyKey });
     bench
-      .expect(await bench.store.insert([both]))
+      .expect(await bench.jobs.insert([both]))
       .toEqual([{ outcome: 'held', holder: holder.id, running: false }]);
-    await bench.store.cancel(holder.id);
-    bench.expect(await bench.store.insert([both])).toEqual([{ outcome: 'created', id: both.id }]);
+    await bench.jobs.cancel(holder.id);
+    bench.expect(await bench.jobs.insert([both])).toEqual([{ outcome: 'created', id: both.id }]);
     bench
-      .expect(await bench.store.insert([node.job({ businessKey, idempotencyKey })]))
+      .expect(await bench.jobs.insert([node.job({ businessKey, idempotencyKey })]))
       .toEqual([{ outcome: 'existing', id: both.id }]);
   });
 
@@ -94,67 +94,37 @@ export function describeKeys(bench: ContractBench): void {
       node.job({ businessKey: replaced.businessKey ?? '', onConflict: 'replace' }),
       node.job({ businessKey }),
     ];
-    const refused = await bench.store.insert(jobs);
+    const refused = await bench.jobs.insert(jobs);
     bench.expect(refused[4]?.outcome).toBe('held');
     bench
-      .expect(await Promise.all(jobs.map(({ id }) => bench.store.get(id))))
+      .expect(await Promise.all(jobs.map(({ id }) => bench.jobs.get(id))))
       .toEqual(jobs.map(() => undefined));
-    bench.expect((await bench.store.get(replaced.id))?.status).toBe('pending');
-    const answers = await bench.store.insert(jobs.slice(0, 4));
+    bench.expect((await bench.jobs.get(replaced.id))?.status).toBe('pending');
+    const answers = await bench.jobs.insert(jobs.slice(0, 4));
     bench.expect(answers.map(({ outcome }) => outcome)).toEqual(['created', 'created', 'created', 'created']);
   });
 
-  bench.itWithMethod('transactions')(
+  bench.itWith('transactions')(
     'insert joins the transaction of the caller, and a business key conflict leaves that transaction usable',
     async () => {
       const node = await bench.node();
       const businessKey = uuidv7();
       const lost = node.job();
       await bench
-        .opaqueTransaction(async (transaction) => {
-          await bench.store.insert([lost], transaction);
+        .transaction(async (transaction) => {
+          await bench.jobs.insert([lost], transaction);
           throw new Error('rolled back on purpose');
         })
         .catch(() => undefined);
-      bench.expect(await bench.store.get(lost.id)).toBe(undefined);
+      bench.expect(await bench.jobs.get(lost.id)).toBe(undefined);
       const holder = await node.inserted({ businessKey });
       const kept = node.job();
-      await bench.opaqueTransaction(async (transaction) => {
-        const answers = await bench.store.insert([node.job({ businessKey }), node.job()], transaction);
+      await bench.transaction(async (transaction) => {
+        const answers = await bench.jobs.insert([node.job({ businessKey }), node.job()], transaction);
         bench.expect(answers[0]).toEqual({ outcome: 'held', holder: holder.id, running: false });
-        await bench.store.insert([kept], transaction);
+        await bench.jobs.insert([kept], transaction);
       });
       bench.expect((await node.claim()).map(({ id }) => id)).toEqual([holder.id, kept.id]);
-    },
-  );
-
-  bench.itWithSql(
-    'insert writes nothing for a transaction that is no longer active, and leaves the current transaction usable',
-    async () => {
-      const node = await bench.node();
-      const kept = node.job();
-      await bench.transaction(async (transaction) => {
-        const marked = (mark: string): typeof transaction => ({
-          mark,
-          query: (text, parameters) => transaction.query(text, parameters),
-        });
-        const over = marked(uuidv7());
-        const here = marked(uuidv7());
-        await bench.sqlStore.enlist(here);
-        for (const keys of [
-          {},
-          { businessKey: uuidv7() },
-          { idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } },
-          { businessKey: uuidv7(), idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } },
-        ]) {
-          const refused = bench.sqlStore.insert([node.job(keys)], over).catch((error: unknown) => error);
-          bench.expect(await refused).toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
-        }
-        bench
-          .expect(await bench.sqlStore.insert([kept], here))
-          .toEqual([{ outcome: 'created', id: kept.id }]);
-      });
-      bench.expect((await node.claim()).map(({ id }) => id)).toEqual([kept.id]);
     },
   );
 
@@ -163,11 +133,11 @@ export function describeKeys(bench: ContractBench): void {
     const parent = await node.claimOne();
     const fence = { parent: { id: parent.id, claimSeq: parent.claimSeq } };
     const child = await node.inserted(fence);
-    bench.expect(await bench.store.get(child.id)).toMatchObject({ parentId: parent.id });
+    bench.expect(await bench.jobs.get(child.id)).toMatchObject({ parentId: parent.id });
     await node.settle(parent, { outcome: 'succeeded' });
     for (const late of [node.job(fence), node.job({ ...fence, businessKey: uuidv7() })]) {
-      bench.expect(await bench.store.insert([late])).toEqual([{ outcome: 'fenced' }]);
-      bench.expect(await bench.store.get(late.id)).toBe(undefined);
+      bench.expect(await bench.jobs.insert([late])).toEqual([{ outcome: 'fenced' }]);
+      bench.expect(await bench.jobs.get(late.id)).toBe(undefined);
     }
   });
 }

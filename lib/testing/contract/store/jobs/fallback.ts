@@ -1,15 +1,14 @@
 /**
  * Contract cases for due jobs that no bucket serves, and for the fallback buckets that are opened to run those jobs.
- * `describeJobCases` registers them.
  */
 import { uuidv7 } from 'uuidv7';
-import type { NodeRef } from '../../../store/nodes/membership.js';
-import type { StarvingStream } from '../../../store/upkeep/upkeep.js';
-import type { ContractBench } from './subject.js';
+import type { NodeRef } from '../../../../store/nodes/membership.js';
+import type { StarvingStream } from '../../../../store/upkeep/upkeep.js';
+import type { JobBench } from './bench.js';
 
 const AFTER_MS = 150_000;
 
-export function describeFallback(bench: ContractBench): void {
+export function describeFallback(bench: JobBench): void {
   const { it } = bench.runner;
   const handlers = [{ name: 'contract.job', version: 1 }];
 
@@ -18,11 +17,11 @@ export function describeFallback(bench: ContractBench): void {
     node: NodeRef,
     known: readonly string[] = [],
   ): Promise<readonly StarvingStream[]> => {
-    const { streams } = await bench.store.starving({ node, handlers, afterMs: AFTER_MS, known });
+    const { streams } = await bench.nodes.starving({ node, handlers, afterMs: AFTER_MS, known });
     return streams.filter((stream) => stream.lane === lane);
   };
   const open = (node: NodeRef, lane: string, known: readonly string[] = []) =>
-    bench.store.openFallback({ node, lane, known });
+    bench.nodes.openFallback({ node, lane, known });
 
   it('starving lists long-overdue jobs that no live bucket serves, by lane and priority', async () => {
     const node = await bench.node();
@@ -45,7 +44,7 @@ export function describeFallback(bench: ContractBench): void {
         .expect(found.every(({ oldestMs }) => oldestMs > AFTER_MS && oldestMs < AFTER_MS + 60_000))
         .toBe(true);
       bench.expect(await starvingIn(node.bucket.lane, node.ref)).toEqual([]);
-      const { served } = await bench.store.starving({
+      const { served } = await bench.nodes.starving({
         node: node.ref,
         handlers,
         afterMs: AFTER_MS,
@@ -53,9 +52,9 @@ export function describeFallback(bench: ContractBench): void {
       });
       bench.expect([served.includes(node.bucket.lane), served.includes(lane)]).toEqual([true, false]);
       // A bucket for priority 4 serves only that priority, so priority 2 is still reported.
-      await bench.store.openBucket(node.ref, lane, 4);
+      await bench.nodes.openBucket(node.ref, lane, 4);
       bench.expect((await starvingIn(lane, node.ref)).map(({ priority }) => priority)).toEqual([2]);
-      await bench.store.openBucket(node.ref, lane);
+      await bench.nodes.openBucket(node.ref, lane);
       bench.expect(await starvingIn(lane, node.ref)).toEqual([]);
     });
   });
@@ -66,9 +65,9 @@ export function describeFallback(bench: ContractBench): void {
     const drains = await bench.node();
     const finishes = await bench.node();
     for (const node of [left, drains, finishes]) await node.inserted();
-    await bench.store.removeNode(left.ref);
-    await bench.store.setNodeState(drains.ref, 'draining');
-    await bench.store.setBucketStatus(finishes.bucket, 'active', 'completing');
+    await bench.nodes.removeNode(left.ref);
+    await bench.nodes.setNodeState(drains.ref, 'draining');
+    await bench.nodes.setBucketStatus(finishes.bucket, 'active', 'completing');
     await bench.later(AFTER_MS + 5_000, async () => {
       for (const { bucket } of [left, drains, finishes]) {
         bench.expect((await starvingIn(bucket.lane, asking.ref)).length).toBe(1);
@@ -104,7 +103,7 @@ export function describeFallback(bench: ContractBench): void {
       ['ready_to_drain', 'draining'],
       ['draining', 'ready_to_delete'],
     ] as const) {
-      bench.expect(await bench.store.setBucketStatus(bucket, from, to)).toBe(true);
+      bench.expect(await bench.nodes.setBucketStatus(bucket, from, to)).toBe(true);
     }
     const next = await open(nodes[1].ref, lane);
     bench.expect(next?.node).toEqual(nodes[1].ref);
@@ -124,7 +123,7 @@ export function describeFallback(bench: ContractBench): void {
       bench.expect((await starvingIn(lane, node.ref, known)).length).toBe(0);
     });
     const draining = await bench.node();
-    await bench.store.setNodeState(draining.ref, 'draining');
+    await bench.nodes.setNodeState(draining.ref, 'draining');
     bench.expect(await open(draining.ref, `lane-${uuidv7()}`)).toBe(undefined);
   });
 
@@ -136,21 +135,21 @@ export function describeFallback(bench: ContractBench): void {
       throw new Error(
         'Expected openFallback to return a bucket, because the lane has no fallback bucket yet.',
       );
-    const need = (): Promise<string> => bench.store.fallbackNeeded({ bucket, handlers });
+    const need = (): Promise<string> => bench.nodes.fallbackNeeded({ bucket, handlers });
     bench.expect(await need()).toBe('idle');
     await node.inserted({ lane, name: 'contract.other' });
     bench.expect(await need()).toBe('idle');
     await node.inserted({ lane, priority: 1, delayMs: 1_000_000 });
     bench.expect(await need()).toBe('starving');
-    await bench.store.openBucket(node.ref, lane, 3);
+    await bench.nodes.openBucket(node.ref, lane, 3);
     bench.expect(await need()).toBe('starving');
-    const real = await bench.store.openBucket(node.ref, lane, 1);
+    const real = await bench.nodes.openBucket(node.ref, lane, 1);
     bench.expect(await need()).toBe('served');
     await node.inserted({ lane, priority: 2 });
     bench.expect(await need()).toBe('starving');
-    await bench.store.openBucket(node.ref, lane);
+    await bench.nodes.openBucket(node.ref, lane);
     bench.expect(await need()).toBe('served');
-    await bench.store.setBucketStatus(real, 'active', 'completing');
+    await bench.nodes.setBucketStatus(real, 'active', 'completing');
     bench.expect(await need()).toBe('served');
   });
 }

@@ -1,39 +1,39 @@
-/** Helpers for the cases in bucket-store-contract.ts. */
+/** Helpers for the cases in cases.ts. */
 import { uuidv7 } from 'uuidv7';
-import type { BucketStore, BucketView, LaneView } from '../../../store/buckets/bucket-store.js';
-import type { ExchangeAnswer, ExchangeRequest } from '../../../store/queue/exchange.js';
-import type { BucketRef, NodeRef, NodeRegistration } from '../../../store/nodes/membership.js';
-import type { NewJob } from '../../../store/jobs/new-job.js';
-import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
-import type { JobParts } from '../job-store/job-parts.js';
+import type { BucketStore, BucketView, LaneView } from '../../../../store/buckets/bucket-store.js';
+import type { ExchangeAnswer, ExchangeRequest } from '../../../../store/queue/exchange.js';
+import type { BucketRef, NodeRef, NodeRegistration } from '../../../../store/nodes/membership.js';
+import type { NewJob } from '../../../../store/jobs/new-job.js';
+import type { ContractExpectation } from '../../contract-runner.js';
+import type { StoreConnection } from '../../../../store/store.js';
+import { required, type StoreSuite } from '../subject.js';
 
-/** The store parts that the cases use. They come from a `BucketStoreSubject` or from a `Store`. */
-export interface BucketParts {
-  readonly buckets: BucketStore;
-  readonly jobs: JobParts;
-}
-
-/** Creates lanes, nodes and jobs for the tests. Every test uses its own lanes and nodes, so tests can share a store. */
+/** Creates lanes, nodes and jobs for the cases. */
 export class BucketBench {
-  constructor(
-    readonly runner: ContractRunner,
-    private readonly current: () => BucketParts,
-  ) {}
+  constructor(private readonly suite: StoreSuite) {}
 
   get store(): BucketStore {
-    return this.current().buckets;
+    return required(this.suite.current.connection.buckets, 'buckets');
   }
 
-  get jobs(): JobParts {
-    return this.current().jobs;
+  get jobs(): StoreConnection['jobs'] {
+    return this.suite.current.connection.jobs;
+  }
+
+  get queue(): StoreConnection['queue'] {
+    return this.suite.current.connection.queue;
+  }
+
+  get nodes(): StoreConnection['nodes'] {
+    return this.suite.current.connection.nodes;
   }
 
   it(name: string, body: () => Promise<void>): void {
-    this.runner.it(name, body);
+    this.suite.runner.it(name, body);
   }
 
   expect(actual: unknown): ContractExpectation {
-    return this.runner.expect(actual);
+    return this.suite.runner.expect(actual);
   }
 
   lane(): string {
@@ -46,7 +46,7 @@ export class BucketBench {
     id = `node-${uuidv7()}`,
   ): Promise<NodeRef> {
     const row = { id, host: 'contract', pid: 1, version: '1', lanes, handlers: ['contract.job'] };
-    return this.jobs.registerNode(disabled === undefined ? row : { ...row, disabled });
+    return this.nodes.registerNode(disabled === undefined ? row : { ...row, disabled });
   }
 
   newJob(lane: string, job: Partial<NewJob> = {}): NewJob {
@@ -70,7 +70,7 @@ export class BucketBench {
   }
 
   claim(bucket: BucketRef, want: number, more: Partial<ExchangeRequest> = {}): Promise<ExchangeAnswer> {
-    return this.jobs.exchange({
+    return this.queue.exchange({
       bucket,
       settle: [],
       progress: [],

@@ -1,9 +1,9 @@
 /**
- * Cases for schedule-store-contract.ts: a schedule is deleted by a call, or is removed because no node declares it with
+ * Cases for schedules: a schedule is deleted by a call, or is removed because no node declares it with
  * `@Recurring` any more.
  */
 import { uuidv7 } from 'uuidv7';
-import type { ScheduleBench, ScheduleCase } from './subject.js';
+import type { ScheduleBench, ScheduleCase } from './bench.js';
 
 const WINDOW_MS = 300_000;
 
@@ -12,8 +12,8 @@ export function describeRemoval(bench: ScheduleBench): void {
   const nodeWith = (
     each: ScheduleCase,
     schedules: readonly string[],
-  ): ReturnType<typeof each.jobs.registerNode> =>
-    each.jobs.registerNode({
+  ): ReturnType<typeof each.nodes.registerNode> =>
+    each.nodes.registerNode({
       id: `node-${uuidv7()}`,
       host: 'contract',
       pid: 1,
@@ -88,7 +88,7 @@ export function describeRemoval(bench: ScheduleBench): void {
       await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], { advanceTo: each.at(3_600_000) });
       await each.later(WINDOW_MS * 2, async () => each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]));
 
-      await each.jobs.removeNode(node);
+      await each.nodes.removeNode(node);
       each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
       await each.later(WINDOW_MS - 10_000, async () =>
         each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]),
@@ -123,12 +123,12 @@ export function describeRemoval(bench: ScheduleBench): void {
       const { id } = await each.createSchedule({ origin: 'annotation' });
       each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
       const node = await nodeWith(each, [id]);
-      await each.jobs.removeNode(node);
+      await each.nodes.removeNode(node);
       await each.later(WINDOW_MS + 10_000, async () => {
         each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
         const another = await nodeWith(each, [id, 'and another']);
         each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
-        await each.jobs.removeNode(another);
+        await each.nodes.removeNode(another);
       });
       each.expect((await each.row(id)).removedAt).toBe(undefined);
     },
@@ -143,7 +143,7 @@ export function describeRemoval(bench: ScheduleBench): void {
       each.expect(await each.store.sweep(0)).toEqual([]);
       await each.later(10 * WINDOW_MS, async () => each.expect(await each.store.sweep(0)).toEqual([]));
       for (const { id } of [api, had]) each.expect((await each.row(id)).removedAt).toBe(undefined);
-      for (const node of nodes) await each.jobs.removeNode(node);
+      for (const node of nodes) await each.nodes.removeNode(node);
     },
   );
 

@@ -1,7 +1,7 @@
-/** Cases of `describeStoreContract` for what a schedule store promises with `supportsExtendedSchedules`. */
+/** Cases for schedules: their dates, the extras of their jobs, and the search for schedules. */
 import { uuidv7 } from 'uuidv7';
-import { extrasOf } from '../../../jobs/job-extras.js';
-import type { ScheduleBench } from './subject.js';
+import { extrasOf } from '../../../../jobs/job-extras.js';
+import type { ScheduleBench } from './bench.js';
 
 const MINUTE_MS = 60_000;
 

@@ -1,7 +1,7 @@
-/** Cases for schedule-store-contract.ts: writing, changing, reading and listing schedules. */
+/** Cases for schedules: writing, changing, reading and listing schedules. */
 import { uuidv7 } from 'uuidv7';
-import type { ScheduleWrite } from '../../../store/schedules/schedule-store.js';
-import type { ScheduleBench } from './subject.js';
+import type { ScheduleWrite } from '../../../../store/schedules/schedule-store.js';
+import type { ScheduleBench } from './bench.js';
 
 export function describeWriting(bench: ScheduleBench): void {
   bench.it('a schedule is read back with all the fields that were written', async (each) => {
@@ -197,7 +197,7 @@ export function describeWriting(bench: ScheduleBench): void {
       await each.store.trigger({ id: served.id, jobId: uuidv7(), ifBusy: 'wait' });
       each.expect(await each.row(served.id)).toMatchObject({ served: true, liveJobs: 1, waiting: 1 });
       each.expect(await each.row(unserved.id)).toMatchObject({ served: false, liveJobs: 0, waiting: 0 });
-      each.expect((await each.jobs.nodes()).find(({ id }) => id === each.node.id)?.schedules).toEqual([]);
+      each.expect((await each.nodes.nodes()).find(({ id }) => id === each.node.id)?.schedules).toEqual([]);
     },
   );
 

@@ -1,10 +1,8 @@
-/**
- * Defines the store under test (`ScheduleStoreSubject`), and the helpers for the cases in schedule-store-contract.ts.
- */
+/** Helpers for the cases in this folder. */
 import { uuidv7 } from 'uuidv7';
-import type { BucketRef, NodeRef } from '../../../store/nodes/membership.js';
-import type { ClaimedJob } from '../../../store/queue/exchange.js';
-import type { JobStore } from '../../../store/job-store.js';
+import type { BucketRef, NodeRef } from '../../../../store/nodes/membership.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
+import type { StoreConnection } from '../../../../store/store.js';
 import type {
   DueSchedule,
   FiredJob,
@@ -15,26 +13,9 @@ import type {
   ScheduleRow,
   ScheduleSpec,
   ScheduleStore,
-} from '../../../store/schedules/schedule-store.js';
-import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
-import type { JobParts } from '../job-store/job-parts.js';
-
-/** The {@link ScheduleStore} to test. Nothing else may use its database during the tests. */
-export interface ScheduleStoreSubject {
-  readonly schedules: ScheduleStore;
-  /**
-   * The job store that receives the schedules' jobs, already opened. Its `travel` must move the clock of both stores.
-   */
-  readonly jobs: JobStore;
-  /** Called once after the last test. It must also close the stores. */
-  close(): Promise<void>;
-}
-
-/** The store parts that the cases use. They come from a `ScheduleStoreSubject` or from a `Store`. */
-export interface ScheduleParts {
-  readonly schedules: ScheduleStore;
-  readonly jobs: JobParts;
-}
+} from '../../../../store/schedules/schedule-store.js';
+import type { ContractExpectation, ContractRunner } from '../../contract-runner.js';
+import { required, type StoreSuite } from '../subject.js';
 
 export const LEASE_MS = 60_000;
 /**
@@ -47,43 +28,32 @@ const MAX_DUE = 1_000;
 /** The fields of a schedule that a test wants to set. The other fields get defaults. */
 type PartialSpec = Partial<Omit<ScheduleSpec, 'template'>> & { readonly template?: Partial<JobTemplate> };
 
-/**
- * Registers test cases. Each test gets its own lane, node and schedules. The node and the schedules are deleted
- * afterwards.
- */
+/** Registers cases that each get a node with a bucket. */
 export class ScheduleBench {
-  constructor(
-    readonly runner: ContractRunner,
-    private readonly current: () => ScheduleParts,
-  ) {}
+  constructor(private readonly suite: StoreSuite) {}
 
   it(name: string, body: (each: ScheduleCase) => Promise<void>): void {
-    this.runner.it(name, async () => {
-      const each = await ScheduleCase.begin(this.runner, this.current());
-      try {
-        await body(each);
-      } finally {
-        await each.end();
-      }
-    });
+    const { runner } = this.suite;
+    runner.it(name, async () => body(await ScheduleCase.begin(runner, this.suite.current.connection)));
   }
 }
 
 export class ScheduleCase {
-  readonly #ids: string[] = [];
-
   private constructor(
     private readonly runner: Pick<ContractRunner, 'expect'>,
-    private readonly subject: ScheduleParts,
+    private readonly connection: StoreConnection,
     readonly node: NodeRef,
     private readonly bucket: BucketRef,
     /** The store's time at the start of the case. */
     readonly now: Date,
   ) {}
 
-  static async begin(runner: Pick<ContractRunner, 'expect'>, subject: ScheduleParts): Promise<ScheduleCase> {
+  static async begin(
+    runner: Pick<ContractRunner, 'expect'>,
+    connection: StoreConnection,
+  ): Promise<ScheduleCase> {
     const lane = `lane-${uuidv7()}`;
-    const node = await subject.jobs.registerNode({
+    const node = await connection.nodes.registerNode({
       id: `node-${uuidv7()}`,
       host: 'contract',
       pid: 1,
@@ -91,16 +61,26 @@ export class ScheduleCase {
       lanes: [lane],
       handlers: ['contract.job'],
     });
-    const bucket = await subject.jobs.openBucket(node, lane);
-    return new ScheduleCase(runner, subject, node, bucket, await subject.schedules.now());
+    const bucket = await connection.nodes.openBucket(node, lane);
+    return new ScheduleCase(
+      runner,
+      connection,
+      node,
+      bucket,
+      await required(connection.schedules, 'schedules').now(),
+    );
   }
 
   get store(): ScheduleStore {
-    return this.subject.schedules;
+    return required(this.connection.schedules, 'schedules');
   }
 
-  get jobs(): JobParts {
-    return this.subject.jobs;
+  get jobs(): StoreConnection['jobs'] {
+    return this.connection.jobs;
+  }
+
+  get nodes(): StoreConnection['nodes'] {
+    return this.connection.nodes;
   }
 
   get lane(): string {
@@ -117,9 +97,7 @@ export class ScheduleCase {
   }
 
   id(): string {
-    const id = `schedule-${uuidv7()}`;
-    this.#ids.push(id);
-    return id;
+    return `schedule-${uuidv7()}`;
   }
 
   spec(overrides: PartialSpec = {}): ScheduleSpec {
@@ -210,13 +188,8 @@ export class ScheduleCase {
     }
   }
 
-  async end(): Promise<void> {
-    await this.store.delete(this.#ids);
-    await this.jobs.removeNode(this.node);
-  }
-
-  #exchange(want: number, ended: readonly ClaimedJob[]): ReturnType<JobParts['exchange']> {
-    return this.jobs.exchange({
+  #exchange(want: number, ended: readonly ClaimedJob[]): ReturnType<StoreConnection['queue']['exchange']> {
+    return this.connection.queue.exchange({
       bucket: this.bucket,
       settle: ended.map(({ id, claimSeq }) => ({ id, claimSeq, outcome: 'succeeded', result: 'null' })),
       progress: [],

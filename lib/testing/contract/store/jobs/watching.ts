@@ -1,11 +1,10 @@
-/** Contract cases for watching the state of a job and for storing its log lines. `describeJobCases` registers them. */
+/** Contract cases for watching the state of a job and for storing its log lines. */
 import { uuidv7 } from 'uuidv7';
-import { InvalidOptionError } from '../../../errors/boot-errors.js';
-import type { StoredLogLine } from '../../../store/jobs/job-logs.js';
-import type { WatchedAnswer } from '../../../store/jobs/watched-jobs.js';
-import { type ContractBench, keyOf } from './subject.js';
+import type { StoredLogLine } from '../../../../store/jobs/job-logs.js';
+import type { WatchedAnswer } from '../../../../store/jobs/watched-jobs.js';
+import { type JobBench, keyOf } from './bench.js';
 
-export function describeWatched(bench: ContractBench): void {
+export function describeWatched(bench: JobBench): void {
   const { it } = bench.runner;
 
   it('watched reports each change of a job since the given mark, and the end of the job with its last progress', async () => {
@@ -14,7 +13,7 @@ export function describeWatched(bench: ContractBench): void {
     const { id } = job;
     let mark: string | undefined;
     const poll = async (): Promise<WatchedAnswer> => {
-      const answer = await bench.store.watched([id], false, new Map([[id, mark]]));
+      const answer = await bench.jobs.watched([id], false, new Map([[id, mark]]));
       mark = answer.live[0]?.mark;
       return answer;
     };
@@ -34,8 +33,8 @@ export function describeWatched(bench: ContractBench): void {
   it('watched reports only ended and absent jobs for ids that are not being watched', async () => {
     const node = await bench.node();
     const [pending, canceled, missing] = [await node.inserted(), await node.inserted(), uuidv7()];
-    await bench.store.cancel(canceled.id);
-    const answer = await bench.store.watched(
+    await bench.jobs.cancel(canceled.id);
+    const answer = await bench.jobs.watched(
       [pending.id, canceled.id, missing],
       true,
       new Map([[missing, undefined]]),
@@ -62,44 +61,39 @@ function lineOf(jobId: string, number: number, rest: Partial<StoredLogLine> = {}
   };
 }
 
-export function describeLogs(bench: ContractBench): void {
-  /**
-   * Registers a case that receives the id of a live job. Under `describeJobStoreContract`, the case also passes if the
-   * store rejects log lines with `InvalidOptionError`, which is the default behaviour of `JobStore`.
-   */
+export function describeLogs(bench: JobBench): void {
+  /** Registers a case that receives the id of a live job. */
   const it = (name: string, body: (id: string) => Promise<void>): void =>
     bench.runner.it(name, async () => {
       const { id } = await (await bench.node()).inserted();
-      await body(id).catch((error: unknown) => {
-        if (!bench.isReleased || !(error instanceof InvalidOptionError)) throw error;
-      });
+      await body(id);
     });
 
   it('appendLogs stores each line once, ordered by claim and line number, and the lines outlast the end of the job', async (id) => {
     const early = [lineOf(id, 2), lineOf(id, 10, { level: 'warn', traceId: 'abc', message: `'"\\\n` })];
     const late = lineOf(id, 1, { claimSeq: '10', execution: 2 });
-    await bench.store.appendLogs([late], LARGE_LOG_LIMITS);
-    await bench.store.appendLogs([...early, late], LARGE_LOG_LIMITS);
-    await bench.store.cancel(id);
-    bench.expect(await bench.store.logs(id)).toEqual([...early, late]);
+    await bench.jobs.appendLogs([late], LARGE_LOG_LIMITS);
+    await bench.jobs.appendLogs([...early, late], LARGE_LOG_LIMITS);
+    await bench.jobs.cancel(id);
+    bench.expect(await bench.jobs.logs(id)).toEqual([...early, late]);
   });
 
   it('appendLogs drops the oldest lines above logLines or logBytes, and counts them in the gap of the next line', async (id) => {
-    await bench.store.appendLogs([lineOf(id, 3, { gap: 2 }), lineOf(id, 4), lineOf(id, 5)], {
+    await bench.jobs.appendLogs([lineOf(id, 3, { gap: 2 }), lineOf(id, 4), lineOf(id, 5)], {
       ...LARGE_LOG_LIMITS,
       logLines: 2,
     });
-    bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 4, { gap: 3 }), lineOf(id, 5)]);
-    await bench.store.appendLogs([lineOf(id, 6)], { ...LARGE_LOG_LIMITS, logBytes: 199 });
-    bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 6, { gap: 5 })]);
+    bench.expect(await bench.jobs.logs(id)).toEqual([lineOf(id, 4, { gap: 3 }), lineOf(id, 5)]);
+    await bench.jobs.appendLogs([lineOf(id, 6)], { ...LARGE_LOG_LIMITS, logBytes: 199 });
+    bench.expect(await bench.jobs.logs(id)).toEqual([lineOf(id, 6, { gap: 5 })]);
   });
 
   it('deleteLogs deletes only the lines of the given jobs, and logs returns no lines for an unknown job', async (id) => {
     const [other, missing] = [await (await bench.node()).inserted(), uuidv7()];
-    await bench.store.appendLogs([lineOf(id, 1), lineOf(other.id, 1), lineOf(missing, 1)], LARGE_LOG_LIMITS);
-    await bench.store.deleteLogs([id]);
-    bench.expect(await bench.store.logs(id)).toEqual([]);
-    bench.expect(await bench.store.logs(missing)).toEqual([]);
-    bench.expect(await bench.store.logs(other.id)).toEqual([lineOf(other.id, 1)]);
+    await bench.jobs.appendLogs([lineOf(id, 1), lineOf(other.id, 1), lineOf(missing, 1)], LARGE_LOG_LIMITS);
+    await bench.jobs.deleteLogs([id]);
+    bench.expect(await bench.jobs.logs(id)).toEqual([]);
+    bench.expect(await bench.jobs.logs(missing)).toEqual([]);
+    bench.expect(await bench.jobs.logs(other.id)).toEqual([lineOf(other.id, 1)]);
   });
 }

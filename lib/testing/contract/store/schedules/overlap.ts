@@ -1,10 +1,10 @@
 /**
- * Cases for schedule-store-contract.ts: what happens to an occurrence while an earlier job of its schedule is still
+ * Cases for schedules: what happens to an occurrence while an earlier job of its schedule is still
  * live.
  */
 import { uuidv7 } from 'uuidv7';
-import { recurrenceOf } from '../../../jobs/recurrence.js';
-import type { ScheduleBench } from './subject.js';
+import { recurrenceOf } from '../../../../jobs/recurrence.js';
+import type { ScheduleBench } from './bench.js';
 
 export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
@@ -145,7 +145,7 @@ export function describeOverlap(bench: ScheduleBench): void {
     await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], { advanceTo: undefined });
     const poll = async (): Promise<unknown> => {
       const { promotable } = await each.store.due({ node: each.node, leaseMs: 1_000, limit: 1 });
-      const beat = await each.jobs.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 });
+      const beat = await each.nodes.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 });
       return [promotable, beat.scheduleInMs];
     };
     each.expect(await poll()).toEqual([false, undefined]);

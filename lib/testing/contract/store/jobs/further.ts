@@ -1,10 +1,7 @@
-/**
- * Cases of `describeStoreContract` for jobs, the queue, nodes and locks. They add to the cases that released-cases.ts
- * reuses from the suites for single parts, such as `describeJobStoreContract`.
- */
+/** Cases for jobs, the queue, nodes and locks that start from a `Scene`, which has one node and its bucket. */
 import { uuidv7 } from 'uuidv7';
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { keyOf } from '../job-store/subject.js';
+import { FAILURE_SUFFIX } from '../../../../jobs/define-job.js';
+import { keyOf } from './bench.js';
 import {
   type Cases,
   DAY_MS,
@@ -16,15 +13,15 @@ import {
   MINUTE_MS,
   registrationOf,
   type Scene,
-} from './scene.js';
-import { required } from './subject.js';
+} from '../scene.js';
+import { required } from '../subject.js';
 
 const HANDLES_FAILURES = {
   handlers: [JOB_NAME + FAILURE_SUFFIX],
   failureHandlers: [{ jobName: JOB_NAME, lane: 'failures' }],
 };
 
-export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
+export function describeJobs({ it, expect }: Cases): void {
   it('a claimed job has every attribute that it was inserted with, even after a redrive', async ({
     node,
     jobs,
@@ -79,25 +76,13 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(idsOf((await node.exchange({ bucket, want: 10 })).claimed)).toEqual([low.id]);
   });
 
-  itWithout('foreign')(
-    'in a store without the method foreign, a claim finds its job behind 5,000 jobs that the node has no handler for',
-    async ({ node, jobs }) => {
-      await jobs.insert(Array.from({ length: 5_000 }, () => node.job({ name: 'other' })));
-      const own = await node.inserted();
-      expect(idsOf(await node.claim(1))).toEqual([own.id]);
-    },
-  );
-
-  itWith('buckets')(
-    'exchange records outcomes but claims nothing in a paused lane',
-    async ({ node, connection }) => {
-      const job = await node.claimOne();
-      await node.inserted();
-      await connection.buckets?.pauseLane(LANE);
-      const answer = await node.exchange({ want: 1, settle: [{ ...keyOf(job), outcome: 'succeeded' }] });
-      expect(answer).toMatchObject({ paused: true, claimed: [], recorded: [job.id] });
-    },
-  );
+  it('exchange records outcomes but claims nothing in a paused lane', async ({ node, connection }) => {
+    const job = await node.claimOne();
+    await node.inserted();
+    await connection.buckets?.pauseLane(LANE);
+    const answer = await node.exchange({ want: 1, settle: [{ ...keyOf(job), outcome: 'succeeded' }] });
+    expect(answer).toMatchObject({ paused: true, claimed: [], recorded: [job.id] });
+  });
 
   it('insert rejects the whole call if one job has a priority that every node of its lane has disabled', async ({
     node,
@@ -210,58 +195,50 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'paused', crashes: 1 });
   });
 
-  itWith('claimAhead')(
-    'a job that was claimed ahead and asked to pause becomes paused when it is rescued',
-    async ({ node, jobs, view }) => {
-      const job = await node.inserted();
-      expect(idsOf((await node.exchange({ wantAhead: 1 })).claimed)).toEqual([job.id]);
-      await jobs.control({ kind: 'pause' }, { ids: [job.id] });
-      await node.crash();
-      expect(await view(job)).toMatchObject({ status: 'paused', crashes: 0 });
-    },
-  );
+  it('a job that was claimed ahead and asked to pause becomes paused when it is rescued', async ({
+    node,
+    jobs,
+    view,
+  }) => {
+    const job = await node.inserted();
+    expect(idsOf((await node.exchange({ wantAhead: 1 })).claimed)).toEqual([job.id]);
+    await jobs.control({ kind: 'pause' }, { ids: [job.id] });
+    await node.crash();
+    expect(await view(job)).toMatchObject({ status: 'paused', crashes: 0 });
+  });
 
-  itWith('buckets')(
-    'agreeOnPriorities disables only the priorities that every node of a lane has disabled',
-    async ({ connection }) => {
-      for (const [id, off] of [
-        ['a', [0, 1]],
-        ['b', [1, 4]],
-      ] as const)
-        await connection.nodes.registerNode(
-          registrationOf({ id, lanes: ['other'], disabled: { other: off } }),
-        );
-      await connection.buckets?.agreeOnPriorities();
-      expect(await connection.buckets?.lanes()).toMatchObject([
-        { name: LANE, disabled: [] },
-        { name: 'other', disabled: [1] },
-      ]);
-    },
-  );
+  it('agreeOnPriorities disables only the priorities that every node of a lane has disabled', async ({
+    connection,
+  }) => {
+    for (const [id, off] of [
+      ['a', [0, 1]],
+      ['b', [1, 4]],
+    ] as const)
+      await connection.nodes.registerNode(registrationOf({ id, lanes: ['other'], disabled: { other: off } }));
+    await connection.buckets?.agreeOnPriorities();
+    expect(await connection.buckets?.lanes()).toMatchObject([
+      { name: LANE, disabled: [] },
+      { name: 'other', disabled: [1] },
+    ]);
+  });
 
-  itWith('schedules')(
-    'beat returns the time until the next schedule is due',
-    async ({ connection, node, addSchedule }) => {
-      const beat = () => connection.nodes.beat({ node: node.ref, graceMs: DAY_MS, running: 0, lagMs: 0 });
-      expect((await beat()).scheduleInMs).toBe(undefined);
-      await addSchedule('hourly', HOUR_MS);
-      expect(isAbout((await beat()).scheduleInMs, HOUR_MS)).toBe(true);
-    },
-  );
+  it('beat returns the time until the next schedule is due', async ({ connection, node, addSchedule }) => {
+    const beat = () => connection.nodes.beat({ node: node.ref, graceMs: DAY_MS, running: 0, lagMs: 0 });
+    expect((await beat()).scheduleInMs).toBe(undefined);
+    await addSchedule('hourly', HOUR_MS);
+    expect(isAbout((await beat()).scheduleInMs, HOUR_MS)).toBe(true);
+  });
 
-  itWith('started')(
-    'the filter started matches only the jobs without an execution',
-    async ({ node, jobs }) => {
-      await node.settle(await node.claimOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
-      await node.claimOne();
-      const { id } = await node.inserted();
-      const { changed } = await jobs.control(
-        { kind: 'cancel' },
-        { statuses: ['pending', 'running'], started: false },
-      );
-      expect(idsOf(changed)).toEqual([id]);
-    },
-  );
+  it('the filter started matches only the jobs without an execution', async ({ node, jobs }) => {
+    await node.settle(await node.claimOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
+    await node.claimOne();
+    const { id } = await node.inserted();
+    const { changed } = await jobs.control(
+      { kind: 'cancel' },
+      { statuses: ['pending', 'running'], started: false },
+    );
+    expect(idsOf(changed)).toEqual([id]);
+  });
 
   it('a claim has the first due time of a job after every retry and snooze, but not after a redrive', async (scene) => {
     let job = await scene.node.claimOne();

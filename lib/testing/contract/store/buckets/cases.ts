@@ -1,45 +1,15 @@
-/**
- * The contract suite for a `BucketStore`. Authors of custom stores call it, and `describeStoreContract` reuses its
- * cases. The suite is released, so its cases must not become stricter.
- */
-
+/** Cases for the part `buckets`: listing, pausing and draining buckets, and moving their jobs. */
 import { uuidv7 } from 'uuidv7';
-import type { BucketStore } from '../../store/buckets/bucket-store.js';
-import type { JobStore } from '../../store/job-store.js';
-import { BucketBench, type BucketParts } from './bucket-store/bench.js';
-import { contractRunner, type ContractRunner, useSubject } from './contract-runner.js';
+import type { StoreSuite } from '../subject.js';
+import { BucketBench } from './bench.js';
 
-/**
- * Registers the tests that every {@link BucketStore} must pass. Call it in a test file of Jest, or of Vitest with
- * `globals: true`. `create` is called once, before the first test.
- *
- * @example
- * ```ts
- * describeBucketStoreContract('MyBucketStore', async () => ({ buckets, jobs, close: () => jobs.close() }));
- * ```
- */
-export function describeBucketStoreContract(name: string, create: () => Promise<BucketStoreSubject>): void {
-  const runner = contractRunner();
-  runner.describe(`${name} keeps the contract of BucketStore`, () => {
-    describeBucketCases(runner, useSubject(runner, create));
-  });
-}
-
-export function describeBucketCases(runner: ContractRunner, parts: () => BucketParts): void {
-  const bench = new BucketBench(runner, parts);
+export function describeBucketCases(suite: StoreSuite): void {
+  const { runner } = suite;
+  const bench = new BucketBench(suite);
   runner.describe('listing', () => describeListing(bench));
   runner.describe('pausing and draining', () => describePauseAndDrain(bench));
   runner.describe('moving jobs', () => describeMoves(bench));
   runner.describe('disabled priorities', () => describeDisabledPriorities(bench));
-}
-
-/** The {@link BucketStore} to test. Nothing else may use its database during the tests. */
-export interface BucketStoreSubject {
-  readonly buckets: BucketStore;
-  /** The job store that the buckets belong to, already opened. Its `travel` must move the clock of both stores. */
-  readonly jobs: JobStore;
-  /** Called once after the last test. It must also close the stores. */
-  close(): Promise<void>;
 }
 
 /** Tests the lists of buckets and lanes. */
@@ -47,8 +17,8 @@ function describeListing(bench: BucketBench): void {
   bench.it('lists an open bucket with its node, lane, priority and age', async () => {
     const [lane, other] = [bench.lane(), bench.lane()];
     const node = await bench.node([lane, other]);
-    const all = await bench.jobs.openBucket(node, lane);
-    const low = await bench.jobs.openBucket(node, other, 1);
+    const all = await bench.nodes.openBucket(node, lane);
+    const low = await bench.nodes.openBucket(node, other, 1);
     const [shown] = await bench.bucketsOf(lane);
     bench.expect(shown).toMatchObject({
       id: all.id,
@@ -79,9 +49,9 @@ function describeListing(bench: BucketBench): void {
     'counts the started jobs of a bucket separately from the jobs that were claimed ahead',
     async () => {
       const lane = bench.lane();
-      const bucket = await bench.jobs.openBucket(await bench.node([lane]), lane);
+      const bucket = await bench.nodes.openBucket(await bench.node([lane]), lane);
       await bench.insert(lane, 6);
-      const buffered = bench.jobs.features?.claimAhead ? 2 : 0;
+      const buffered = 2;
       const { claimed } = await bench.claim(bucket, 4, buffered > 0 ? { wantAhead: buffered } : {});
       const [first, canceled] = claimed;
       bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered }]);
@@ -116,7 +86,7 @@ function describeListing(bench: BucketBench): void {
     const held = await bench.insert(paused);
     await bench.jobs.control({ kind: 'pause' }, { ids: held });
     await bench.insert(runs);
-    await bench.claim(await bench.jobs.openBucket(node, runs), 1);
+    await bench.claim(await bench.nodes.openBucket(node, runs), 1);
     await bench.store.pauseLane(spoken);
 
     bench.expect(await bench.laneOf(served)).toEqual({
@@ -140,7 +110,7 @@ function describePauseAndDrain(bench: BucketBench): void {
   bench.it('pauseLane and resumeLane return true only if they change the state of the lane', async () => {
     const lane = bench.lane();
     const node = await bench.node([lane]);
-    await bench.jobs.openBucket(node, lane);
+    await bench.nodes.openBucket(node, lane);
     bench.expect(await bench.store.pauseLane(lane)).toBe(true);
     const since = (await bench.laneOf(lane))?.pausedAt;
     bench.expect(await bench.store.pauseLane(lane)).toBe(false);
@@ -156,7 +126,7 @@ function describePauseAndDrain(bench: BucketBench): void {
     async () => {
       const lane = bench.lane();
       const node = await bench.node([lane]);
-      const bucket = await bench.jobs.openBucket(node, lane);
+      const bucket = await bench.nodes.openBucket(node, lane);
       const [id = ''] = await bench.insert(lane);
       const { claimed } = await bench.claim(bucket, 1);
       const moved = [{ id: bucket.id, lane, node }];
@@ -171,13 +141,13 @@ function describePauseAndDrain(bench: BucketBench): void {
         .toMatchObject({ owned: true, recorded: [id], claimed: [] });
       // The node that owns the bucket does not know about the drain yet, so it still passes `active` as the current
       // status.
-      bench.expect(await bench.jobs.setBucketStatus(bucket, 'active', 'completing')).toBe(true);
+      bench.expect(await bench.nodes.setBucketStatus(bucket, 'active', 'completing')).toBe(true);
       for (const [from, to] of [
         ['completing', 'ready_to_drain'],
         ['ready_to_drain', 'draining'],
         ['draining', 'ready_to_delete'],
       ] as const) {
-        bench.expect(await bench.jobs.setBucketStatus(bucket, from, to)).toBe(true);
+        bench.expect(await bench.nodes.setBucketStatus(bucket, from, to)).toBe(true);
       }
       bench.expect(await bench.bucketsOf(lane)).toEqual([]);
     },
@@ -189,11 +159,11 @@ function describePauseAndDrain(bench: BucketBench): void {
       const [lane, other] = [bench.lane(), bench.lane()];
       const [a, b] = [await bench.node([lane]), await bench.node([lane, other])];
       const buckets = [
-        await bench.jobs.openBucket(a, lane),
-        await bench.jobs.openBucket(b, lane, 4),
-        await bench.jobs.openBucket(b, lane, 0),
+        await bench.nodes.openBucket(a, lane),
+        await bench.nodes.openBucket(b, lane, 4),
+        await bench.nodes.openBucket(b, lane, 0),
       ];
-      await bench.jobs.openBucket(b, other);
+      await bench.nodes.openBucket(b, other);
       const { moved } = await bench.store.drainLane(lane);
       bench.expect(moved.map(({ id }) => id).sort()).toEqual(buckets.map(({ id }) => id).sort());
       bench.expect(await bench.store.drainLane(lane)).toEqual({ moved: [] });
@@ -206,7 +176,7 @@ function describePauseAndDrain(bench: BucketBench): void {
     async () => {
       const lane = bench.lane();
       const node = await bench.node([lane]);
-      const bucket = await bench.jobs.openBucket(node, lane);
+      const bucket = await bench.nodes.openBucket(node, lane);
       bench.expect(await bench.store.drainNode(node.id)).toEqual({
         node,
         lanes: [lane],
@@ -216,17 +186,17 @@ function describePauseAndDrain(bench: BucketBench): void {
       bench
         .expect(await bench.store.drainNode(node.id))
         .toEqual({ node, lanes: [lane], changed: false, moved: [] });
-      const refusal = bench.jobs.openBucket(node, lane).then(
+      const refusal = bench.nodes.openBucket(node, lane).then(
         () => undefined,
         (error: unknown) => (error as { code?: unknown }).code,
       );
       bench.expect(await refusal).toBe('NODE_CORDONED');
       const beat = { node, graceMs: 30_000, running: 0, lagMs: 0 };
-      bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(true);
+      bench.expect((await bench.nodes.beat(beat)).cordoned).toBe(true);
       bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: true });
       bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: false });
-      bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(false);
-      await bench.jobs.openBucket(node, lane);
+      bench.expect((await bench.nodes.beat(beat)).cordoned).toBe(false);
+      await bench.nodes.openBucket(node, lane);
       bench.expect(await bench.store.drainNode('no node')).toBe(undefined);
       bench.expect(await bench.store.undrainNode('no node')).toBe(undefined);
     },
@@ -237,7 +207,7 @@ function describePauseAndDrain(bench: BucketBench): void {
     const node = await bench.node([lane]);
     await bench.store.drainNode(node.id);
     const next = await bench.node([lane], undefined, node.id);
-    await bench.jobs.openBucket(next, lane);
+    await bench.nodes.openBucket(next, lane);
     bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ node: next, changed: false });
   });
 
@@ -246,7 +216,7 @@ function describePauseAndDrain(bench: BucketBench): void {
     for (let round = 0; round < 10; round += 1) {
       const node = await bench.node([lane]);
       const opening = Array.from({ length: 4 }, () =>
-        bench.jobs.openBucket(node, lane).then(
+        bench.nodes.openBucket(node, lane).then(
           ({ id }) => [id],
           () => [],
         ),
@@ -266,7 +236,7 @@ function describeMoves(bench: BucketBench): void {
     'move changes only the lane of pending and paused jobs, and does not move running jobs',
     async () => {
       const [from, to] = [bench.lane(), bench.lane()];
-      const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
+      const bucket = await bench.nodes.openBucket(await bench.node([from]), from);
       const [running = ''] = await bench.insert(from);
       await bench.claim(bucket, 1);
       const [pending = ''] = await bench.insert(from, 1, { priority: 4, businessKey: `key of ${from}` });
@@ -303,7 +273,7 @@ function describeMoves(bench: BucketBench): void {
 
   bench.it('each job is moved or claimed only once when two moves and a claim run concurrently', async () => {
     const [from, to] = [bench.lane(), bench.lane()];
-    const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
+    const bucket = await bench.nodes.openBucket(await bench.node([from]), from);
     await bench.insert(from, 1_500);
     const moves = [bench.store.move({ from, to }), bench.store.move({ from, to })];
     const claims = [await bench.claim(bucket, 100), await bench.claim(bucket, 100)];
@@ -354,14 +324,14 @@ function describeDisabledPriorities(bench: BucketBench): void {
       bench.expect(await off(lane)).toEqual([1]);
       const third = await bench.node([lane]);
       bench.expect(await off(lane)).toEqual([]);
-      await bench.jobs.removeNode(third);
+      await bench.nodes.removeNode(third);
       bench.expect(await off(lane)).toEqual([1]);
-      await bench.jobs.removeNode(first);
+      await bench.nodes.removeNode(first);
       bench.expect(await off(lane)).toEqual([1, 3]);
       // The second node restarts with different settings.
       const again = await bench.node([lane], { [lane]: [4] }, second.id);
       bench.expect(await off(lane)).toEqual([4]);
-      await bench.jobs.removeNode(again);
+      await bench.nodes.removeNode(again);
       bench.expect(await off(lane)).toEqual([]);
     },
   );
@@ -375,12 +345,12 @@ function describeDisabledPriorities(bench: BucketBench): void {
   bench.it('a node that is declared dead no longer affects the disabled priorities of its lane', async () => {
     const lane = bench.lane();
     const row = { host: 'contract', pid: 1, version: '1', lanes: [lane], handlers: [] };
-    await bench.jobs.registerNode({ ...row, id: `dead of ${lane}` });
+    await bench.nodes.registerNode({ ...row, id: `dead of ${lane}` });
     bench.jobs.travel(120_000);
     try {
       const node = await bench.node([lane], { [lane]: [0] });
       bench.expect(await off(lane)).toEqual([]);
-      await bench.jobs.rescueLost({ node, maxCrashRedeliveries: 3, graceMs: 60_000 });
+      await bench.nodes.rescueLost({ node, maxCrashRedeliveries: 3, graceMs: 60_000 });
       bench.expect(await off(lane)).toEqual([0]);
     } finally {
       bench.jobs.travel(0);
@@ -396,9 +366,9 @@ function describeDisabledPriorities(bench: BucketBench): void {
           Array.from({ length: 8 }, (_, index) => bench.node([lane], { [lane]: index === 0 ? [0] : [0, 1] })),
         );
         bench.expect(await off(lane)).toEqual([0]);
-        await Promise.all(nodes.slice(0, 4).map((node) => bench.jobs.removeNode(node)));
+        await Promise.all(nodes.slice(0, 4).map((node) => bench.nodes.removeNode(node)));
         bench.expect(await off(lane)).toEqual([0, 1]);
-        await Promise.all(nodes.slice(4).map((node) => bench.jobs.removeNode(node)));
+        await Promise.all(nodes.slice(4).map((node) => bench.nodes.removeNode(node)));
         bench.expect(await off(lane)).toEqual([]);
       }
     },

@@ -1,28 +1,27 @@
 /**
  * Contract cases for who owns a claim: buckets, restarts under the same node id, lost replies and cancellation.
- * `describeJobCases` registers them.
  */
 import { uuidv7 } from 'uuidv7';
-import type { BucketRef, BucketStatus } from '../../../store/nodes/membership.js';
-import { type ContractBench, noticesOf } from './subject.js';
+import type { BucketRef, BucketStatus } from '../../../../store/nodes/membership.js';
+import { type JobBench, noticesOf } from './bench.js';
 
-export function describeOwnership(bench: ContractBench): void {
+export function describeOwnership(bench: JobBench): void {
   const { it } = bench.runner;
 
   it('a node that registers again under the same id gets a higher epoch', async () => {
     const { ref } = await bench.node('returning-node');
-    await bench.store.removeNode(ref);
+    await bench.nodes.removeNode(ref);
     const again = await bench.node('returning-node');
     bench.expect(Number(again.ref.epoch) > Number(ref.epoch)).toBe(true);
-    await bench.store.setNodeState(again.ref, 'draining');
+    await bench.nodes.setNodeState(again.ref, 'draining');
   });
 
   it('a completing bucket claims nothing, and a deleted bucket is reported as no longer owned', async () => {
     const node = await bench.node();
     await node.inserted();
-    bench.expect(await bench.store.setBucketStatus(node.bucket, 'active', 'completing')).toBe(true);
+    bench.expect(await bench.nodes.setBucketStatus(node.bucket, 'active', 'completing')).toBe(true);
     bench.expect(await node.exchange({ want: 5 })).toMatchObject({ owned: true, claimed: [] });
-    bench.expect(await bench.store.setBucketStatus(node.bucket, 'completing', 'ready_to_delete')).toBe(true);
+    bench.expect(await bench.nodes.setBucketStatus(node.bucket, 'completing', 'ready_to_delete')).toBe(true);
     bench.expect(await node.exchange({ want: 5 })).toMatchObject({ owned: false, claimed: [] });
   });
 
@@ -34,8 +33,8 @@ export function describeOwnership(bench: ContractBench): void {
     let zombie = { node, claimSeq: job.claimSeq };
     for (const crashes of [1, 2]) {
       node = await bench.nodeIn(bucket.lane, id);
-      bench.expect(await bench.store.rescueOwn(node.ref, 2)).toMatchObject({ recovered: 1, failed: 0 });
-      const pending = await bench.store.get(job.id);
+      bench.expect(await bench.nodes.rescueOwn(node.ref, 2)).toMatchObject({ recovered: 1, failed: 0 });
+      const pending = await bench.jobs.get(job.id);
       bench.expect(Number(pending?.claimSeq) > Number(zombie.claimSeq)).toBe(true);
       const late = await zombie.node.settle(
         { id: job.id, claimSeq: zombie.claimSeq },
@@ -48,40 +47,40 @@ export function describeOwnership(bench: ContractBench): void {
       zombie = { node, claimSeq: again?.claimSeq ?? '' };
     }
     const last = await bench.nodeIn(bucket.lane, id);
-    bench.expect(await bench.store.rescueOwn(last.ref, 2)).toMatchObject({ recovered: 0, failed: 1 });
-    bench.expect(await bench.store.get(job.id)).toMatchObject({ status: 'failed', crashes: 3 });
-    const outcomes = (await bench.store.executions(job.id)).map(({ outcome }) => outcome);
+    bench.expect(await bench.nodes.rescueOwn(last.ref, 2)).toMatchObject({ recovered: 0, failed: 1 });
+    bench.expect(await bench.jobs.get(job.id)).toMatchObject({ status: 'failed', crashes: 3 });
+    const outcomes = (await bench.jobs.executions(job.id)).map(({ outcome }) => outcome);
     bench.expect(outcomes).toEqual(['crashed', 'crashed', 'crashed']);
-    bench.expect(await bench.store.rescueOwn(last.ref, 2)).toEqual({ buckets: 0, recovered: 0, failed: 0 });
+    bench.expect(await bench.nodes.rescueOwn(last.ref, 2)).toEqual({ buckets: 0, recovered: 0, failed: 0 });
   });
 
-  bench.itWithMethod('deleteBucket')(
+  bench.itWith('deleteBucket')(
     'rescueOrphans rescues only the running jobs whose bucket no longer exists',
     async () => {
       const node = await bench.node();
       const other = await bench.node();
       const [lost, worn, safe] = [await node.claimOne(), await node.claimOne(), await other.claimOne()];
-      bench.expect(await bench.store.rescueOrphans(3)).toEqual({ buckets: 0, recovered: 0, failed: 0 });
+      bench.expect(await bench.nodes.rescueOrphans(3)).toEqual({ buckets: 0, recovered: 0, failed: 0 });
       await bench.deleteBucket(node.bucket.id);
-      bench.expect(await bench.store.rescueOrphans(3)).toEqual({ buckets: 1, recovered: 2, failed: 0 });
+      bench.expect(await bench.nodes.rescueOrphans(3)).toEqual({ buckets: 1, recovered: 2, failed: 0 });
       bench
-        .expect(await bench.store.get(lost.id))
+        .expect(await bench.jobs.get(lost.id))
         .toMatchObject({ status: 'pending', crashes: 1, failures: 0 });
-      bench.expect(await bench.store.get(safe.id)).toMatchObject({ status: 'running', crashes: 0 });
+      bench.expect(await bench.jobs.get(safe.id)).toMatchObject({ status: 'running', crashes: 0 });
       bench
         .expect(await node.settle(lost, { outcome: 'succeeded' }))
         .toMatchObject({ owned: false, lost: [lost.id] });
       const late = { jobId: lost.id, claimSeq: lost.claimSeq, outcome: 'succeeded' as const };
-      bench.expect(await bench.store.recordLate(late)).toBe(true);
+      bench.expect(await bench.queue.recordLate(late)).toBe(true);
       const error = 'its bucket was deleted; outcome unknown';
       bench
-        .expect(await bench.store.executions(lost.id))
+        .expect(await bench.jobs.executions(lost.id))
         .toMatchObject([{ outcome: 'crashed', error, lateOutcome: 'succeeded' }]);
       const next = await bench.nodeIn(node.bucket.lane);
       bench.expect((await next.claim()).map(({ id }) => id)).toEqual([lost.id, worn.id]);
       await bench.deleteBucket(next.bucket.id);
-      bench.expect(await bench.store.rescueOrphans(1)).toMatchObject({ buckets: 1, recovered: 0, failed: 2 });
-      bench.expect(await bench.store.get(worn.id)).toMatchObject({ status: 'failed', crashes: 2 });
+      bench.expect(await bench.nodes.rescueOrphans(1)).toMatchObject({ buckets: 1, recovered: 0, failed: 2 });
+      bench.expect(await bench.jobs.get(worn.id)).toMatchObject({ status: 'failed', crashes: 2 });
     },
   );
 
@@ -89,13 +88,13 @@ export function describeOwnership(bench: ContractBench): void {
     const id = 'poisoned-node';
     const { bucket } = await bench.node(id);
     let node = await bench.nodeIn(bucket.lane, id);
-    await bench.store.insert([node.job(), node.job()]);
+    await bench.jobs.insert([node.job(), node.job()]);
     for (const wait of [0, 10_000]) {
       const current = node;
       const claimed = await bench.later(wait, () => current.claim());
       bench.expect(claimed.length).toBe(2);
       node = await bench.nodeIn(bucket.lane, id);
-      await bench.store.rescueOwn(node.ref, 5);
+      await bench.nodes.rescueOwn(node.ref, 5);
     }
     const last = node;
     const innocent = await last.inserted();
@@ -110,12 +109,12 @@ export function describeOwnership(bench: ContractBench): void {
     const node = await bench.node('late-node');
     const job = await node.claimOne();
     const next = await bench.nodeIn(node.bucket.lane, 'late-node');
-    await bench.store.rescueOwn(next.ref, 3);
+    await bench.nodes.rescueOwn(next.ref, 3);
     const late = { jobId: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const };
-    bench.expect(await bench.store.recordLate(late)).toBe(true);
-    bench.expect(await bench.store.recordLate({ ...late, outcome: 'failed', error: 'no' })).toBe(false);
+    bench.expect(await bench.queue.recordLate(late)).toBe(true);
+    bench.expect(await bench.queue.recordLate({ ...late, outcome: 'failed', error: 'no' })).toBe(false);
     bench
-      .expect(await bench.store.executions(job.id))
+      .expect(await bench.jobs.executions(job.id))
       .toMatchObject([
         { outcome: 'crashed', lateOutcome: 'succeeded', error: 'node late-node stopped; outcome unknown' },
       ]);
@@ -126,22 +125,22 @@ export function describeOwnership(bench: ContractBench): void {
     const first = await node.claimOne();
     const late = { jobId: first.id, outcome: 'succeeded' as const };
     await node.settle(first, { outcome: 'retried', error: 'timeout', delayMs: 0 });
-    bench.expect(await bench.store.recordLate({ ...late, claimSeq: first.claimSeq })).toBe(true);
-    bench.expect(await bench.store.recordLate({ ...late, claimSeq: first.claimSeq })).toBe(false);
+    bench.expect(await bench.queue.recordLate({ ...late, claimSeq: first.claimSeq })).toBe(true);
+    bench.expect(await bench.queue.recordLate({ ...late, claimSeq: first.claimSeq })).toBe(false);
     const [last] = await node.claim();
     if (!last) throw new Error('Expected the retried job to be claimed again.');
-    bench.expect(await bench.store.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(false);
+    bench.expect(await bench.queue.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(false);
     await node.settle(last, { outcome: 'failed', error: 'timeout' });
-    bench.expect(await bench.store.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(true);
-    bench.expect(await bench.store.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(false);
+    bench.expect(await bench.queue.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(true);
+    bench.expect(await bench.queue.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(false);
     const both = [
       { outcome: 'retried', lateOutcome: 'succeeded' },
       { outcome: 'failed', lateOutcome: 'succeeded', error: 'timeout' },
     ];
-    bench.expect(await bench.store.executions(first.id)).toMatchObject(both);
-    bench.expect((await bench.store.get(first.id))?.status).toBe('failed');
-    await bench.store.redrive(first.id);
-    bench.expect(await bench.store.executions(first.id)).toMatchObject(both);
+    bench.expect(await bench.jobs.executions(first.id)).toMatchObject(both);
+    bench.expect((await bench.jobs.get(first.id))?.status).toBe('failed');
+    await bench.jobs.redrive(first.id);
+    bench.expect(await bench.jobs.executions(first.id)).toMatchObject(both);
   });
 
   it('reconcile reports orphaned claims, recorded outcomes and lost claims after a lost reply', async () => {
@@ -153,8 +152,8 @@ export function describeOwnership(bench: ContractBench): void {
     await node.settle(done, { outcome: 'succeeded' });
     await node.settle(retried, { outcome: 'retried', error: 'e', delayMs: 60_000 });
     await node.settle(dropped, { outcome: 'succeeded', drop: true });
-    await bench.store.cancel(gone.id);
-    const answer = await bench.store.reconcile({
+    await bench.jobs.cancel(gone.id);
+    const answer = await bench.queue.reconcile({
       buckets: [node.bucket],
       known: [done, retried, dropped, gone],
       unsettled: [done, retried, { ...dropped, drop: true }, gone],
@@ -165,7 +164,7 @@ export function describeOwnership(bench: ContractBench): void {
       .expect(answer.strays.map(({ bucketId, job }) => [bucketId, job.id]))
       .toEqual([[node.bucket.id, orphanedClaim.id]]);
     bench.expect(answer.deposed).toEqual([]);
-    const known = await bench.store.reconcile({
+    const known = await bench.queue.reconcile({
       buckets: [node.bucket],
       known: [orphanedClaim],
       unsettled: [orphanedClaim],
@@ -176,9 +175,9 @@ export function describeOwnership(bench: ContractBench): void {
   it('a bucket cannot be deleted while it holds a job', async () => {
     const node = await bench.node();
     const job = await node.claimOne();
-    bench.expect(await bench.store.setBucketStatus(node.bucket, 'active', 'completing')).toBe(true);
+    bench.expect(await bench.nodes.setBucketStatus(node.bucket, 'active', 'completing')).toBe(true);
     const remove = (): Promise<boolean> =>
-      bench.store.setBucketStatus(node.bucket, 'completing', 'ready_to_delete');
+      bench.nodes.setBucketStatus(node.bucket, 'completing', 'ready_to_delete');
     bench.expect(await remove()).toBe(false);
     await node.settle(job, { outcome: 'succeeded' });
     bench.expect(await remove()).toBe(true);
@@ -187,7 +186,7 @@ export function describeOwnership(bench: ContractBench): void {
   it('setBucketStatus accepts a repeat of the last status change, and rejects a change from an outdated status', async () => {
     const { bucket } = await bench.node();
     const move = (...[from, to]: [BucketStatus, BucketStatus]): Promise<boolean> =>
-      bench.store.setBucketStatus(bucket, from, to);
+      bench.nodes.setBucketStatus(bucket, from, to);
     for (const [from, to] of [
       ['active', 'completing'],
       ['completing', 'ready_to_drain'],
@@ -204,21 +203,21 @@ export function describeOwnership(bench: ContractBench): void {
     const node = await bench.node();
     const lane = `lane-${uuidv7()}`;
     const id = uuidv7();
-    const open = (): Promise<BucketRef> => bench.store.openBucket(node.ref, lane, 2, id);
+    const open = (): Promise<BucketRef> => bench.nodes.openBucket(node.ref, lane, 2, id);
     const [first, second] = await Promise.all([open(), open()]);
     bench.expect(first).toMatchObject({ id, lane, priority: 2 });
     bench.expect(second).toEqual(first);
-    await bench.store.setBucketStatus(first, 'active', 'completing');
+    await bench.nodes.setBucketStatus(first, 'active', 'completing');
     bench.expect(await open()).toEqual(first);
     const other = await bench.node();
-    const theirs = await bench.store.openBucket(other.ref, lane, 2, id).catch(() => undefined);
+    const theirs = await bench.nodes.openBucket(other.ref, lane, 2, id).catch(() => undefined);
     bench.expect(theirs).toBe(undefined);
   });
 
   it('openBucket rejects a superseded node with NODE_DEPOSED, and names the host that took over its id', async () => {
     const { ref } = await bench.node('taken-node');
     await bench.node('taken-node');
-    const refused = await bench.store.openBucket(ref, 'taken').catch((error: unknown) => error);
+    const refused = await bench.nodes.openBucket(ref, 'taken').catch((error: unknown) => error);
     bench.expect(refused).toMatchObject({ code: 'NODE_DEPOSED' });
     bench.expect(typeof (refused as { by?: { host?: unknown } }).by?.host).toBe('string');
   });
@@ -226,8 +225,8 @@ export function describeOwnership(bench: ContractBench): void {
   it('reconcile lists the buckets of a superseded node', async () => {
     const node = await bench.node('deposed-node');
     const job = await node.claimOne();
-    await bench.store.rescueOwn((await bench.nodeIn(node.bucket.lane, 'deposed-node')).ref, 3);
-    const answer = await bench.store.reconcile({ buckets: [node.bucket], known: [job], unsettled: [job] });
+    await bench.nodes.rescueOwn((await bench.nodeIn(node.bucket.lane, 'deposed-node')).ref, 3);
+    const answer = await bench.queue.reconcile({ buckets: [node.bucket], known: [job], unsettled: [job] });
     bench.expect(answer).toEqual({ strays: [], recorded: [], lost: [job.id], deposed: [node.bucket.id] });
   });
 
@@ -235,28 +234,28 @@ export function describeOwnership(bench: ContractBench): void {
     const node = await bench.node();
     const { id } = await node.inserted();
     const identity = { lane: node.bucket.lane, name: 'contract.job' };
-    bench.expect(await bench.store.cancel(id)).toEqual({ outcome: 'canceled', ...identity });
-    bench.expect(await bench.store.get(id)).toMatchObject({ status: 'canceled' });
-    bench.expect(await bench.store.cancel(id)).toEqual({ outcome: 'ended', status: 'canceled' });
+    bench.expect(await bench.jobs.cancel(id)).toEqual({ outcome: 'canceled', ...identity });
+    bench.expect(await bench.jobs.get(id)).toMatchObject({ status: 'canceled' });
+    bench.expect(await bench.jobs.cancel(id)).toEqual({ outcome: 'ended', status: 'canceled' });
     bench
-      .expect(await bench.store.cancel('0190a000-0000-7000-8000-000000000000'))
+      .expect(await bench.jobs.cancel('0190a000-0000-7000-8000-000000000000'))
       .toEqual({ outcome: 'not_found' });
-    bench.expect(await bench.store.executions(id)).toEqual([]);
+    bench.expect(await bench.jobs.executions(id)).toEqual([]);
   });
 
   it('cancel ends the claim of a running job, and leaves a notice for its node', async () => {
     const node = await bench.node();
     const { id, claimSeq } = await node.claimOne();
     bench
-      .expect(await bench.store.cancel(id))
+      .expect(await bench.jobs.cancel(id))
       .toMatchObject({ outcome: 'canceled_running', claimSeq, node: node.ref.id });
     bench
-      .expect(await noticesOf(bench.store, node.ref))
+      .expect(await noticesOf(bench.nodes, node.ref))
       .toEqual([{ jobId: id, claimSeq, reason: 'canceled' }]);
-    bench.expect(await noticesOf(bench.store, node.ref)).toEqual([]);
+    bench.expect(await noticesOf(bench.nodes, node.ref)).toEqual([]);
     bench.expect((await node.settle({ id, claimSeq }, { outcome: 'succeeded' })).lost).toEqual([id]);
-    bench.expect(await bench.store.get(id)).toMatchObject({ status: 'canceled' });
-    bench.expect(await bench.store.executions(id)).toMatchObject([{ outcome: 'canceled', claimSeq }]);
+    bench.expect(await bench.jobs.get(id)).toMatchObject({ status: 'canceled' });
+    bench.expect(await bench.jobs.executions(id)).toMatchObject([{ outcome: 'canceled', claimSeq }]);
   });
 
   it('redrive rejects a job while a live job holds its business key', async () => {
@@ -266,10 +265,10 @@ export function describeOwnership(bench: ContractBench): void {
     await node.settle(failed, { outcome: 'failed', error: 'e' });
     const holder = await node.inserted({ businessKey });
     bench
-      .expect(await bench.store.redrive(failed.id))
+      .expect(await bench.jobs.redrive(failed.id))
       .toEqual({ outcome: 'held', holder: holder.id, businessKey });
-    bench.expect((await bench.store.get(failed.id))?.status).toBe('failed');
-    await bench.store.cancel(holder.id);
-    bench.expect((await bench.store.redrive(failed.id)).outcome).toBe('redriven');
+    bench.expect((await bench.jobs.get(failed.id))?.status).toBe('failed');
+    await bench.jobs.cancel(holder.id);
+    bench.expect((await bench.jobs.redrive(failed.id)).outcome).toBe('redriven');
   });
 }

@@ -1,13 +1,13 @@
-/** Contract cases for the life cycle of a job, from its insert to its end. `describeJobCases` registers them. */
+/** Contract cases for the life cycle of a job, from its insert to its end. */
 import { uuidv7 } from 'uuidv7';
-import type { ClaimedJob } from '../../../store/queue/exchange.js';
-import type { EndedJob } from '../../../store/jobs/job-control.js';
-import type { ContractBench, ContractNode } from './subject.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
+import type { EndedJob } from '../../../../store/jobs/job-control.js';
+import type { JobBench, ContractNode } from './bench.js';
 
 const DAY_MS = 86_400_000;
 
 /** Registers the cases for the order of claims, the effect of each outcome, and the rejection of stale claims. */
-export function describeLife(bench: ContractBench): void {
+export function describeLife(bench: JobBench): void {
   const { it } = bench.runner;
 
   it('a job keeps its data from the insert through the claim to its success', async () => {
@@ -23,20 +23,20 @@ export function describeLife(bench: ContractBench): void {
       .expect(claimed)
       .toMatchObject({ executions: 1, failures: 0, crashes: 0, tags: ['a', 'b "c"'], metadata: { m: 1 } });
     bench.expect(claimed.payload).toEqual(JSON.parse(large));
-    bench.expect(await bench.store.get(claimed.id)).toMatchObject({ status: 'running', node: node.ref.id });
+    bench.expect(await bench.jobs.get(claimed.id)).toMatchObject({ status: 'running', node: node.ref.id });
     const answer = await node.settle(claimed, {
       outcome: 'succeeded',
       result: '{"ok":true}',
       progress: '100',
     });
     bench.expect(answer.recorded).toEqual([claimed.id]);
-    const view = await bench.store.get(claimed.id);
+    const view = await bench.jobs.get(claimed.id);
     bench
       .expect(view)
       .toMatchObject({ status: 'succeeded', result: { ok: true }, progress: 100, node: node.ref.id });
     bench.expect(view?.payload).toEqual(JSON.parse(large));
     bench
-      .expect(await bench.store.executions(claimed.id))
+      .expect(await bench.jobs.executions(claimed.id))
       .toMatchObject([{ number: 1, outcome: 'succeeded' }]);
   });
 
@@ -46,7 +46,7 @@ export function describeLife(bench: ContractBench): void {
     bench
       .expect((await node.settle(claimed, { outcome: 'succeeded', drop: true })).recorded)
       .toEqual([claimed.id]);
-    bench.expect(await bench.store.get(claimed.id)).toBe(undefined);
+    bench.expect(await bench.jobs.get(claimed.id)).toBe(undefined);
   });
 
   it('a retried job is claimed again only after its delay, with the last error', async () => {
@@ -58,7 +58,7 @@ export function describeLife(bench: ContractBench): void {
     bench
       .expect(second)
       .toMatchObject({ id: first.id, executions: 2, failures: 1, lastError: 'broken pipe' });
-    bench.expect(await bench.store.executions(first.id)).toMatchObject([
+    bench.expect(await bench.jobs.executions(first.id)).toMatchObject([
       { number: 1, outcome: 'retried', error: 'broken pipe' },
       { number: 2, outcome: 'running' },
     ]);
@@ -74,7 +74,7 @@ export function describeLife(bench: ContractBench): void {
     const [third] = await node.claim();
     bench.expect(third).toMatchObject({ id: first.id, failures: 0, crashes: 0 });
     bench
-      .expect((await bench.store.executions(first.id)).map(({ outcome }) => outcome))
+      .expect((await bench.jobs.executions(first.id)).map(({ outcome }) => outcome))
       .toEqual(['snoozed', 'released', 'running']);
   });
 
@@ -90,21 +90,21 @@ export function describeLife(bench: ContractBench): void {
     const [second] = await node.claim();
     if (!second) throw new Error('Expected the retried job to be claimed again.');
     await node.settle(second, { outcome: 'succeeded' });
-    bench.expect(await bench.store.get(id)).toMatchObject({ status: 'succeeded' });
+    bench.expect(await bench.jobs.get(id)).toMatchObject({ status: 'succeeded' });
     bench
-      .expect(await bench.store.executions(id))
+      .expect(await bench.jobs.executions(id))
       .toMatchObject([{ outcome: 'retried' }, { outcome: 'succeeded' }]);
-    bench.expect(await bench.store.cancel(id)).toEqual({ outcome: 'ended', status: 'succeeded' });
-    bench.expect(await bench.store.redrive(id)).toEqual({ outcome: 'not_failed', status: 'succeeded' });
+    bench.expect(await bench.jobs.cancel(id)).toEqual({ outcome: 'ended', status: 'succeeded' });
+    bench.expect(await bench.jobs.redrive(id)).toEqual({ outcome: 'not_failed', status: 'succeeded' });
     const failed = await node.claimOne({ id: ahead() });
     await node.settle(failed, { outcome: 'failed', error: 'e' });
-    bench.expect(await bench.store.get(failed.id)).toMatchObject({ status: 'failed' });
-    bench.expect((await bench.store.redrive(failed.id)).outcome).toBe('redriven');
+    bench.expect(await bench.jobs.get(failed.id)).toMatchObject({ status: 'failed' });
+    bench.expect((await bench.jobs.redrive(failed.id)).outcome).toBe('redriven');
     const [again] = await node.claim();
     if (!again) throw new Error('Expected the redriven job to be claimed.');
-    await bench.store.cancel(again.id);
+    await bench.jobs.cancel(again.id);
     const late = { jobId: again.id, claimSeq: again.claimSeq, outcome: 'succeeded' as const };
-    bench.expect(await bench.store.recordLate(late)).toBe(true);
+    bench.expect(await bench.queue.recordLate(late)).toBe(true);
   });
 
   it('a failed job stays in the dead letter, and can be claimed again after a redrive', async () => {
@@ -112,18 +112,18 @@ export function describeLife(bench: ContractBench): void {
     const claimed = await node.claimOne();
     await node.settle(claimed, { outcome: 'failed', error: 'no such order' });
     bench
-      .expect(await bench.store.get(claimed.id))
+      .expect(await bench.jobs.get(claimed.id))
       .toMatchObject({ status: 'failed', error: 'no such order' });
     bench
-      .expect(await bench.store.redrive(claimed.id))
+      .expect(await bench.jobs.redrive(claimed.id))
       .toMatchObject({ outcome: 'redriven', lane: node.bucket.lane });
     const [again] = await node.claim();
     bench.expect(again).toMatchObject({ id: claimed.id, executions: 2, failures: 0, crashes: 0 });
     bench.expect(Number(again?.claimSeq) > Number(claimed.claimSeq)).toBe(true);
     bench
-      .expect((await bench.store.executions(claimed.id)).map(({ outcome }) => outcome))
+      .expect((await bench.jobs.executions(claimed.id)).map(({ outcome }) => outcome))
       .toEqual(['failed', 'running']);
-    bench.expect(await bench.store.redrive(claimed.id)).toEqual({ outcome: 'not_failed', status: 'running' });
+    bench.expect(await bench.jobs.redrive(claimed.id)).toEqual({ outcome: 'not_failed', status: 'running' });
   });
 
   it('an outcome or a progress value is discarded if its claim is no longer held', async () => {
@@ -138,7 +138,7 @@ export function describeLife(bench: ContractBench): void {
     });
     bench.expect(progress.lost).toEqual([claimed.id]);
     bench
-      .expect(await bench.store.get(claimed.id))
+      .expect(await bench.jobs.get(claimed.id))
       .toMatchObject({ status: 'running', claimSeq: next?.claimSeq, progress: undefined });
   });
 
@@ -146,7 +146,7 @@ export function describeLife(bench: ContractBench): void {
     const node = await bench.node();
     const { id, claimSeq } = await node.claimOne();
     await node.exchange({ progress: [{ id, claimSeq, value: '{"done":7}' }], wait: true });
-    bench.expect(await bench.store.get(id)).toMatchObject({ status: 'running', progress: { done: 7 } });
+    bench.expect(await bench.jobs.get(id)).toMatchObject({ status: 'running', progress: { done: 7 } });
   });
 
   it('jobs are claimed by priority and then by due time, and only when they are due', async () => {
@@ -158,7 +158,7 @@ export function describeLife(bench: ContractBench): void {
     const answer = await node.exchange({ want: 10 });
     bench.expect(answer.claimed.map(({ id }) => id)).toEqual([first.id, second.id, low.id]);
     bench.expect((answer.nextDueInMs ?? 0) > DAY_MS / 2).toBe(true);
-    bench.expect((await bench.store.get(future.id))?.status).toBe('pending');
+    bench.expect((await bench.jobs.get(future.id))?.status).toBe('pending');
   });
 
   it('an overdue job gains one priority level for each boost interval', async () => {
@@ -180,7 +180,7 @@ export function describeLife(bench: ContractBench): void {
   it('simultaneous claims never give one job to two buckets', async () => {
     const one = await bench.node();
     const two = await bench.nodeIn(one.bucket.lane);
-    await bench.store.insert(Array.from({ length: 40 }, () => one.job()));
+    await bench.jobs.insert(Array.from({ length: 40 }, () => one.job()));
     const claimUpTo = async (node: typeof one, want: number): Promise<string[]> => {
       const { claimed, nextDueInMs } = await node.exchange({ want });
       // A store may end a claim early after a lost race. It must then say that more jobs are due.
@@ -200,8 +200,8 @@ export function describeLife(bench: ContractBench): void {
  * Registers the cases for `outageMs`, which is how long the outcomes of a job have been reporting that a service is
  * down. The engine uses that value to decide when to stop snoozing the job.
  */
-export function describeOutages(bench: ContractBench): void {
-  const it = bench.itWith('outages');
+export function describeOutages(bench: JobBench): void {
+  const { it } = bench.runner;
   const HOUR_MS = 3_600_000;
   const down = { outcome: 'snoozed', delayMs: 0, error: 'down', outage: true } as const;
 
@@ -244,7 +244,7 @@ export function describeOutages(bench: ContractBench): void {
 }
 
 /** Registers the cases for `ended`, which reports outcomes to callers that wait for the result of a job. */
-export function describeEnded(bench: ContractBench): void {
+export function describeEnded(bench: JobBench): void {
   const { it } = bench.runner;
 
   /** Sorts the ended jobs into the order of `ids`, because a store may return them in any order. */
@@ -266,12 +266,12 @@ export function describeEnded(bench: ContractBench): void {
     const running = await node.claimOne();
     const pending = await node.inserted();
     const canceled = await node.inserted();
-    await bench.store.cancel(canceled.id);
+    await bench.jobs.cancel(canceled.id);
     const missing = uuidv7();
     const ids = [succeeded, nil, nothing, failed, canceled].map(({ id }) => id);
     const asked = [pending.id, ...ids, running.id, dropped.id, missing];
     for (const everywhere of [false, true]) {
-      const { ended, absent, postponed } = await bench.store.ended(asked, everywhere);
+      const { ended, absent, postponed } = await bench.jobs.ended(asked, everywhere);
       const counts = {
         name: 'contract.job',
         error: undefined,
@@ -297,16 +297,16 @@ export function describeEnded(bench: ContractBench): void {
     const node = await bench.node();
     const job = await node.claimOne();
     await node.settle(job, { outcome: 'failed', error: 'no' });
-    await bench.store.redrive(job.id);
-    bench.expect(await bench.store.ended([job.id])).toEqual({ ended: [], absent: [], postponed: [] });
+    await bench.jobs.redrive(job.id);
+    bench.expect(await bench.jobs.ended([job.id])).toEqual({ ended: [], absent: [], postponed: [] });
   });
 
   it('ended with "everywhere" finds a job whose id comes from a wrong clock', async () => {
     const node = await bench.node();
     const id = 'e1000000-0000-7000-8000-' + uuidv7().slice(-12);
     await node.inserted({ id });
-    await bench.store.cancel(id);
-    const { ended, absent } = await bench.store.ended([id], true);
+    await bench.jobs.cancel(id);
+    const { ended, absent } = await bench.jobs.ended([id], true);
     bench.expect(ended.map((job) => job.id)).toEqual([id]);
     bench.expect(absent).toEqual([]);
   });

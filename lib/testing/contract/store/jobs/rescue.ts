@@ -1,16 +1,14 @@
 /**
  * Contract cases for dead nodes: how other nodes rescue their jobs, and how a node that was wrongly declared dead
- * registers again. `describeJobCases` registers them.
+ * registers again.
  */
 import { uuidv7 } from 'uuidv7';
-import type { ClaimedJob } from '../../../store/queue/exchange.js';
-import type { ControlCursor } from '../../../store/jobs/job-control.js';
-import type { LostReport, NodeRef, NodeRegistration } from '../../../store/nodes/membership.js';
-import { realTime, sleep } from '../../../support/timing/clock.js';
-import type { JobParts } from './job-parts.js';
-import { type ContractBench, ContractNode } from './subject.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
+import type { LostReport, NodeRef, NodeRegistration } from '../../../../store/nodes/membership.js';
+import { realTime, sleep } from '../../../../support/timing/clock.js';
+import { ContractNode, type JobBench, type JobParts, keyOf } from './bench.js';
 
-/** The grace period is longer than the whole suite takes, so a node only exceeds it when a case moves the clock. */
+/** The grace period is longer than a case takes, so a node only exceeds it when a case moves the clock. */
 const GRACE_MS = 3_600_000;
 const MINUTE_MS = 60_000;
 const PAST_GRACE_MS = GRACE_MS + MINUTE_MS;
@@ -18,43 +16,30 @@ const PAST_GRACE_MS = GRACE_MS + MINUTE_MS;
 /** A case throws this error to roll back its transaction. */
 const ROLLBACK = new Error('The contract suite rolls this transaction back.');
 
-export function describeRescue(bench: ContractBench): void {
+export function describeRescue(bench: JobBench): void {
   const { it } = bench.runner;
 
-  // Cancel the pending jobs that the dead nodes left behind. Under `describeJobStoreContract` all cases share one
-  // store, and these jobs would disturb the cases that search for lanes without a node.
-  bench.runner.afterAll(async () => {
-    if (!bench.isReleased) return;
-    let cursor: ControlCursor | undefined;
-    do {
-      ({ next: cursor } = await bench.store.control({ kind: 'cancel' }, { statuses: ['pending'] }, cursor));
-    } while (cursor);
-  });
-
-  /** Calls `rescueLost`. The report can include nodes of earlier cases, which are also past the grace period. */
   const rescue = (node: NodeRef, budget = 3, store: JobParts = bench.store): Promise<LostReport> =>
-    store.rescueLost({ node, graceMs: GRACE_MS, maxCrashRedeliveries: budget });
+    store.nodes.rescueLost({ node, graceMs: GRACE_MS, maxCrashRedeliveries: budget });
   const drainedOf = ({ drained }: LostReport, { bucket }: ContractNode): LostReport['drained'] =>
     drained.filter(({ id }) => id === bucket.id);
   const isDeadIn = ({ dead }: LostReport, { ref }: ContractNode): boolean =>
     dead.some(({ id, epoch }) => id === ref.id && epoch === ref.epoch);
-  const beat = (node: NodeRef): ReturnType<JobParts['beat']> =>
-    bench.store.beat({ node, graceMs: GRACE_MS, running: 0, lagMs: 0 });
+  const beat = (node: NodeRef): ReturnType<JobParts['nodes']['beat']> =>
+    bench.nodes.beat({ node, graceMs: GRACE_MS, running: 0, lagMs: 0 });
   const claimed = async (node: ContractNode, count: number): Promise<readonly ClaimedJob[]> => {
-    await bench.store.insert(Array.from({ length: count }, () => node.job()));
+    await bench.jobs.insert(Array.from({ length: count }, () => node.job()));
     return node.claim(count);
   };
   const expectOneCrash = async (jobs: readonly { readonly id: string }[]): Promise<void> => {
     for (const { id } of jobs) {
-      bench.expect(await bench.store.get(id)).toMatchObject({ status: 'pending', crashes: 1, failures: 0 });
-      bench.expect(await bench.store.executions(id)).toMatchObject([{ outcome: 'crashed' }]);
+      bench.expect(await bench.jobs.get(id)).toMatchObject({ status: 'pending', crashes: 1, failures: 0 });
+      bench.expect(await bench.jobs.executions(id)).toMatchObject([{ outcome: 'crashed' }]);
     }
   };
   /** Locks the row of a job in a transaction while `work` runs, and then rolls back, so the job is unchanged. */
   const whileLocked = async (job: ClaimedJob, work: () => Promise<void>): Promise<void> => {
-    const held = bench.transaction(async (transaction) => {
-      const settlement = { id: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const };
-      bench.expect(await bench.sqlStore.settleWithin(transaction, settlement)).toBe(true);
+    const held = bench.succeedInTransaction(keyOf(job), async () => {
       await work();
       throw ROLLBACK;
     });
@@ -72,7 +57,7 @@ export function describeRescue(bench: ContractBench): void {
       bench.expect(isDeadIn(report, node)).toBe(false);
       bench.expect(drainedOf(report, node)).toEqual([]);
       bench.expect((await beat(ref)).lost).toBe(false);
-      bench.expect(await bench.store.get(job?.id ?? '')).toMatchObject({ status: 'running', crashes: 0 });
+      bench.expect(await bench.jobs.get(job?.id ?? '')).toMatchObject({ status: 'running', crashes: 0 });
       bench.expect((await beat(node.ref)).alive).toBe(true);
     });
     // The heartbeat above restarted the grace period. Without that heartbeat, the node would be declared dead here.
@@ -97,13 +82,13 @@ export function describeRescue(bench: ContractBench): void {
       const counts = { recovered: 3, failed: 0, stuck: [] };
       bench.expect(drainedOf(report, node)).toEqual([{ id, lane, node: node.ref, was: 'active', ...counts }]);
       bench.expect(report.faults).toEqual([]);
-      bench.expect((await bench.store.nodes()).some((view) => view.id === node.ref.id)).toBe(false);
+      bench.expect((await bench.nodes.nodes()).some((view) => view.id === node.ref.id)).toBe(false);
       bench.expect((await beat(heir.ref)).lost).toBe(false);
       await expectOneCrash(jobs);
       const [first] = jobs;
       const error = `node ${node.ref.id} stopped; outcome unknown`;
       bench
-        .expect(await bench.store.executions(first?.id ?? ''))
+        .expect(await bench.jobs.executions(first?.id ?? ''))
         .toMatchObject([{ node: node.ref.id, claimSeq: first?.claimSeq, error }]);
       // After a first crash, a job is due again without a delay.
       const ids = (await heir.claim()).map((job) => job.id).sort();
@@ -123,9 +108,9 @@ export function describeRescue(bench: ContractBench): void {
       await node.inserted();
       bench.expect(await node.exchange({ want: 5 })).toMatchObject({ owned: false, claimed: [] });
       const late = { jobId: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const };
-      bench.expect(await bench.store.recordLate(late)).toBe(true);
-      bench.expect(await bench.store.recordLate(late)).toBe(false);
-      bench.expect(await bench.store.get(job.id)).toMatchObject({ status: 'pending', crashes: 1 });
+      bench.expect(await bench.queue.recordLate(late)).toBe(true);
+      bench.expect(await bench.queue.recordLate(late)).toBe(false);
+      bench.expect(await bench.jobs.get(job.id)).toMatchObject({ status: 'pending', crashes: 1 });
     });
   });
 
@@ -133,15 +118,15 @@ export function describeRescue(bench: ContractBench): void {
     const [silent, left] = [await bench.node(), await bench.node()];
     const [kept] = await claimed(silent, 1);
     const jobs = await claimed(left, 2);
-    await bench.store.removeNode(left.ref);
+    await bench.nodes.removeNode(left.ref);
     await bench.later(PAST_GRACE_MS, async () => {
       const { ref } = await bench.node();
-      const report = await bench.store.rescueLost({ node: ref, maxCrashRedeliveries: 3 });
+      const report = await bench.nodes.rescueLost({ node: ref, maxCrashRedeliveries: 3 });
       bench.expect(report.dead).toEqual([]);
       bench.expect(drainedOf(report, silent)).toEqual([]);
       bench.expect(drainedOf(report, left)).toMatchObject([{ recovered: 2, failed: 0, stuck: [] }]);
       await expectOneCrash(jobs);
-      bench.expect(await bench.store.get(kept?.id ?? '')).toMatchObject({ status: 'running', crashes: 0 });
+      bench.expect(await bench.jobs.get(kept?.id ?? '')).toMatchObject({ status: 'running', crashes: 0 });
     });
   });
 
@@ -164,13 +149,13 @@ export function describeRescue(bench: ContractBench): void {
 
   it('rescueLost uses the grace period that a node has registered, if that period is longer', async () => {
     const node = await bench.node();
-    const ref = await bench.store.registerNode({ ...registrationOf(uuidv7()), graceMs: 10 * PAST_GRACE_MS });
+    const ref = await bench.nodes.registerNode({ ...registrationOf(uuidv7()), graceMs: 10 * PAST_GRACE_MS });
     await bench.later(PAST_GRACE_MS, async () => {
       const report = await rescue((await bench.node()).ref);
       bench.expect(isDeadIn(report, node)).toBe(true);
       bench.expect(report.dead.some(({ id }) => id === ref.id)).toBe(false);
     });
-    await bench.store.removeNode(ref);
+    await bench.nodes.removeNode(ref);
   });
 
   it('rescueLost dead-letters a job that exceeds maxCrashRedeliveries, and inserts the job of its failure handler', async () => {
@@ -185,7 +170,7 @@ export function describeRescue(bench: ContractBench): void {
     const other = await node.inserted();
     const { claimed: jobs } = await node.exchange({ want: 2, handlers });
     bench.expect(jobs.length).toBe(2);
-    await bench.store.registerNode({
+    await bench.nodes.registerNode({
       ...registrationOf(uuidv7()),
       failureHandlers: [{ jobName: name, lane: handlerLane }],
     });
@@ -205,23 +190,23 @@ export function describeRescue(bench: ContractBench): void {
         ...counts,
       });
       for (const { id } of [doomed, other]) {
-        const job = await bench.store.get(id);
+        const job = await bench.jobs.get(id);
         bench.expect(job).toMatchObject({ status: 'failed', ...counts });
         bench.expect(job?.error?.includes('the budget is 0 redeliveries')).toBe(true);
       }
       // A job's failure handler runs as a new job in the handler's own lane, even if the rescuing node does not serve
       // that lane. No new job is created for `other`, which has no failure handler.
-      const found = await bench.store.find({ parentId: doomed.id }, { limit: 10 });
+      const found = await bench.jobs.find({ parentId: doomed.id }, { limit: 10 });
       bench
         .expect(found.jobs)
         .toMatchObject([
           { name: `${name}#failed`, lane: handlerLane, status: 'pending', metadata: { tenant: 1 } },
         ]);
-      bench.expect(await bench.store.count({ parentId: other.id })).toBe(0);
+      bench.expect(await bench.jobs.count({ parentId: other.id })).toBe(0);
     });
   });
 
-  bench.itWithSql(
+  bench.itWith('transactions', 'handlerTransactions')(
     'rescueLost skips a job that a transaction has locked, and rescues it in a later call',
     async () => {
       const node = await bench.node();
@@ -241,7 +226,7 @@ export function describeRescue(bench: ContractBench): void {
           }
         }),
       );
-      bench.expect(await bench.store.get(held.id)).toMatchObject({ status: 'running', crashes: 0 });
+      bench.expect(await bench.jobs.get(held.id)).toMatchObject({ status: 'running', crashes: 0 });
       await bench.later(PAST_GRACE_MS + MINUTE_MS, async () => {
         const { ref } = await bench.node();
         bench.expect((await beat(ref)).lost).toBe(true);
@@ -252,7 +237,7 @@ export function describeRescue(bench: ContractBench): void {
     },
   );
 
-  bench.itWithSql(
+  bench.itWith('transactions', 'handlerTransactions')(
     'rescueLost finishes a rescue that another node left incomplete, and counts each crash once',
     async () => {
       const node = await bench.node();
@@ -263,7 +248,7 @@ export function describeRescue(bench: ContractBench): void {
         await whileLocked(held, () =>
           bench.later(PAST_GRACE_MS, async () => {
             const draining = rescue((await bench.node()).ref, 3, peer).catch(() => undefined);
-            while ((await bench.store.get(other.id))?.status === 'running') await sleepBriefly();
+            while ((await bench.jobs.get(other.id))?.status === 'running') await sleepBriefly();
             // Close the rescuer's connection before it can rescue the locked job. This simulates a crash during a
             // rescue.
             await peer.close();
@@ -288,7 +273,7 @@ export function describeRescue(bench: ContractBench): void {
       const { ref } = await bench.node();
       const request = { node: ref, graceMs: GRACE_MS, maxCrashRedeliveries: 3 };
       const reason = new Error('The contract suite aborts this rescue.');
-      const rejection = await bench.store
+      const rejection = await bench.nodes
         .rescueLost(request, AbortSignal.abort(reason))
         .catch((error: unknown) => error);
       bench.expect(rejection).toBe(reason);
@@ -301,21 +286,21 @@ export function describeRescue(bench: ContractBench): void {
   it('returnNode gives a node that was declared dead its id back with a higher epoch, and can be repeated', async () => {
     const registration = registrationOf(`node-${uuidv7()}`, 'p1');
     const lane = `lane-${uuidv7()}`;
-    const ref = await bench.store.registerNode(registration);
-    const node = new ContractNode(bench.store, ref, await bench.store.openBucket(ref, lane));
+    const ref = await bench.nodes.registerNode(registration);
+    const node = new ContractNode(bench.store, ref, await bench.nodes.openBucket(ref, lane));
     const [job] = await claimed(node, 1);
     await bench.later(PAST_GRACE_MS, async () => {
       await rescue((await bench.node()).ref);
-      const again = await bench.store.returnNode(registration);
+      const again = await bench.nodes.returnNode(registration);
       bench.expect(again?.id).toBe(ref.id);
       bench.expect(Number(again?.epoch) > Number(ref.epoch)).toBe(true);
       // A repeated call must return the same result, because the first reply may have been lost.
-      bench.expect(await bench.store.returnNode(registration)).toEqual(again);
+      bench.expect(await bench.nodes.returnNode(registration)).toEqual(again);
       bench.expect((await beat(ref)).alive).toBe(false);
       if (!again)
         throw new Error('Expected returnNode to succeed, because no other process has the node id.');
       bench.expect((await beat(again)).alive).toBe(true);
-      const next = new ContractNode(bench.store, again, await bench.store.openBucket(again, lane));
+      const next = new ContractNode(bench.store, again, await bench.nodes.openBucket(again, lane));
       bench.expect(await node.exchange({ want: 1 })).toMatchObject({ owned: false, claimed: [] });
       bench.expect(await next.claim()).toMatchObject([{ id: job?.id, crashes: 1 }]);
     });
@@ -323,17 +308,17 @@ export function describeRescue(bench: ContractBench): void {
 
   it('returnNode does not take a node id from another process that has registered it since', async () => {
     const id = `node-${uuidv7()}`;
-    const first = await bench.store.registerNode(registrationOf(id, 'p1'));
-    await bench.store.removeNode(first);
-    const second = await bench.store.registerNode(registrationOf(id, 'p2'));
-    bench.expect(await bench.store.returnNode(registrationOf(id, 'p1'))).toBe(undefined);
+    const first = await bench.nodes.registerNode(registrationOf(id, 'p1'));
+    await bench.nodes.removeNode(first);
+    const second = await bench.nodes.registerNode(registrationOf(id, 'p2'));
+    bench.expect(await bench.nodes.returnNode(registrationOf(id, 'p1'))).toBe(undefined);
     // A matching host and pid do not prove that the caller is the same process.
-    bench.expect(await bench.store.returnNode(registrationOf(id))).toBe(undefined);
-    const [view, ...others] = (await bench.store.nodes()).filter((found) => found.id === id);
+    bench.expect(await bench.nodes.returnNode(registrationOf(id))).toBe(undefined);
+    const [view, ...others] = (await bench.nodes.nodes()).filter((found) => found.id === id);
     bench.expect(others).toEqual([]);
     bench.expect(view?.epoch).toBe(second.epoch);
     bench.expect((await beat(second)).alive).toBe(true);
-    await bench.store.openBucket(second, `lane-${uuidv7()}`);
+    await bench.nodes.openBucket(second, `lane-${uuidv7()}`);
   });
 }
 
