@@ -234,7 +234,7 @@ export default {
     ...layerRules,
     ...workerRules,
     {
-      // Entries of their own, with optional peers: they know of the library what users know.
+      // Entries of their own, with optional peers: they know of the library what users know, and its errors.
       files: ['lib/class-validator/**/*.ts', 'lib/health/**/*.ts'],
       rules: {
         'no-restricted-imports': [
@@ -242,8 +242,9 @@ export default {
           {
             patterns: [
               {
-                group: ['../**', '!../index.js'],
-                message: 'This folder uses the public entry only (docs/architecture.md).',
+                group: ['../**', '!../index.js', '!../errors', '!../errors/catalogue.js'],
+                message:
+                  'This folder uses only the public entry and the table of errors (docs/architecture.md).',
               },
             ],
           },

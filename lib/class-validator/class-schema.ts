@@ -6,7 +6,7 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { ClassTransformOptions } from 'class-transformer';
 import type { ValidationError, ValidatorOptions } from 'class-validator';
-import { InvalidClassSchemaError } from '../index.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { loadPeers, type Peers } from './peers.js';
 
 /**
@@ -29,8 +29,8 @@ export type ClassSchema<Input, Dto> = StandardSchemaV1<Input, Dto>;
  * class, for example because of a default value, a getter, or a `@Transform` that converts a string to a number.
  * @param dto - A class with at least one validation decorator. The constructor must work without arguments.
  * @param options - Options for class-validator.
- * @throws ClassSchemaPackageMissingError if `class-validator` or `class-transformer` is not installed.
- * @throws InvalidClassSchemaError if `dto` is not a class with validation decorators, or if an option is invalid.
+ * @throws `CLASS_SCHEMA_PACKAGE_MISSING` if `class-validator` or `class-transformer` is not installed.
+ * @throws `INVALID_CLASS_SCHEMA` if `dto` is not a class with validation decorators, or if an option is invalid.
  *
  * @example
  * class CreateUser {
@@ -70,10 +70,11 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
 /** Throws if the class has no validation decorator. With such a class, class-validator would reject every payload. */
 function requireDecorated(dto: unknown, { validator }: Peers): void {
   const isClass = typeof dto === 'function' && typeof dto.prototype === 'object' && dto.prototype !== null;
-  if (!isClass) throw new InvalidClassSchemaError('class', dto, 'a class constructor');
+  if (!isClass) throw ratchetError('INVALID_CLASS_SCHEMA', 'class', dto, 'a class constructor');
   const validations = validator.getMetadataStorage().getTargetValidationMetadatas(dto, '', true, false);
   if (validations.length > 0) return;
-  throw new InvalidClassSchemaError(
+  throw ratchetError(
+    'INVALID_CLASS_SCHEMA',
     'class',
     dto,
     'a class with a class-validator decorator on at least one property. ' +
@@ -129,19 +130,22 @@ const OPTION_TYPES: Readonly<Record<keyof ClassSchemaOptions, 'boolean' | 'array
  * Validates the options. Unknown keys are rejected, because a misspelled `whitelist` would silently let every property
  * through.
  *
- * @throws InvalidClassSchemaError if an option is unknown or invalid.
+ * @throws `INVALID_CLASS_SCHEMA` if an option is unknown or invalid.
  */
 function readClassSchemaOptions(given: unknown): ClassSchemaOptions {
   const known = `The options are ${Object.keys(OPTION_TYPES).join(', ')}.`;
-  if (!isObject(given)) throw new InvalidClassSchemaError('options', given, `an object. ${known}`);
+  if (!isObject(given)) throw ratchetError('INVALID_CLASS_SCHEMA', 'options', given, `an object. ${known}`);
   const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   for (const [key, value] of Object.entries(options)) {
     const kind = Object.hasOwn(OPTION_TYPES, key) ? OPTION_TYPES[key as keyof ClassSchemaOptions] : undefined;
-    if (kind === undefined) throw new InvalidClassSchemaError(key, value, `is not a known option. ${known}`);
-    if (!hasType(kind, value)) throw new InvalidClassSchemaError(key, value, TYPE_DESCRIPTIONS[kind]);
+    if (kind === undefined)
+      throw ratchetError('INVALID_CLASS_SCHEMA', key, value, `is not a known option. ${known}`);
+    if (!hasType(kind, value))
+      throw ratchetError('INVALID_CLASS_SCHEMA', key, value, TYPE_DESCRIPTIONS[kind]);
   }
   if (options['forbidNonWhitelisted'] === true && options['whitelist'] !== true) {
-    throw new InvalidClassSchemaError(
+    throw ratchetError(
+      'INVALID_CLASS_SCHEMA',
       'forbidNonWhitelisted',
       true,
       'needs whitelist: true. Set both options.',

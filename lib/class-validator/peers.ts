@@ -5,7 +5,7 @@
 import { Module } from 'node:module';
 import type * as ClassTransformer from 'class-transformer';
 import type * as ClassValidator from 'class-validator';
-import { ClassSchemaPackageMissingError } from '../index.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { requirePeer } from './require-peer.cjs';
 
 export interface Peers {
@@ -21,7 +21,7 @@ type Require = typeof requirePeer;
  *
  * @param loaders - The `require` functions to try in order. By default, the search starts at this package, and then at
  * the working directory, which helps when this package is linked.
- * @throws ClassSchemaPackageMissingError
+ * @throws `CLASS_SCHEMA_PACKAGE_MISSING`
  */
 export function loadPeers(
   loaders: readonly Require[] = [
@@ -47,5 +47,5 @@ function load(loaders: readonly Require[], name: Parameters<Require>[0]): unknow
   }
   const { code } = problem as { readonly code?: unknown };
   const reason = code === 'MODULE_NOT_FOUND' ? 'is not installed' : 'could not be loaded';
-  throw new ClassSchemaPackageMissingError(name, reason, problem);
+  throw ratchetError('CLASS_SCHEMA_PACKAGE_MISSING', name, reason, problem);
 }

@@ -6,7 +6,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { isRatchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
 import { wrongValue } from '../errors/wording.js';
 import { DEFAULT_INSTANCE, readInstanceName } from '../jobs/instance-route.js';
@@ -117,7 +117,7 @@ export async function loadInstances(
       root.section('instances', (instances) => instances.keys().map((name) => readInstance(instances, name))),
     );
   } catch (error) {
-    if (!(error instanceof InvalidOptionError)) throw error;
+    if (!isRatchetError(error, 'INVALID_OPTION')) throw error;
     throw new Failure(
       'usage',
       ...error.problems.map(({ option, problem }) => `--config: ${option} ${problem}`),

@@ -2,7 +2,7 @@
  * Defines the exit codes, and turns any thrown value into an exit code and a message. run.ts and bin.ts print the
  * result. Scripts depend on the exit codes and on their names (`error.kind` in JSON), so neither may change.
  */
-import { InvalidActionError, InvalidJobFilterError } from '../errors/control-errors.js';
+import { isRatchetError } from '../errors/catalogue.js';
 import { errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { wrongValue } from '../errors/wording.js';
@@ -58,7 +58,7 @@ export function incompleteFields(missing: readonly string[] = []): object {
 
 export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
-  if (error instanceof InvalidJobFilterError || error instanceof InvalidActionError) {
+  if (isRatchetError(error, 'INVALID_JOB_FILTER') || isRatchetError(error, 'INVALID_ACTION')) {
     const name = kebab(error.path.replace(/^options\.|\[\d+\]/g, ''));
     return new Failure('usage', `${name} ${wrongValue(error.value, error.allowed)}`);
   }

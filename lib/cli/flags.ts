@@ -3,8 +3,8 @@
  * A flag that lacks its value must be rejected, never ignored. Otherwise an empty shell variable could remove a filter,
  * and an action would change more jobs than intended.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { accept, type InputRule, readInput } from '../support/input/reader.js';
-import { InvalidActionError } from '../errors/control-errors.js';
 import type { JobFilter } from '../jobs/job-filter.js';
 import { type FilterKey, readFilterText } from '../admin/operator/filter-text.js';
 import { kebab, notFoundMessage } from './text.js';
@@ -232,7 +232,7 @@ export class Arguments {
     const text = this.text(name);
     if (text === undefined) return undefined;
     const value = /^\d+$/.test(text) ? Number(text) : text;
-    return readInput(value, formatFlag(name), (...fault) => new InvalidActionError(...fault), rule);
+    return readInput(value, formatFlag(name), (...fault) => ratchetError('INVALID_ACTION', ...fault), rule);
   }
 
   get limit(): number | undefined {

@@ -3,11 +3,10 @@
  * `JobScheduler.enqueueBatch` and `ctx.all` call this file.
  * The payloads are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
  */
+import { isRatchetError, ratchetError } from '../errors/catalogue.js';
 import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { UNREADABLE } from '../encryption/values.js';
-import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
-import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
-import { ResultAbandonedError, ResultOfUncommittedError } from '../errors/result-errors.js';
+import { BatchFailedError } from '../errors/step-errors.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { splitBySize } from '../support/collections/split-by-size.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
@@ -150,7 +149,7 @@ export class Batches implements ChildBatches {
       ).catch((error: unknown) => {
         // Throw the underlying database error, so that the parent job treats it like any other database outage. The
         // parent's next execution reads how many jobs were saved, and continues from there.
-        throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
+        throw isRatchetError(error, 'ENQUEUE_IN_DOUBT') || isRatchetError(error, 'ENQUEUE_CONFLICT')
           ? error.cause
           : error;
       });
@@ -165,7 +164,7 @@ export class Batches implements ChildBatches {
 
   async endOf(id: string): ReturnType<ChildBatches['endOf']> {
     const batch = await this.parts.store.batch(id);
-    if (!batch) throw new BatchNotFoundError(id);
+    if (!batch) throw ratchetError('BATCH_NOT_FOUND', id);
     return batch.counts && { isGood: batch.status === 'succeeded', counts: batch.counts };
   }
 
@@ -177,11 +176,11 @@ export class Batches implements ChildBatches {
     const handle: BatchHandle = {
       ...this.#items(id),
       progress: async () =>
-        (await this.parts.store.batchProgress(id)) ?? Promise.reject(new BatchNotFoundError(id)),
+        (await this.parts.store.batchProgress(id)) ?? Promise.reject(ratchetError('BATCH_NOT_FOUND', id)),
       result: (options) => this.#awaitEnd(id, options),
       cancel: async () => {
         this.parts.intake.warnCannotJoin('batch.cancel');
-        if (!(await this.stop(id))) throw new BatchNotFoundError(id);
+        if (!(await this.stop(id))) throw ratchetError('BATCH_NOT_FOUND', id);
       },
     };
     return rejectTransactions(handle, ['cancel'], () => filterRefusal('batch.cancel'));
@@ -218,7 +217,7 @@ export class Batches implements ChildBatches {
     for await (const payload of payloads) {
       if (index === MAX_BATCH_JOBS) {
         const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
-        throw new InvalidStepError(call, 'payloads', index + 1, allowed);
+        throw ratchetError('INVALID_STEP', call, 'payloads', index + 1, allowed);
       }
       if (enqueued.has(index) && enqueued.get(index) !== hashOfPayload(definition, payload))
         request.onDiffering?.(index);
@@ -235,7 +234,7 @@ export class Batches implements ChildBatches {
         `is ${index}, but an earlier execution already enqueued ${sent}. ` +
         'The payloads must be the same in every execution. ' +
         'Create the iterable inside the handler, from rows that the jobs of the batch do not change.';
-      throw new InvalidStepError(call, 'number of payloads', index, allowed);
+      throw ratchetError('INVALID_STEP', call, 'number of payloads', index, allowed);
     }
     if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
     await this.#close(id, 'sent', transaction);
@@ -265,7 +264,7 @@ export class Batches implements ChildBatches {
       const allowed =
         'is an iterator that was already read. Each batch and each execution needs a new iterator, ' +
         'so call the generator function inside the handler.';
-      throw new InvalidStepError(call, 'payloads', 'an iterator that was read before', allowed);
+      throw ratchetError('INVALID_STEP', call, 'payloads', 'an iterator that was read before', allowed);
     }
     this.usedIterators.add(payloads);
   }
@@ -321,18 +320,18 @@ export class Batches implements ChildBatches {
       input.orEmpty().fields(rules),
     );
     const own = OwnTransaction.current();
-    if (own?.holds(id)) throw new ResultOfUncommittedError(id, own.jobName);
+    if (own?.holds(id)) throw ratchetError('RESULT_OF_UNCOMMITTED', id, own.jobName);
     const { results } = this.parts;
     const untilMs = realTime.monotonicMs() + timeout;
     for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
       signal?.throwIfAborted();
       const end = await this.endOf(id).catch((error: unknown) => {
         // The store may have been closed since the last poll.
-        if (!results.hasEndedWaits || error instanceof BatchNotFoundError) throw error;
+        if (!results.hasEndedWaits || isRatchetError(error, 'BATCH_NOT_FOUND')) throw error;
       });
       if (end?.isGood) return this.result(id, end.counts);
       if (end) throw new BatchFailedError(id, end.counts);
-      if (results.hasEndedWaits) throw new ResultAbandonedError(id, 'batch');
+      if (results.hasEndedWaits) throw ratchetError('RESULT_ABANDONED', id, 'batch');
       const leftMs = untilMs - realTime.monotonicMs();
       if (leftMs <= 0)
         throw new DOMException(
@@ -365,7 +364,7 @@ export class Batches implements ChildBatches {
       input.orEmpty().fields(rules),
     );
     const batch = await store.batch(id);
-    if (!batch) throw new BatchNotFoundError(id);
+    if (!batch) throw ratchetError('BATCH_NOT_FOUND', id);
     let ids = Array.from({ length: Math.max(0, Math.min(limit, batch.sent - from)) }, (_, at) =>
       childId(id, from + at),
     );
@@ -424,7 +423,7 @@ function readBatchRequest(
   if ((definition as Partial<JobDefinition> | undefined)?.debounce) {
     const allowed =
       'cannot be debounced, because a batch needs one job for each payload. Use enqueueMany, or ctx.enqueue.';
-    throw new InvalidStepError(call, 'definition', definition.name, allowed);
+    throw ratchetError('INVALID_STEP', call, 'definition', definition.name, allowed);
   }
   const all = (given ?? {}) as Record<string, unknown>;
   return {

@@ -3,7 +3,7 @@
  * aborted or fails must still report the jobs that it has changed.
  */
 import { setImmediate } from 'node:timers';
-import { BulkInterruptedError } from '../errors/control-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import type { BulkOutcome } from '../jobs/job-filter.js';
 import type { ControlCursor, ControlStep } from '../store/jobs/job-control.js';
 import { isAborted } from '../support/input/values.js';
@@ -56,6 +56,8 @@ export async function addUp(
   } catch (cause) {
     if (isAborted(signal) && cause === signal?.reason) return { ...total, aborted: true };
     // A failure in the first chunk has no counts to report, so the caller gets the original error.
-    throw hasStarted ? new BulkInterruptedError(action, total.matched, total.changed, { cause }) : cause;
+    throw hasStarted
+      ? ratchetError('BULK_INTERRUPTED', action, total.matched, total.changed, { cause })
+      : cause;
   }
 }

@@ -4,7 +4,7 @@
  * children. A child in the same queue would wait for its parent, which is a deadlock. Only the first limit of a job is
  * checked, because a waiting job holds no position at its other limits.
  */
-import { InvalidStepError } from '../errors/step-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { batchIdOf } from '../jobs/batches.js';
 import type { BatchParent } from '../jobs/handler-registry.js';
 import type { NewJob } from '../store/jobs/new-job.js';
@@ -16,7 +16,7 @@ import { shownKey } from '../jobs/permits.js';
  * wait for each other. Ancestors above the parent are looked up in the store only if the parent is itself part of a
  * batch.
  *
- * @throws InvalidStepError
+ * @throws `INVALID_STEP`
  */
 export async function refuseHeldQueues(
   graph: Pick<WaitGraph, 'queuesOfAncestors'>,
@@ -32,7 +32,7 @@ export async function refuseHeldQueues(
       `different from the key of ${relative} at the limit "${held.limit}". ` +
       'The two jobs would wait for each other in the same ordered queue. ' +
       'Change the key, or set ordered: false on the limit.';
-    throw new InvalidStepError(call, 'limit key of a child', shownKey(held.key).key ?? '', allowed);
+    throw ratchetError('INVALID_STEP', call, 'limit key of a child', shownKey(held.key).key ?? '', allowed);
   };
   const [own] = parent.turns ?? [];
   if (own) refuse(own, 'its parent');

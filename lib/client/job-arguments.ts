@@ -3,10 +3,8 @@
  * `JobScheduler`, `JobControl`, the admin services and the command line call this file.
  * A mistake in a filter must never make an action affect more jobs than the caller meant.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { defined } from '../support/collections/defined.js';
-import { InvalidJobFilterError } from '../errors/control-errors.js';
-import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
-import { InvalidJobIdError } from '../errors/result-errors.js';
 import { hasTransaction } from '../support/input/no-transaction.js';
 import {
   accept,
@@ -52,7 +50,7 @@ const ALL_SET = { refuseUndefined: 'all keys' } as const;
  * Converts the filter of a search into a query for the store.
  *
  * @param route - Rejects the job definitions of other instances, which would silently match nothing.
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readFilter(call: string, filter: unknown, route?: InstanceRoute): JobQuery {
   return readInput(filter, 'filter', filterRefusal(call), (input) =>
@@ -64,7 +62,7 @@ export function readFilter(call: string, filter: unknown, route?: InstanceRoute)
  * Converts the filter of an action, such as `cancel`, into a query for the store. The filter needs at least one
  * condition, no condition may be `undefined`, and no condition may select jobs that the action does not apply to.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readActionFilter(
   call: string,
@@ -110,7 +108,7 @@ function narrowToUnstarted(query: JobQuery): JobQuery {
  * Checks that the store supports every condition of the query, and returns the query. A store that ignored a condition
  * would act on more jobs than the caller meant.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function requireSupported(
   store: Pick<JobRecords, 'features'>,
@@ -119,7 +117,13 @@ export function requireSupported(
 ): JobQuery {
   const { errorGroups, limit, batchId } = query;
   const refuse = (path: string, value: unknown, lack: string): never => {
-    throw new InvalidJobFilterError(call, path, value, `cannot be used, because this job store ${lack}.`);
+    throw ratchetError(
+      'INVALID_JOB_FILTER',
+      call,
+      path,
+      value,
+      `cannot be used, because this job store ${lack}.`,
+    );
   };
   if (errorGroups && !store.features?.errorGroups) refuse('errorGroup', errorGroups, 'does not group errors');
   if (limit !== undefined && !store.features?.limits) refuse('limit', limit, 'does not support limits');
@@ -218,7 +222,7 @@ function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined 
 /**
  * Reads the paging options `limit` and `cursor`.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readPage(call: string, options: unknown): PageRequest {
   return readArgument(call, 'options', options, (input) => {
@@ -233,7 +237,7 @@ export function readPage(call: string, options: unknown): PageRequest {
 /**
  * Reads the option `last`, which is the number of newest entries to return.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readLast(call: string, options: unknown): number | undefined {
   const rules = { last: accept.integer(1, MAX_LIMIT) };
@@ -243,7 +247,7 @@ export function readLast(call: string, options: unknown): number | undefined {
 /**
  * Reads the options of an action that takes a filter.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readBulkOptions(call: string, options: unknown): { preview?: boolean; signal?: AbortSignal } {
   return readArgument(call, 'options', options, (input) => {
@@ -260,17 +264,18 @@ export function readBulkOptions(call: string, options: unknown): { preview?: boo
  * True if the target of an action is a single job id, and false for a filter. Every value that is not an object
  * counts as an id here. `readJobId` validates the id later.
  *
- * @throws InvalidJobIdError if the target is a job handle.
- * @throws InvalidJobFilterError if an id comes with options. Only filters take options, and ignoring `preview: true`
+ * @throws `INVALID_JOB_ID` if the target is a job handle.
+ * @throws `INVALID_JOB_FILTER` if an id comes with options. Only filters take options, and ignoring `preview: true`
  * would run the action for real.
  */
 export function isSingleJob(call: string, target: unknown, options: unknown): target is string {
   if (typeof target === 'object') {
-    if (isHandle(target)) throw new InvalidJobIdError(call, target);
+    if (isHandle(target)) throw ratchetError('INVALID_JOB_ID', call, target);
     return false;
   }
   if (options === undefined) return true;
-  throw new InvalidJobFilterError(
+  throw ratchetError(
+    'INVALID_JOB_FILTER',
     call,
     'options',
     options,
@@ -283,7 +288,7 @@ export function isSingleJob(call: string, target: unknown, options: unknown): ta
 /**
  * Separates `transaction` from the other options of `cancel`. `rest` is undefined if `transaction` is the only option.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function splitCancelOptions(
   options: unknown,
@@ -302,12 +307,12 @@ export function splitCancelOptions(
 /**
  * Checks that a cancel in a transaction names its jobs. Any other filter could lock a whole backlog until the commit.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function requireNamedJobs({ ids, businessKeys }: JobQuery, preview: boolean | undefined): void {
   if ((ids ?? businessKeys) && !preview) return;
   const allowed = `cannot be combined with ${preview ? 'preview' : 'this filter'}. ${NO_TRANSACTION}`;
-  throw new InvalidJobFilterError('cancel', 'options.transaction', undefined, allowed);
+  throw ratchetError('INVALID_JOB_FILTER', 'cancel', 'options.transaction', undefined, allowed);
 }
 
 const NO_TRANSACTION =
@@ -317,7 +322,7 @@ const NO_TRANSACTION =
 /**
  * Reads the new due time for `reschedule`. If `runAt` is set, `delayMs` is 0 and has no effect.
  *
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readWhen(call: string, when: unknown): { delayMs: number; runAt?: Date } {
   return readArgument(call, 'when', when, (input) => {
@@ -331,7 +336,7 @@ export function readWhen(call: string, when: unknown): { delayMs: number; runAt?
   });
 }
 
-/** @throws InvalidJobFilterError */
+/** @throws `INVALID_JOB_FILTER` */
 export function readMove(destination: unknown): Move {
   return readArgument('move', 'to', destination, (input) => {
     const { lane, priority } = input.fields({ lane: JOB_RULES.lane, priority: JOB_RULES.priority });
@@ -346,17 +351,17 @@ export function readArgument<T>(call: string, path: string, value: unknown, rule
 }
 
 export function filterRefusal(call: string): InputRefusal {
-  return (...fault) => new InvalidJobFilterError(call, ...fault);
+  return (...fault) => ratchetError('INVALID_JOB_FILTER', call, ...fault);
 }
 
 /**
  * Returns a validated job id in lower case, which is the form in which the database returns ids. A value that
  * is not a UUID is a mistake of the caller, and throws instead of counting as a missing job.
  *
- * @throws InvalidJobIdError
+ * @throws `INVALID_JOB_ID`
  */
 export function readJobId(call: string, id: unknown): string {
-  if (!isUuid(id)) throw new InvalidJobIdError(call, id);
+  if (!isUuid(id)) throw ratchetError('INVALID_JOB_ID', call, id);
   return id.toLowerCase();
 }
 
@@ -368,7 +373,7 @@ function isHandle(target: object | null): boolean {
 /**
  * Reads the arguments of `scheduler.handle`: either an id, or a definition and an id.
  *
- * @throws InvalidJobIdError, InvalidEnqueueOptionError
+ * @throws `INVALID_JOB_ID`, `INVALID_ENQUEUE_OPTION`
  */
 export function readHandleTarget(
   args: readonly unknown[],
@@ -381,7 +386,8 @@ export function readHandleTarget(
     route?.requireOwnJob(first as JobDefinition);
     return { id: readJobId('handle', second), about: { name, lane } };
   }
-  throw new InvalidEnqueueOptionError(
+  throw ratchetError(
+    'INVALID_ENQUEUE_OPTION',
     'handle',
     'definition',
     first,

@@ -5,9 +5,7 @@
  * Work stays synchronous unless the payload's schema is asynchronous, so that a job can join a transaction in the tick
  * of its call.
  */
-import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { TenantRequiredError } from '../errors/tenant-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, reserveFor } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
@@ -54,23 +52,26 @@ export class JobCompleter {
   ): MaybePromise<NewJob> {
     const { name, limitKey, orderKey } = draft;
     if (definition.perTenant && origin?.tenant === undefined)
-      throw new TenantRequiredError(`The job ${showValue(name)}`);
+      throw ratchetError('TENANT_REQUIRED', `The job ${showValue(name)}`);
     for (const limit of definition.limits ?? []) {
       if (!limit.perTenant) continue;
       if (origin?.tenant === undefined)
-        throw new TenantRequiredError(`The limit ${showValue(limit.name)} of the job ${showValue(name)}`);
+        throw ratchetError(
+          'TENANT_REQUIRED',
+          `The limit ${showValue(limit.name)} of the job ${showValue(name)}`,
+        );
       if (limitKey === undefined || limit.breaker?.scope !== 'all' || !mayHaveOwnKey(definition, limit))
         continue;
       const why =
         "cannot be combined with perTenant and breaker.scope: 'all'. Give the breaker a limit of its own.";
-      throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, why);
+      throw ratchetError('INVALID_ENQUEUE_OPTION', name, 'limitKey', limitKey, why);
     }
     if (this.options.refusesLimits && (definition.limits ?? limitKey ?? orderKey) !== undefined)
-      throw new LimitsUnsupportedError(name);
+      throw ratchetError('LIMITS_UNSUPPORTED', name);
     if (isKnown && limitKey !== undefined && !takesLimitKey(definition)) {
       const allowed =
         'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';
-      throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
+      throw ratchetError('INVALID_ENQUEUE_OPTION', name, 'limitKey', limitKey, allowed);
     }
     // The payload is decoded first, so that the functions of the definition see the same value as the handler.
     const needsPayload =

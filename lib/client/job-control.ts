@@ -3,18 +3,12 @@
  * file, and `Waker` calls it to cancel the jobs of a stopped batch.
  * Events and wakeups are sent only after the change is committed.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
 import { withTenant } from '../jobs/job-extras.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import {
-  InvalidJobFilterError,
-  JobNotFailedError,
-  JobNotFoundError,
-  JobRowHeldError,
-  PriorityDisabledError,
-} from '../errors/control-errors.js';
+import { JobRowHeldError } from '../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
-import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { at } from '../support/input/shapes.js';
 import { isAborted } from '../support/input/values.js';
 import { newId } from '../support/randomness.js';
@@ -122,7 +116,7 @@ export class JobControl {
     options: unknown,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     if (action.kind === 'move' && !this.store.features?.move)
-      throw new StoreCapabilityError('custom', 'scheduler.move', 'the feature move');
+      throw ratchetError('STORE_UNSUPPORTED', 'custom', 'scheduler.move', 'the feature move');
     return isSingleJob(call, target, options)
       ? await this.#changeOne(call, action, readJobId(call, target))
       : await this.bulk(call, action, target, options);
@@ -188,7 +182,7 @@ export class JobControl {
         if (await within(realTime, SECOND_CONNECTION_MS, counting)) waiting = await counting;
       }
       if (store.cancelWithin) return await store.cancelWithin(query, inside);
-      throw new StoreCapabilityError('custom', 'cancel in a transaction', 'a cancelWithin method');
+      throw ratchetError('STORE_UNSUPPORTED', 'custom', 'cancel in a transaction', 'a cancelWithin method');
     };
     const { matched, changed } = await changeWithin(intake, transaction, cancel, (step) =>
       this.#notify({ kind: 'cancel' }, step.changed),
@@ -224,11 +218,11 @@ export class JobControl {
         this.messages.newWork(redriven.lane, redriven.priority, { behind: true });
         return;
       case 'not_failed':
-        throw new JobNotFailedError(id, redriven.status);
+        throw ratchetError('JOB_NOT_FAILED', id, redriven.status);
       case 'held':
         throw await this.#keyHeldError(id, bareKey(redriven.businessKey), redriven.holder);
       case 'not_found':
-        throw new JobNotFoundError(id);
+        throw ratchetError('JOB_NOT_FOUND', id);
     }
   }
 
@@ -273,7 +267,7 @@ export class JobControl {
           ...(move.priority === undefined && { priorities: only(query.priorities, priority) }),
         };
         if ((await this.store.countControllable('move', arriving)) > 0)
-          throw new PriorityDisabledError('move', lane, priorityOf(priority), nodes);
+          throw ratchetError('PRIORITY_DISABLED', 'move', lane, priorityOf(priority), nodes);
       }
     }
     if (move.lane && !preview) warnIfUnserved(this.events.logger.named('RatchetBuckets'), move.lane, lanes);
@@ -361,11 +355,11 @@ export class JobControl {
   /**
    * Returns the function that discards one chunk of jobs.
    *
-   * @throws StoreCapabilityError if the store cannot discard jobs.
+   * @throws `STORE_UNSUPPORTED` if the store cannot discard jobs.
    */
   #discarder(query: JobQuery, results: Results, signal?: AbortSignal): RunChunk {
     const discard = this.store.discard?.bind(this.store);
-    if (!discard) throw new StoreCapabilityError('custom', 'scheduler.discard', 'a discard method');
+    if (!discard) throw ratchetError('STORE_UNSUPPORTED', 'custom', 'scheduler.discard', 'a discard method');
     return async (cursor) => {
       if (!cursor) await results.deliverOutcomes(query.ids);
       const step = await discard(query, cursor, signal);
@@ -477,7 +471,7 @@ function refuseOwnJob(query: JobQuery, transaction: unknown): void {
   const allowed =
     `cannot be used to cancel job ${job.jobId}, because it is that job's own transaction. ` +
     'To cancel the running job, call ctx.cancel().';
-  throw new InvalidJobFilterError('cancel', 'options.transaction', undefined, allowed);
+  throw ratchetError('INVALID_JOB_FILTER', 'cancel', 'options.transaction', undefined, allowed);
 }
 
 function namesCallingJob({ ids, businessKeys, statuses, tenant }: JobQuery): boolean {

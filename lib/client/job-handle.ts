@@ -2,8 +2,8 @@
  * Submits the jobs of an enqueue, and converts the insert results into what the caller gets: a `JobHandle`, or an error.
  * `JobScheduler`, `ctx.enqueue` and `RecurringScheduler` call this file.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
-import { ClaimLostError } from '../errors/execution-errors.js';
 import type { Submitted } from './intake/intake.js';
 import type { Buffered } from './intake/save-buffer.js';
 import type { JobArrival } from '../store/transactions/transaction-end.js';
@@ -170,7 +170,7 @@ function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle
 /**
  * Converts the insert results of `enqueueMany` into handles.
  *
- * @throws BusinessKeyHeldError, ClaimLostError for the first job that was rejected.
+ * @throws BusinessKeyHeldError, `CLAIM_LOST` for the first job that was rejected.
  */
 export function handlesOf(
   results: Results,
@@ -208,7 +208,7 @@ function heldError(
 /**
  * Converts the insert result of a job into a handle.
  *
- * @throws BusinessKeyHeldError, ClaimLostError
+ * @throws BusinessKeyHeldError, `CLAIM_LOST`
  */
 export function handleOf(results: Results, job: NewJob, inserted: Submitted | undefined): JobHandle<never> {
   switch (inserted?.outcome) {
@@ -223,7 +223,7 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
     case 'held':
       throw heldError(job, inserted);
     case 'fenced':
-      throw new ClaimLostError(job.parent?.id ?? '', job.parent?.claimSeq ?? '');
+      throw ratchetError('CLAIM_LOST', job.parent?.id ?? '', job.parent?.claimSeq ?? '');
     case 'left_out':
       throw new TypeError('The job store skipped a job of an insert, although it rejected no job.');
     case undefined:

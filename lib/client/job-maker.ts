@@ -5,10 +5,9 @@
  */
 import { setImmediate } from 'node:timers';
 import { types } from 'node:util';
+import { isRatchetError, ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { defined } from '../support/collections/defined.js';
 import { pick } from '../support/collections/pick.js';
-import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
-import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../support/input/reader.js';
 import { hasMethods } from '../support/input/shapes.js';
 import { newId } from '../support/randomness.js';
@@ -33,7 +32,6 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import { type DraftJob, JobCompleter, type JobCompleterOptions } from './job-completer.js';
 import { type JobOrigin, JobOrigins } from './job-origin.js';
-import { InvalidTenantError } from '../errors/tenant-error.js';
 import { requireTenant, type TenantId } from '../jobs/tenants.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import { transactionRule } from './transaction-option.js';
@@ -124,7 +122,8 @@ export class JobMaker {
   /** @throws `INVALID_TENANT` if the id is invalid, or if the module has no tenants. */
   requireTenant(call: string, tenant: TenantId): void {
     if (this.context?.tenant === undefined)
-      throw new InvalidTenantError(
+      throw ratchetError(
+        'INVALID_TENANT',
         `${call}() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }. ` +
           "With nestjs-cls, write ...fromCls({ tenant: 'tenantId' }).",
       );
@@ -274,10 +273,10 @@ export class JobMaker {
       this.#placeholders.add(placeholder);
       return placeholder;
     } catch (error) {
-      if (!(error instanceof InvalidJobDefinitionError)) throw error;
+      if (!isRatchetError(error, 'INVALID_JOB_DEFINITION')) throw error;
       // The name and the version came from `enqueueNamed`, not from `defineJob`, so report an invalid enqueue option.
       const label = error.key === 'name' ? 'enqueueNamed' : name;
-      throw new InvalidEnqueueOptionError(label, error.key, error.value, error.allowed);
+      throw ratchetError('INVALID_ENQUEUE_OPTION', label, error.key, error.value, error.allowed);
     }
   }
 
@@ -289,7 +288,8 @@ export class JobMaker {
     const given = definition as Partial<JobDefinition> | undefined | null;
     if (typeof given === 'object' && typeof given?.name === 'string' && typeof given.version === 'number')
       return;
-    throw new InvalidEnqueueOptionError(
+    throw ratchetError(
+      'INVALID_ENQUEUE_OPTION',
       'enqueue',
       'definition',
       definition,
@@ -414,7 +414,7 @@ const ITEM_SHAPE = '{ payload, options }';
  * Returns a copy of the `items` array. Validation takes many event loop ticks, and the caller could change the array in
  * the meantime.
  *
- * @throws InvalidEnqueueOptionError
+ * @throws `INVALID_ENQUEUE_OPTION`
  */
 function itemsOf(jobName: string, items: unknown): readonly unknown[] {
   return readInput(items, 'items', enqueueRefusal(jobName), (input) =>
@@ -465,7 +465,7 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
  * Reads an option that is needed before the other options are validated. This function is synchronous, and throws
  * before any work has started.
  *
- * @throws InvalidEnqueueOptionError if reading the option throws, for example in a getter.
+ * @throws `INVALID_ENQUEUE_OPTION` if reading the option throws, for example in a getter.
  */
 export function optionOf(jobName: string, options: unknown, key: string): unknown {
   if (options === undefined || options === null) return undefined;
@@ -481,7 +481,7 @@ export function warnIfReplayed(method: string, options?: () => unknown): void {
  * True if the call has `durability: 'buffered'`, and so resolves before its jobs are saved.
  *
  * @param inTransaction - Returns true if the call would join a transaction even without a `transaction` option.
- * @throws InvalidEnqueueOptionError if `durability` is invalid, or is `'buffered'` inside a transaction.
+ * @throws `INVALID_ENQUEUE_OPTION` if `durability` is invalid, or is `'buffered'` inside a transaction.
  */
 export function isBuffered(
   definition: JobDefinition,
@@ -491,8 +491,8 @@ export function isBuffered(
   const name = nameOf(definition);
   const durability = optionOf(name, options, 'durability');
   if (durability === undefined || durability === 'saved') return false;
-  const refuse = (allowed: string): InvalidEnqueueOptionError =>
-    new InvalidEnqueueOptionError(name, 'durability', durability, allowed);
+  const refuse = (allowed: string): RatchetErrorOf<'INVALID_ENQUEUE_OPTION'> =>
+    ratchetError('INVALID_ENQUEUE_OPTION', name, 'durability', durability, allowed);
   if (durability !== 'buffered') throw refuse("'saved' or 'buffered'");
   const transaction = transactionOf(definition, options, inTransaction);
   if (transaction === undefined ? inTransaction() : transaction !== false) {
@@ -508,7 +508,7 @@ export function isBuffered(
  * Rejects `durability: 'buffered'` for a child job. A child can be saved only while its parent holds its claim, so the
  * insert cannot be postponed.
  *
- * @throws InvalidEnqueueOptionError
+ * @throws `INVALID_ENQUEUE_OPTION`
  */
 export function requireSaved(definition: JobDefinition, options: unknown): void {
   const name = nameOf(definition);
@@ -517,14 +517,14 @@ export function requireSaved(definition: JobDefinition, options: unknown): void 
   const allowed =
     "'saved' for a child job. A child can only be saved while its parent is still running. " +
     "To use 'buffered', call JobScheduler.enqueue() instead.";
-  throw new InvalidEnqueueOptionError(name, 'durability', durability, allowed);
+  throw ratchetError('INVALID_ENQUEUE_OPTION', name, 'durability', durability, allowed);
 }
 
 /**
  * Rejects buffered jobs that have a business key, an idempotency key or a `debounce` key. Only the database knows
  * whether a key is taken, and a buffered call does not wait for the database.
  *
- * @throws InvalidEnqueueOptionError for the first job that has a key.
+ * @throws `INVALID_ENQUEUE_OPTION` for the first job that has a key.
  */
 export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
   for (const [index, { name, businessKey, idempotencyKey, debounce }] of jobs.entries()) {
@@ -535,7 +535,8 @@ export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
         : 'businessKey';
     if (!key) continue;
     const where = jobs.length > 1 && !debounce ? `${key} of items[${index}]` : key;
-    throw new InvalidEnqueueOptionError(
+    throw ratchetError(
+      'INVALID_ENQUEUE_OPTION',
       name,
       'durability',
       'buffered',
@@ -549,7 +550,7 @@ export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
  * Returns the `transaction` option of an enqueue: a handle, `false` or `undefined`.
  *
  * @param inTransaction - Returns true if the call would join a transaction even without a `transaction` option.
- * @throws InvalidEnqueueOptionError for `null` inside such a transaction.
+ * @throws `INVALID_ENQUEUE_OPTION` for `null` inside such a transaction.
  */
 export function transactionOf(
   definition: JobDefinition,

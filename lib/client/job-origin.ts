@@ -3,8 +3,8 @@
  * `JobMaker` calls this file before the first `await` of an enqueue. A job's context never names another tenant than the job's.
  */
 import { types } from 'node:util';
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { jobStorage } from '../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { StepsAwareContext } from '../jobs/handler-registry.js';
@@ -54,7 +54,7 @@ export class JobOrigins {
    * Captures the caller's context. Returns undefined if the job takes over nothing.
    *
    * @param parent - For a child job, the extras of its parent.
-   * @throws InvalidEnqueueOptionError if `capture` throws, or returns a value that cannot be stored. `INVALID_TENANT`.
+   * @throws `INVALID_ENQUEUE_OPTION` if `capture` throws, or returns a value that cannot be stored. `INVALID_TENANT`.
    */
   of(jobName: string, parent?: JobExtras): JobOrigin | undefined {
     const context = parent?.isInChunk ? undefined : this.#capture(jobName);
@@ -98,11 +98,17 @@ export class JobOrigins {
       const problem =
         `cannot be stored, because the function threw: ${describeError(cause).message}. ` +
         'Outside a request, the function must return undefined.';
-      throw new InvalidEnqueueOptionError(jobName, option, capture, problem, { cause });
+      throw ratchetError('INVALID_ENQUEUE_OPTION', jobName, option, capture, problem, { cause });
     }
     if (types.isPromise(value)) {
       value.catch(() => undefined);
-      throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
+      throw ratchetError(
+        'INVALID_ENQUEUE_OPTION',
+        jobName,
+        option,
+        value,
+        'JSON. The function must not be async.',
+      );
     }
     const key = lastCapture.missingClsKey as string | undefined;
     if (key !== undefined && asTenant === undefined) logger?.warn('CLS_TENANT_MISSING', { key });
@@ -120,7 +126,7 @@ export class JobOrigins {
   #checkField(jobName: string, value: unknown, field: string): void {
     if (!isPlainObject(value)) {
       const allowed = `an object such as { ${field}: 7 }, because the module option context.tenant names that field`;
-      throw new InvalidEnqueueOptionError(jobName, 'context.capture()', value, allowed);
+      throw ratchetError('INVALID_ENQUEUE_OPTION', jobName, 'context.capture()', value, allowed);
     }
     if (this.#isFieldChecked || this.options.asTenant !== undefined) return;
     this.#isFieldChecked = true;

@@ -3,6 +3,7 @@
  * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
  * the actions.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import type { TransactionOption } from '../jobs/transaction-types.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
@@ -17,7 +18,6 @@ import type {
   EnqueueOptions,
   JobHandle,
 } from '../jobs/enqueue-options.js';
-import { StepsUnsupportedError } from '../errors/step-errors.js';
 import type { BatchHandle, BatchPayloads, EnqueueBatchOptions } from '../jobs/batches.js';
 import { readStepInput, type SignalDefinition, type SignalOptions, type StepInfo } from '../jobs/steps.js';
 import { accept } from '../support/input/reader.js';
@@ -110,17 +110,17 @@ export class JobScheduler {
    * @param args - The payload, followed by the options.
    * @returns A handle to the job. `created` is false if an existing job was returned, because of a repeated idempotency
    * key, or because of a business key with `onConflict: 'return'`.
-   * @throws InvalidEnqueueOptionError, PayloadNotJsonError, PayloadInvalidError, PayloadTooLargeError if an option or
+   * @throws `INVALID_ENQUEUE_OPTION`, `PAYLOAD_NOT_JSON`, `PAYLOAD_INVALID`, `PAYLOAD_TOO_LARGE` if an option or
    * the payload is invalid. Nothing is sent to the database.
    * @throws BusinessKeyHeldError if a live job holds the business key. Your transaction remains usable.
-   * @throws PriorityDisabledError if every live node of the lane has disabled the priority. Your transaction remains
+   * @throws `PRIORITY_DISABLED` if every live node of the lane has disabled the priority. Your transaction remains
    * usable.
-   * @throws EnqueueConflictError (`retryable`) after a conflict with another transaction, such as a deadlock or lock
+   * @throws `ENQUEUE_CONFLICT` (`retryable`) after a conflict with another transaction, such as a deadlock or lock
    * timeout.
-   * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError if `transaction` cannot be
+   * @throws `TRANSACTION_NOT_ACTIVE`, `TRANSACTION_RELEASED`, `FOREIGN_TRANSACTION` if `transaction` cannot be
    * joined.
-   * @throws EnqueueInDoubtError if the database did not reply, and it is unknown whether the job was saved.
-   * @throws IntakeFullError (`retryable`) if too many jobs are already waiting to be saved.
+   * @throws `ENQUEUE_IN_DOUBT` if the database did not reply, and it is unknown whether the job was saved.
+   * @throws `INTAKE_FULL` (`retryable`) if too many jobs are already waiting to be saved.
    *
    * @example
    * await dataSource.transaction(async (tx) => {
@@ -187,7 +187,7 @@ export class JobScheduler {
    * The payloads are read in chunks, so memory use does not grow with the size of the batch. If the iterable throws or
    * a payload is invalid, the jobs that were already enqueued are canceled.
    *
-   * @throws InvalidStepError if an argument is invalid, and the same errors as {@link JobScheduler.enqueueMany}.
+   * @throws `INVALID_STEP` if an argument is invalid, and the same errors as {@link JobScheduler.enqueueMany}.
    *
    * @example
    * const batch = await scheduler.enqueueBatch(SendInvoice, orders.map(({ id }) => ({ orderId: id })), { maxFailures: 10 });
@@ -206,7 +206,7 @@ export class JobScheduler {
    * Returns a handle to an existing batch, which was created by `enqueueBatch` or `ctx.all`. This method does not query
    * the database, and does not check that the batch exists.
    *
-   * @throws InvalidStepError if `id` is not a batch id.
+   * @throws `INVALID_STEP` if `id` is not a batch id.
    */
   batch<Result = unknown>(id: string): BatchHandle<Result> {
     return this.#steps('batch').batches.handle(
@@ -231,7 +231,7 @@ export class JobScheduler {
    * Resolves when the signal is committed. With `transaction`, the call resolves when the signal is written into that
    * transaction. Keeping that transaction open does not block other senders or waiting jobs.
    *
-   * @throws InvalidStepError if the signal or an option is invalid. An invalid payload or transaction causes the same
+   * @throws `INVALID_STEP` if the signal or an option is invalid. An invalid payload or transaction causes the same
    * errors as in {@link JobScheduler.enqueue}.
    *
    * @example
@@ -264,7 +264,7 @@ export class JobScheduler {
    *
    * @param args - The job id. Pass the job's definition before the id to get a typed result.
    * @returns A handle with `created: false`.
-   * @throws InvalidJobIdError if the id is not a UUID.
+   * @throws `INVALID_JOB_ID` if the id is not a UUID.
    *
    * @example
    * const { pages } = await scheduler.handle(BuildReport, id).result({ timeout: '30s' });
@@ -285,11 +285,11 @@ export class JobScheduler {
    * or the counts of `ctx.all`, until the job ends. A failed job is emitted as a state, not as an error. Watching
    * continues through database outages, and completes early if this application shuts down.
    *
-   * @returns An Observable that also works with `for await`. The Observable fails with `JobNotFoundError` if the job
-   * does not exist or the id is not a UUID, with `ResultTimeoutError` after the timeout, or with the reason of the
+   * @returns An Observable that also works with `for await`. The Observable fails with `JOB_NOT_FOUND` if the job
+   * does not exist or the id is not a UUID, with `RESULT_TIMEOUT` after the timeout, or with the reason of the
    * abort signal.
-   * @throws InvalidJobIdError if the id is not a string.
-   * @throws InvalidResultOptionError if an option is invalid.
+   * @throws `INVALID_JOB_ID` if the id is not a string.
+   * @throws `INVALID_RESULT_OPTION` if an option is invalid.
    *
    * @example
    * for await (const { data } of scheduler.watch(id)) console.log(data.status, data.progress);
@@ -303,7 +303,7 @@ export class JobScheduler {
    * Returns a live or ended job. Returns `undefined` if the job does not exist or was deleted by retention. A string
    * that is not a UUID also gives `undefined`, so you can pass an id straight from a URL.
    *
-   * @throws InvalidJobIdError if the id is not a string.
+   * @throws `INVALID_JOB_ID` if the id is not a string.
    *
    * @example
    * const job = await scheduler.get(id);
@@ -320,7 +320,7 @@ export class JobScheduler {
    * earlier executions of a job that was dropped or has expired are still returned until `retention.executions` is over.
    *
    * @param options - `last`: returns only the newest N executions, from 1 to 1000. By default, all are returned.
-   * @throws InvalidJobIdError if the id is not a UUID.
+   * @throws `INVALID_JOB_ID` if the id is not a UUID.
    *
    * @example
    * for (const { number, outcome, error } of await scheduler.executions(id)) console.log(number, outcome, error);
@@ -338,7 +338,7 @@ export class JobScheduler {
    * Explains why a job is in its current state and what you can do about it, both as text and as data. Every process
    * gives the same answer. An unknown id, or a string that is not a UUID, gives the reason `not_found`.
    *
-   * @throws InvalidJobIdError if the id is not a string.
+   * @throws `INVALID_JOB_ID` if the id is not a string.
    *
    * @example
    * const why = await scheduler.explain(id);
@@ -367,7 +367,7 @@ export class JobScheduler {
    * lines were dropped, an entry with `dropped` gives their number. Returns an empty array if the job does not exist or
    * the id is not a UUID.
    *
-   * @throws InvalidJobIdError if the id is not a string.
+   * @throws `INVALID_JOB_ID` if the id is not a string.
    *
    * @example
    * for (const { at, level, message } of await scheduler.logs(id)) console.log(at, level, message);
@@ -382,7 +382,7 @@ export class JobScheduler {
    * ends while you are paging keeps its position in the list.
    *
    * @param filter - A job must meet all conditions. Without a filter, every job matches.
-   * @throws InvalidJobFilterError if the filter, `limit` or `cursor` is invalid.
+   * @throws `INVALID_JOB_FILTER` if the filter, `limit` or `cursor` is invalid.
    *
    * @example
    * const { jobs, cursor } = await scheduler.find({ name: SendInvoice, status: 'failed' }, { limit: 20 });
@@ -399,7 +399,7 @@ export class JobScheduler {
    * Iterates over all jobs that match a filter, newest first. This method works like {@link JobScheduler.find}, but
    * fetches the pages for you, which is useful in scripts.
    *
-   * @throws InvalidJobFilterError if the filter is invalid. The call itself throws, before you start to iterate.
+   * @throws `INVALID_JOB_FILTER` if the filter is invalid. The call itself throws, before you start to iterate.
    *
    * @example
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
@@ -412,7 +412,7 @@ export class JobScheduler {
    * Returns the exact number of jobs that match a filter. The database visits every matching job, so a large count is
    * slow.
    *
-   * @throws InvalidJobFilterError if the filter is invalid.
+   * @throws `INVALID_JOB_FILTER` if the filter is invalid.
    *
    * @example
    * const waiting = await scheduler.count({ lane: 'mail', status: 'pending' });
@@ -430,9 +430,9 @@ export class JobScheduler {
    *
    * @returns For an id: true if the job was canceled, or false if the job had already ended or does not exist. For a
    * filter: the numbers of matched and changed jobs. With `preview: true`, the jobs are only counted.
-   * @throws InvalidJobIdError if the target is neither a UUID nor a filter.
-   * @throws InvalidJobFilterError if the filter is invalid or has no condition.
-   * @throws BulkInterruptedError (`retryable`) if the database failed partway through the matching jobs.
+   * @throws `INVALID_JOB_ID` if the target is neither a UUID nor a filter.
+   * @throws `INVALID_JOB_FILTER` if the filter is invalid or has no condition.
+   * @throws `BULK_INTERRUPTED` (`retryable`) if the database failed partway through the matching jobs.
    * @throws JobRowHeldError (`retryable`) for an id, if another transaction keeps the job's row locked. The error names
    * that database session.
    *
@@ -531,8 +531,8 @@ export class JobScheduler {
    * With a filter, a job stays in the dead letter if a live job holds its business key. Such a job counts as `matched`,
    * but not as `changed`.
    *
-   * @throws JobNotFoundError if no job has this id.
-   * @throws JobNotFailedError if the job is not in the dead letter.
+   * @throws `JOB_NOT_FOUND` if no job has this id.
+   * @throws `JOB_NOT_FAILED` if the job is not in the dead letter.
    * @throws BusinessKeyHeldError if a live job has taken the job's business key in the meantime.
    * @throws JobRowHeldError (`retryable`) if another transaction keeps the job's row or its business key locked.
    * @throws For a filter, the same errors as {@link JobScheduler.cancel}.
@@ -616,7 +616,7 @@ export class JobScheduler {
    *
    * @returns For an id: true if the job now has this lane and priority. False if it could not be moved because it is
    * running, has ended or does not exist. For a filter: the same counts as {@link JobScheduler.cancel}.
-   * @throws PriorityDisabledError if a job would get a priority that every node of its lane has disabled.
+   * @throws `PRIORITY_DISABLED` if a job would get a priority that every node of its lane has disabled.
    * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot move jobs.
    *
    * @example
@@ -673,7 +673,7 @@ export class JobScheduler {
   }
 
   #steps(call: string): StepParts {
-    if (!this.#parts.steps) throw new StepsUnsupportedError(call);
+    if (!this.#parts.steps) throw ratchetError('STEPS_UNSUPPORTED', call);
     return this.#parts.steps;
   }
 }

@@ -2,7 +2,8 @@
  * Decides which jobs an action's filter `businessKey` means in an app with tenants. `JobControl` calls this file before it
  * acts. The returned query cannot match another tenant's job, even if that tenant takes the key after the check.
  */
-import { keyConflictError, TenantRequiredError } from '../errors/tenant-error.js';
+import { ratchetError } from '../errors/catalogue.js';
+import { keyConflictError } from '../errors/tenant-error.js';
 import { showValue } from '../errors/wording.js';
 import { tenantOf } from '../jobs/job-extras.js';
 import { type JobAction, statusesFor } from '../jobs/job-status.js';
@@ -33,7 +34,8 @@ export class KeyFilter {
     for await (const job of this.#find(narrowedTo(statusesFor(action), searched), transaction)) {
       const { key, tenant: scope } = unscoped(job.businessKey ?? '');
       if (scope && !tenant)
-        throw new TenantRequiredError(
+        throw ratchetError(
+          'TENANT_REQUIRED',
           `${action}: The filter lacks tenant. The businessKey ${showValue(key, 200)}`,
         );
       jobs.push(job);

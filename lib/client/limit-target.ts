@@ -2,7 +2,7 @@
  * Turns the options `key` and `tenant` of `RatchetLimits` into a stored key. A combination that no job of the limit can
  * have is rejected, because the call would silently have no effect.
  */
-import { InvalidLimitError } from '../errors/limit-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { tenantKey } from '../jobs/permits.js';
 import type { LimitNumbers, LimitShape } from '../store/limits/limit-store.js';
@@ -24,7 +24,13 @@ export function storedKeyOf(
   settings: readonly (keyof LimitNumbers)[] = [],
 ): string | undefined {
   const refuse = (option: keyof LimitTarget, why: string): never => {
-    throw new InvalidLimitError(`RatchetLimits.${call}`, `options.${option}`, { key, tenant }[option], why);
+    throw ratchetError(
+      'INVALID_LIMIT',
+      `RatchetLimits.${call}`,
+      `options.${option}`,
+      { key, tenant }[option],
+      why,
+    );
   };
   if (!limit?.perTenant) {
     const why =

@@ -4,15 +4,9 @@
  * Every change is written to the database first. The wakeups only make the nodes notice the change sooner.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { defined } from '../support/collections/defined.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import {
-  BucketNotFoundError,
-  BulkInterruptedError,
-  InvalidBucketArgumentError,
-  NodeNotFoundError,
-  PriorityDisabledError,
-} from '../errors/control-errors.js';
 import { counted, nearest, showValue, unknownKey } from '../errors/wording.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, type InputRefusal, readInput, textFault } from '../support/input/reader.js';
@@ -120,7 +114,7 @@ export class RatchetBuckets {
    * to new nodes too.
    *
    * @returns True if this call paused the lane, or false if the lane was already paused.
-   * @throws InvalidBucketArgumentError if the lane name is invalid.
+   * @throws `INVALID_BUCKET_ARGUMENT` if the lane name is invalid.
    *
    * @example
    * await buckets.pauseLane('mail');
@@ -142,7 +136,7 @@ export class RatchetBuckets {
    * Resumes a paused lane, so that nodes claim its jobs again.
    *
    * @returns True if the lane was paused.
-   * @throws InvalidBucketArgumentError if the lane name is invalid.
+   * @throws `INVALID_BUCKET_ARGUMENT` if the lane name is invalid.
    *
    * @example
    * await buckets.resumeLane('mail');
@@ -166,7 +160,7 @@ export class RatchetBuckets {
    *
    * @param id - A bucket id from {@link RatchetBuckets.list}.
    * @returns True if the bucket was active, or false if it was already closing.
-   * @throws BucketNotFoundError if the bucket does not exist, or was already removed.
+   * @throws `BUCKET_NOT_FOUND` if the bucket does not exist, or was already removed.
    *
    * @example
    * await buckets.drainBucket(stuck.id);
@@ -174,7 +168,7 @@ export class RatchetBuckets {
   async drainBucket(id: string): Promise<boolean> {
     this.#intake?.warnCannotJoin('buckets.drainBucket');
     const drained = await this.#store.drainBucket(id);
-    if (!drained) throw new BucketNotFoundError(id);
+    if (!drained) throw ratchetError('BUCKET_NOT_FOUND', id);
     if (drained.moved.length === 0) this.#logger.log(`Bucket ${id} is already closing.`);
     this.#reportDrained(drained.moved);
     for (const { lane, node } of drained.moved)
@@ -191,7 +185,7 @@ export class RatchetBuckets {
    * {@link RatchetBuckets.resumeLane}.
    *
    * @returns The number of active buckets that this call started to drain.
-   * @throws InvalidBucketArgumentError if the lane name is invalid.
+   * @throws `INVALID_BUCKET_ARGUMENT` if the lane name is invalid.
    *
    * @example
    * await buckets.drainLane('reports');
@@ -217,7 +211,7 @@ export class RatchetBuckets {
    *
    * @param id - A node id from `RatchetMonitor.nodes()`.
    * @returns The number of active buckets that this call started to drain.
-   * @throws NodeNotFoundError if no node with this id is registered.
+   * @throws `NODE_NOT_FOUND` if no node with this id is registered.
    *
    * @example
    * await buckets.drainNode('web-7');
@@ -225,7 +219,7 @@ export class RatchetBuckets {
   async drainNode(id: string): Promise<number> {
     this.#intake?.warnCannotJoin('buckets.drainNode');
     const drained = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.drainNode(id);
-    if (!drained) throw new NodeNotFoundError('drainNode', id);
+    if (!drained) throw ratchetError('NODE_NOT_FOUND', 'drainNode', id);
     const { moved, changed, lanes } = drained;
     this.#logger.log(
       `Node ${showValue(id)} ${changed ? 'is drained and opens no new buckets' : 'was already drained'}. ` +
@@ -240,7 +234,7 @@ export class RatchetBuckets {
    * Lets a drained node open buckets and run jobs again.
    *
    * @returns True if the node was drained.
-   * @throws NodeNotFoundError if no node with this id is registered.
+   * @throws `NODE_NOT_FOUND` if no node with this id is registered.
    *
    * @example
    * await buckets.undrainNode('web-7');
@@ -248,7 +242,7 @@ export class RatchetBuckets {
   async undrainNode(id: string): Promise<boolean> {
     this.#intake?.warnCannotJoin('buckets.undrainNode');
     const node = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.undrainNode(id);
-    if (!node) throw new NodeNotFoundError('undrainNode', id);
+    if (!node) throw ratchetError('NODE_NOT_FOUND', 'undrainNode', id);
     this.#logger.log(
       `Node ${showValue(id)} ` +
         (node.changed
@@ -267,10 +261,10 @@ export class RatchetBuckets {
    * there. The jobs are moved in transactions of 1000, and jobs that a node is claiming at that moment are skipped.
    *
    * @returns The number of jobs that were moved.
-   * @throws InvalidBucketArgumentError if `from` equals `to`, or if a lane name or an option is invalid.
-   * @throws PriorityDisabledError if every node that serves `to` has disabled the priority of a job that would be
+   * @throws `INVALID_BUCKET_ARGUMENT` if `from` equals `to`, or if a lane name or an option is invalid.
+   * @throws `PRIORITY_DISABLED` if every node that serves `to` has disabled the priority of a job that would be
    * moved.
-   * @throws BulkInterruptedError (`retryable`) if the database failed after some jobs were moved. Those jobs stay
+   * @throws `BULK_INTERRUPTED` (`retryable`) if the database failed after some jobs were moved. Those jobs stay
    * moved.
    *
    * @example
@@ -280,12 +274,13 @@ export class RatchetBuckets {
     this.#intake?.warnCannotJoin('buckets.moveLane');
     requireLane('moveLane', 'from', from);
     requireLane('moveLane', 'to', to);
-    if (from === to) throw new InvalidBucketArgumentError('moveLane', 'to', to, 'a lane other than `from`');
+    if (from === to)
+      throw ratchetError('INVALID_BUCKET_ARGUMENT', 'moveLane', 'to', to, 'a lane other than `from`');
     const priority = priorityOption(options);
     const move = defined({ from, to, priority });
     const [obstacle] = await this.#store.moveObstacles(move);
     if (obstacle) {
-      throw new PriorityDisabledError('moveLane', to, priorityOf(obstacle.priority), obstacle.nodes);
+      throw ratchetError('PRIORITY_DISABLED', 'moveLane', to, priorityOf(obstacle.priority), obstacle.nodes);
     }
     const moved = await this.#moveAll(move);
     this.#logger.log(
@@ -305,7 +300,9 @@ export class RatchetBuckets {
         more = step.more;
         if (step.moved > 0) this.#wake([move.to]);
       } catch (error) {
-        throw moved > 0 ? new BulkInterruptedError('moveLane', moved, moved, { cause: error }) : error;
+        throw moved > 0
+          ? ratchetError('BULK_INTERRUPTED', 'moveLane', moved, moved, { cause: error })
+          : error;
       }
     }
     return moved;
@@ -359,5 +356,5 @@ function priorityOption(options: unknown): PriorityRank | undefined {
 }
 
 function bucketRefusal(call: string): InputRefusal {
-  return (path, value, allowed) => new InvalidBucketArgumentError(call, path, value, allowed);
+  return (path, value, allowed) => ratchetError('INVALID_BUCKET_ARGUMENT', call, path, value, allowed);
 }

@@ -2,11 +2,11 @@
  * Implements `JobScheduler.signal`: validates and saves a signal, in the caller's transaction if there is one.
  * The waiting jobs are woken only after the commit.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
 import { newId } from '../support/randomness.js';
-import { TenantConflictError, TenantRequiredError } from '../errors/tenant-error.js';
 import type { SignalScope } from '../store/steps/step-store.js';
 import { type JobMaker, warnIfReplayed } from './job-maker.js';
 import type { StepParts } from './step-parts.js';
@@ -66,10 +66,11 @@ export function sendSignal(
 function scopeOf({ name, perTenant }: SignalDefinition, maker: JobMaker): SignalScope | undefined {
   const subject = `The signal ${JSON.stringify(name)}`;
   if (maker.isForTenant && !perTenant)
-    throw new TenantConflictError(
+    throw ratchetError(
+      'TENANT_CONFLICT',
       `${subject} would reach the jobs of all tenants. Define it with perTenant: true, or send it without forTenant().`,
     );
   const tenant = maker.context?.tenant === undefined ? undefined : maker.origins.of(name)?.tenant;
-  if (perTenant && tenant === undefined) throw new TenantRequiredError(subject);
+  if (perTenant && tenant === undefined) throw ratchetError('TENANT_REQUIRED', subject);
   return tenant === undefined ? undefined : { tenant, perTenant };
 }

@@ -4,7 +4,7 @@
  * A job that asks for the removal must be able to finish, so `spared-jobs.ts` hides some jobs from the removal.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import { StoreCapabilityError } from '../errors/store-capability-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import { batchIdOf } from '../jobs/batches.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
@@ -105,7 +105,7 @@ export class TenantRemover {
       input.orEmpty().fields({ scanContexts: accept.flag }),
     );
     if (!store.jobs.features?.tenants)
-      throw new StoreCapabilityError('custom', 'removeTenant', 'the feature tenants');
+      throw ratchetError('STORE_UNSUPPORTED', 'custom', 'removeTenant', 'the feature tenants');
     this.#warnOfOtherInstances();
     const sparedJobs = await findSparedJobs(store.jobs, (job) => ownerOf(job, field) === tenant);
     const sparedIds = new Set<string>();

@@ -50,7 +50,8 @@ const JOB_ID = Symbol('ratchet job');
  * enqueue joins `@Transactional()`, and `txHost.tx` joins a transactional handler or step.
  *
  * @example RatchetModule.forRoot({ dataSource: 'default', ...fromCls({ tenant: 'tenantId', keys: ['userId'] }) })
- * @throws InvalidOptionError if an option is invalid. If the `TransactionHost` is missing, enqueues and jobs throw this error.
+ * @throws `INVALID_OPTION` if an option is invalid. If the `TransactionHost` is missing, enqueues and jobs throw this
+ * error.
  */
 export function fromCls<Saved = SavedValues>(
   options: FromClsOptions<Saved> = {},

@@ -3,7 +3,7 @@
  * the package is optional. Matching interfaces are declared here instead.
  */
 import type { FactoryProvider, Type } from '@nestjs/common';
-import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/locks/lock-store.js';
@@ -20,7 +20,7 @@ export interface LocksRegistry {
 /**
  * Stores the locks of `@nestjs/locks` in Ratchet's database. Locks expire by the database's clock.
  *
- * Each method rejects with `InvalidLockArgumentError` if an argument is invalid, or with `StoreError` if the database
+ * Each method rejects with `INVALID_LOCK_ARGUMENT` if an argument is invalid, or with `StoreError` if the database
  * is unreachable.
  *
  * @example
@@ -42,14 +42,14 @@ export class RatchetLocks {
   readonly #leases: FencedLeases;
 
   /**
-   * @throws FencingUnsupportedError if your app has a custom `lockStore` that does not implement `fencedLeases`.
-   * @throws TestingNeedsDatabaseError if your app uses `RatchetTestingModule`.
+   * @throws `FENCING_UNSUPPORTED` if your app has a custom `lockStore` that does not implement `fencedLeases`.
+   * @throws `TESTING_NEEDS_DATABASE` if your app uses `RatchetTestingModule`.
    */
   constructor(store: LockStore, storage?: LocksRegistry) {
     // The testing module supplies a placeholder store. Its error is thrown here, because calling `fencedLeases()` on
     // the placeholder would cause an unhandled rejection.
     requirePart(store, 'fencedLeases');
-    if (!store.fencedLeases) throw new FencingUnsupportedError(store.constructor.name);
+    if (!store.fencedLeases) throw ratchetError('FENCING_UNSUPPORTED', store.constructor.name);
     this.#leases = store.fencedLeases();
     storage?.registerSource(this);
   }
@@ -96,7 +96,7 @@ const STORAGE = accept.when(
 );
 
 const refusal: InputRefusal = (argument, value, allowed) =>
-  new InvalidLockArgumentError(argument, value, allowed);
+  ratchetError('INVALID_LOCK_ARGUMENT', argument, value, allowed);
 
 function read<T>(argument: string, value: unknown, rule: InputRule<T>): T {
   return readInput(value, argument, refusal, rule);

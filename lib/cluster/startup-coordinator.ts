@@ -3,7 +3,7 @@
  * the implementation that uses leases, and the test kit provides the implementation for a single process.
  */
 import { randomInt } from 'node:crypto';
-import { InvalidStartupActionError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import type { NodeRef } from '../store/nodes/membership.js';
@@ -46,7 +46,7 @@ export abstract class StartupCoordinator {
    * @param action - The name of the task, with at most 200 characters. All replicas must use the same name.
    * @param ttl - How long other processes are kept from the task, unless you call `release`. A number of milliseconds
    * or a string such as `'10m'`, at least 1 ms.
-   * @throws InvalidStartupActionError if an argument is invalid.
+   * @throws `INVALID_STARTUP_ACTION` if an argument is invalid.
    * @throws StoreError if the database is unreachable.
    */
   abstract tryAcquire(action: string, ttl: Duration): Promise<boolean>;
@@ -54,7 +54,7 @@ export abstract class StartupCoordinator {
    * Releases the reservation, so that another process may run the task. Does nothing if this process does not hold the
    * reservation.
    *
-   * @throws InvalidStartupActionError if `action` is invalid.
+   * @throws `INVALID_STARTUP_ACTION` if `action` is invalid.
    * @throws StoreError if the database is unreachable.
    */
   abstract release(action: string): Promise<void>;
@@ -120,6 +120,7 @@ function nameOf(action: unknown): string {
 }
 
 function readArgument<T>(name: 'action' | 'ttl', given: unknown, rule: InputRule<T>): T {
-  const refusal: InputRefusal = (_, value, allowed) => new InvalidStartupActionError(name, value, allowed);
+  const refusal: InputRefusal = (_, value, allowed) =>
+    ratchetError('INVALID_STARTUP_ACTION', name, value, allowed);
   return readInput(given, name, refusal, rule);
 }

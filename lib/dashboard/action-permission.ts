@@ -4,7 +4,7 @@
  * read only after the guard has accepted the user.
  */
 import { type Action, type BulkAction, jobActionOf } from '../admin/operator/action.js';
-import { JobNotFoundError } from '../errors/control-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { statusesFor } from '../jobs/job-status.js';
@@ -56,7 +56,7 @@ export class ActionPermission {
 
   /**
    * Returns the action that may run, or `undefined` if its filter matches no job that the guard could be asked about.
-   * @throws Refusal, JobNotFoundError
+   * @throws Refusal, `JOB_NOT_FOUND`
    */
   async require(action: Action): Promise<Permit | undefined> {
     const described = describe(action);
@@ -159,7 +159,7 @@ export class ActionPermission {
       return scheduleFacts(schedule);
     }
     const job = await this.lookups.scheduler.get(id);
-    if (!job) throw new JobNotFoundError(id);
+    if (!job) throw ratchetError('JOB_NOT_FOUND', id);
     return jobFacts(job);
   }
 

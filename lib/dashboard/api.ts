@@ -4,7 +4,7 @@
  * needs an entry in `hidden-values.ts`.
  */
 import type { INestApplicationContext } from '@nestjs/common';
-import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { unknownKey } from '../errors/wording.js';
 import type { Duration } from '../support/input/values.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
@@ -64,7 +64,7 @@ export type Api = ReturnType<typeof createApi>;
 
 /**
  * Builds the API from the app's providers.
- * @throws DashboardWithoutEngineError if the app does not import `RatchetModule`.
+ * @throws `DASHBOARD_WITHOUT_ENGINE` if the app does not import `RatchetModule`.
  */
 export function createApi(providers: Providers) {
   const services = servicesOf(providers);
@@ -99,7 +99,7 @@ function servicesOf(providers: Providers) {
       statusCounts: new StatusCounts(providers.get(RatchetStatistics, anywhere), realTime),
     };
   } catch (cause) {
-    throw new DashboardWithoutEngineError(cause);
+    throw ratchetError('DASHBOARD_WITHOUT_ENGINE', cause);
   }
 }
 

@@ -47,7 +47,7 @@ export interface BasicAuthUser {
  * Creates a dashboard guard that makes the browser ask for a user name and a password. The guard does not limit login
  * attempts, so use HTTPS and long random passwords.
  *
- * @throws InvalidOptionError when there is no user, or a password is missing or is a placeholder such as `"undefined"`.
+ * @throws `INVALID_OPTION` when there is no user, or a password is missing or is a placeholder such as `"undefined"`.
  *
  * @example
  * basicAuthGuard({ ops: { password: process.env['OPS_PASSWORD'] } });

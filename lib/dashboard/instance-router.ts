@@ -3,7 +3,7 @@
  * route `instances` for all of them. `RatchetDashboardModule` and `serveDashboard` use it. All data is read through
  * the handlers, so the guard and the hiding of values apply to each instance.
  */
-import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
@@ -26,7 +26,7 @@ export class InstanceRouter {
   /** The only handler of an app with one unnamed instance. Such an app needs no parameter `instance`. */
   readonly #only: DashboardHandler | undefined;
 
-  /** @throws DashboardWithoutEngineError if the app does not import `RatchetModule`. */
+  /** @throws `DASHBOARD_WITHOUT_ENGINE` if the app does not import `RatchetModule`. */
   constructor(
     source: Providers | readonly NamedProviders[],
     private readonly gate: Gate,
@@ -141,7 +141,7 @@ function instancesOf(providers: Providers): readonly RatchetInstance[] {
   try {
     return providers.get(RatchetInstances, { strict: false }).list();
   } catch (cause) {
-    throw new DashboardWithoutEngineError(cause);
+    throw ratchetError('DASHBOARD_WITHOUT_ENGINE', cause);
   }
 }
 

@@ -16,7 +16,7 @@ import {
   type Type,
 } from '@nestjs/common';
 import { ApplicationConfig, HttpAdapterHost, ModuleRef, ModulesContainer } from '@nestjs/core';
-import { DashboardUnguardedError } from '../errors/subpath-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
 import { plainPath } from '../support/input/values.js';
@@ -127,8 +127,8 @@ export class RatchetDashboardModule implements NestModule {
    * Registers the dashboard.
    *
    * @param options - If the guard is a class that injects providers, list their modules in `imports`.
-   * @throws InvalidOptionError at startup, if an option is invalid.
-   * @throws DashboardUnguardedError at startup, if there is no guard in production.
+   * @throws `INVALID_OPTION` at startup, if an option is invalid.
+   * @throws `DASHBOARD_UNGUARDED` at startup, if there is no guard in production.
    */
   static forRoot<Request = DashboardRequest>(
     options: RatchetDashboardOptions<Request> & Pick<ModuleMetadata, 'imports'> = {},
@@ -284,7 +284,8 @@ function readSettings(options: unknown): Settings {
     return { path: plainPath(path ?? 'ratchet'), guard: guard as Settings['guard'] };
   });
   const environment = process.env['NODE_ENV'] ?? '';
-  if (!settings.guard && /prod|prd|live/i.test(environment)) throw new DashboardUnguardedError(environment);
+  if (!settings.guard && /prod|prd|live/i.test(environment))
+    throw ratchetError('DASHBOARD_UNGUARDED', environment);
   return settings;
 }
 

@@ -7,8 +7,8 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { INestApplicationContext } from '@nestjs/common';
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { DashboardListenError } from '../errors/subpath-errors.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
@@ -45,7 +45,7 @@ export interface ServedDashboard {
 /**
  * Serves the dashboard of a running app on 127.0.0.1, at a URL that contains a new random token.
  *
- * @throws DashboardListenError when the port cannot be used.
+ * @throws `DASHBOARD_LISTEN_FAILED` when the port cannot be used.
  *
  * @example
  * const { url } = await serveDashboard(app, { actor: 'ops' });
@@ -102,7 +102,7 @@ export async function serveLocally(
   try {
     await once(server.listen(port, '127.0.0.1'), 'listening');
   } catch (error) {
-    throw new DashboardListenError(port, describeError(error).message, error);
+    throw ratchetError('DASHBOARD_LISTEN_FAILED', port, describeError(error).message, error);
   }
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/${token}/`,

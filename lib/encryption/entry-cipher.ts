@@ -2,7 +2,7 @@
  * Encrypts the entries of the spool, for lib/client/spool. An entry carries its wrapped data key, because the database
  * that holds the data keys is away. A process that has no data key yet generates one for its entries.
  */
-import { KeyUnavailableError } from '../errors/encryption-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { DataKey } from './data-key.js';
 import type { EncryptionSettings } from './encryption-options.js';
 import type { KeyRing } from './key-ring.js';
@@ -48,7 +48,8 @@ export class EntryCipher {
 
   async #unwrap(wrapping: EntryKey): Promise<DataKey> {
     if (!this.settings)
-      throw new KeyUnavailableError(
+      throw ratchetError(
+        'ENCRYPTION_KEY_UNAVAILABLE',
         'The spool entry is encrypted. Set the option encryption in this process.',
       );
     const key = await unwrapKey(this.settings, wrapping);

@@ -2,7 +2,8 @@
  * Paces the attempts to get a data key, and remembers why an attempt failed. `KeyRing` calls this. However many jobs need
  * a key, at most one attempt for that key is in progress, and a failed attempt is repeated only after a growing delay.
  */
-import { isKeyUnavailable, KeyUnavailableError } from '../errors/encryption-error.js';
+import { ratchetError } from '../errors/catalogue.js';
+import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { type Clock, inOwnContext } from '../support/timing/clock.js';
 import { retryDelayMs } from '../support/timing/retry.js';
@@ -84,7 +85,10 @@ export class KeyAttempts {
   #noteFault(id: string, thrown: unknown): void {
     const error = isKeyUnavailable(thrown)
       ? (thrown as Error)
-      : new KeyUnavailableError(`The data key ${id} could not be read: ${redactedMessage(thrown)}`);
+      : ratchetError(
+          'ENCRYPTION_KEY_UNAVAILABLE',
+          `The data key ${id} could not be read: ${redactedMessage(thrown)}`,
+        );
     const nowMs = this.clock.monotonicMs();
     const last = this.#faults.get(id);
     const failures = (last?.failures ?? 0) + 1;

@@ -6,7 +6,7 @@
  * values. A key that has been unwrapped is kept, so a later outage of the KMS does not affect it.
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
-import { KeyUnavailableError } from '../errors/encryption-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
 import { ENCRYPTION_FEATURE } from '../jobs/features.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
@@ -301,7 +301,8 @@ export class KeyRing implements OnApplicationBootstrap {
     const stored = (await this.#list()).find((key) => key.id === id);
     if (!this.isConfigured) throw notConfigured();
     if (stored) return await this.#unwrap(stored);
-    throw new KeyUnavailableError(
+    throw ratchetError(
+      'ENCRYPTION_KEY_UNAVAILABLE',
       `The data key ${id} is not in the database. Restore the data keys from a backup.`,
     );
   }
@@ -359,13 +360,15 @@ export class KeyRing implements OnApplicationBootstrap {
 }
 
 function notUnwrappedYet(): Error {
-  return new KeyUnavailableError(
+  return ratchetError(
+    'ENCRYPTION_KEY_UNAVAILABLE',
     'A data key has not been unwrapped yet, because the KMS or the database is slow.',
   );
 }
 
 function notConfigured(): Error {
-  return new KeyUnavailableError(
+  return ratchetError(
+    'ENCRYPTION_KEY_UNAVAILABLE',
     "The jobs in this database are encrypted, but this process lacks the option encryption. Set the option as in the app's " +
       'other processes. The command line reads it from the file that you pass with --config.',
   );

@@ -7,8 +7,8 @@
  */
 import { createSecretKey } from 'node:crypto';
 import { types } from 'node:util';
+import { ratchetError } from '../errors/catalogue.js';
 import { errorText, propertyOf } from '../errors/describe-error.js';
-import { KeyUnavailableError } from '../errors/encryption-error.js';
 import type { StoredDataKey } from '../store/data-keys/data-key-store.js';
 import { redactedHeadline } from '../support/logging/redact-error.js';
 import { inTime, realTime } from '../support/timing/clock.js';
@@ -29,7 +29,7 @@ const DENIED =
 const UNREACHABLE =
   /\bE(?:CONN|NOTFOUND|AI_AGAIN|HOST|NET|PIPE)|time.?d?.?out|deadline|no answer|unavailable|socket|network|fetch failed/i;
 
-/** @throws KeyUnavailableError */
+/** @throws `ENCRYPTION_KEY_UNAVAILABLE` */
 export async function wrapKey(settings: EncryptionSettings, key: DataKey): Promise<Wrapping> {
   const { current, keys, wrap } = settings;
   const appKey = current === undefined ? undefined : keys.get(current);
@@ -42,7 +42,7 @@ export async function wrapKey(settings: EncryptionSettings, key: DataKey): Promi
   return wrapping;
 }
 
-/** @throws KeyUnavailableError */
+/** @throws `ENCRYPTION_KEY_UNAVAILABLE` */
 export async function unwrapKey(settings: EncryptionSettings, wrapping: Wrapping): Promise<DataKey> {
   const { id, wrappedBy } = wrapping;
   const [form = '', body = '', groupText = ''] = wrapping.wrapped.split('.');
@@ -53,7 +53,8 @@ export async function unwrapKey(settings: EncryptionSettings, wrapping: Wrapping
   const secret = types.isUint8Array(bytes) && bytes.length === KEY_BYTES ? createSecretKey(bytes) : undefined;
   const groupSecret = secret && decrypt(secret, GROUP_SECRET_LABEL, groupText);
   if (secret && groupSecret) return new DataKey(id, secret, createSecretKey(groupSecret));
-  throw new KeyUnavailableError(
+  throw ratchetError(
+    'ENCRYPTION_KEY_UNAVAILABLE',
     wrappedBy === undefined
       ? `encryption.unwrap did not return the data key ${id}. It must return the ${KEY_BYTES} bytes that wrap was given.`
       : `The key ${JSON.stringify(wrappedBy)} in encryption.keys does not unwrap the data key ${id}. ` +
@@ -64,7 +65,8 @@ export async function unwrapKey(settings: EncryptionSettings, wrapping: Wrapping
 function unwrapByName({ keys }: EncryptionSettings, id: string, name: string, body: string): unknown {
   const appKey = keys.get(name);
   if (appKey) return decrypt(appKey, id, body);
-  throw new KeyUnavailableError(
+  throw ratchetError(
+    'ENCRYPTION_KEY_UNAVAILABLE',
     `The data key ${id} is wrapped by the key ${JSON.stringify(name)}, which this process does not have. ` +
       'Add that key to encryption.keys.',
   );
@@ -77,7 +79,8 @@ function unwrapByKms(
   body: string,
 ): Promise<unknown> {
   if (!unwrap)
-    throw new KeyUnavailableError(
+    throw ratchetError(
+      'ENCRYPTION_KEY_UNAVAILABLE',
       `The data key ${id} is wrapped by a KMS, but this process has no encryption.unwrap. Add that function.`,
     );
   const bytes = Buffer.from(body, 'base64url');
@@ -87,7 +90,8 @@ function unwrapByKms(
 function kmsText(wrapped: unknown): string {
   if (typeof wrapped === 'string') return `text.${Buffer.from(wrapped).toString('base64url')}`;
   if (types.isUint8Array(wrapped)) return `bytes.${Buffer.from(wrapped).toString('base64url')}`;
-  throw new KeyUnavailableError(
+  throw ratchetError(
+    'ENCRYPTION_KEY_UNAVAILABLE',
     `encryption.wrap must return a Buffer or a string, but the type of its result is ${typeof wrapped}.`,
   );
 }
@@ -99,7 +103,10 @@ async function askKms(name: 'wrap' | 'unwrap', call: () => unknown): Promise<unk
   } catch (error) {
     // The original error is not attached as the cause, because it may contain the key.
     const headline = redactedHeadline(error).replace(POSSIBLE_KEY, '[hidden]');
-    throw new KeyUnavailableError(`encryption.${name} failed. ${adviceOn(error)} The error was: ${headline}`);
+    throw ratchetError(
+      'ENCRYPTION_KEY_UNAVAILABLE',
+      `encryption.${name} failed. ${adviceOn(error)} The error was: ${headline}`,
+    );
   }
 }
 

@@ -2,8 +2,8 @@
  * Implements `RatchetEncryption`, which apps inject and the command `rotate-key` calls. A rotation can be interrupted at
  * any point and then repeated, because every data key stays wrapped by either the old or the new key.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { KeyRotationError } from '../errors/encryption-error.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
 import { OptionSection } from '../support/input/option-section.js';
@@ -68,13 +68,15 @@ export class RatchetEncryption {
     );
     const { settings, store, keys } = this.#parts;
     if (!settings)
-      throw new KeyRotationError(
+      throw ratchetError(
+        'KEY_ROTATION_FAILED',
         'The key cannot be rotated, because this process lacks the option encryption. ' +
           'The command line reads the option from the file that you pass with --config.',
       );
     let stored = await store.list();
     if (stored.length === 0)
-      throw new KeyRotationError(
+      throw ratchetError(
+        'KEY_ROTATION_FAILED',
         'There is no key to rotate, because encryption has not started. ' +
           'It starts when the app runs with the option encryption on every node, and without write: false.',
       );
@@ -95,7 +97,8 @@ export class RatchetEncryption {
     }
     const skipped = [...older].flatMap(([id, key]) => (key ? [] : id));
     if (stored.some(({ id, wrappedBy }) => wrappedBy !== settings.current && !skipped.includes(id)))
-      throw new KeyRotationError(
+      throw ratchetError(
+        'KEY_ROTATION_FAILED',
         'Another rotation has wrapped some data keys with a different key at the same time. ' +
           'Keep all keys, give every process the same current key, and rotate again.',
       );
@@ -130,6 +133,6 @@ export class RatchetEncryption {
 function orFail<T>(work: Promise<T>): Promise<T> {
   return work.catch((cause: unknown) => {
     const message = `The key was not rotated, so keep the old key. ${describeError(cause).message}`;
-    throw new KeyRotationError(message, { cause });
+    throw ratchetError('KEY_ROTATION_FAILED', message, { cause });
   });
 }

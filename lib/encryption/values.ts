@@ -10,7 +10,8 @@
  * - A plain value that starts like an envelope gets `ESCAPE` in front, so that no reader mistakes it for one.
  */
 import { createHmac } from 'node:crypto';
-import { DecryptionFailedError, isDecryptionFailure } from '../errors/encryption-error.js';
+import { ratchetError } from '../errors/catalogue.js';
+import { isDecryptionFailure } from '../errors/encryption-error.js';
 import { ERROR_GROUP } from '../jobs/error-group.js';
 import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/job-extras.js';
 import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
@@ -225,7 +226,7 @@ export class ValueReader {
     if (!this.#isPlain() && !isDecryptionFailure(this.#fault))
       this.#fault = isMissing
         ? this.keys.faultOf(id)
-        : new DecryptionFailedError(label.startsWith('payload') ? 'payload' : label);
+        : ratchetError('DECRYPTION_FAILED', label.startsWith('payload') ? 'payload' : label);
     return undefined;
   }
 

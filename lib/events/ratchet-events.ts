@@ -5,7 +5,7 @@
 
 import { channel } from 'node:diagnostics_channel';
 import type { Observable, Subscriber } from 'rxjs';
-import { InvalidListenerError, UnknownEventError } from '../errors/control-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { nearest } from '../errors/wording.js';
 import { neverThrowing } from '../support/logging/line-logger.js';
 import { inOwnContext } from '../support/timing/clock.js';
@@ -95,8 +95,8 @@ export class RatchetEvents {
    * application has started or after it has closed.
    *
    * @returns A function that removes the listener. That function works at any time, also from inside the listener.
-   * @throws UnknownEventError if there is no event of this name.
-   * @throws InvalidListenerError if `listener` is not a function.
+   * @throws `UNKNOWN_EVENT` if there is no event of this name.
+   * @throws `INVALID_LISTENER` if `listener` is not a function.
    *
    * @example
    * const off = events.on('job.failed', ({ name, jobId, error }) => alerts.send(`${name} ${jobId}: ${error}`));
@@ -104,9 +104,9 @@ export class RatchetEvents {
   on<N extends RatchetEventName>(name: N, listener: RatchetEventListener<N>): () => void {
     if (!EVENT_NAMES.includes(name)) {
       const near = typeof name === 'string' ? nearest(name, EVENT_NAMES) : undefined;
-      throw new UnknownEventError(name, near, [...EVENT_NAMES]);
+      throw ratchetError('UNKNOWN_EVENT', name, near, [...EVENT_NAMES]);
     }
-    if (typeof listener !== 'function') throw new InvalidListenerError(name, listener);
+    if (typeof listener !== 'function') throw ratchetError('INVALID_LISTENER', name, listener);
     const registration: Registration = { listener };
     const group = this.#groups.get(name) ?? this.#createGroup(name);
     group.registrations.add(registration);

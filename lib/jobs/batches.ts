@@ -134,15 +134,15 @@ export interface BatchHandle<Result = unknown> extends BatchItems<Result> {
    * Returns the current state of the batch. This counts the jobs that have not ended, so it is slower for a large
    * batch.
    *
-   * @throws BatchNotFoundError if the batch does not exist.
+   * @throws `BATCH_NOT_FOUND` if the batch does not exist.
    */
   progress(): Promise<BatchProgress>;
   /**
    * Waits until the batch has ended. If `signal` is aborted first, the promise rejects with the abort reason.
    *
    * @throws BatchFailedError if the batch failed.
-   * @throws BatchNotFoundError if the batch does not exist.
-   * @throws ResultAbandonedError if the application closes first.
+   * @throws `BATCH_NOT_FOUND` if the batch does not exist.
+   * @throws `RESULT_ABANDONED` if the application closes first.
    * @throws A `TimeoutError` if `timeout` passes first. The batch keeps running.
    */
   result(options?: {

@@ -3,7 +3,7 @@
  * failure handlers build their definitions here too, through `makeDefinition`.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { accept, type Input, type InputRefusal, readInput, type RulesFor } from '../support/input/reader.js';
 import { DURATION_FORMS } from '../support/input/values.js';
 import { debounceLimit, readDebounce } from './debounce.js';
@@ -64,7 +64,7 @@ const POLICY_RULES = {
  * @typeParam Payload - The payload that `enqueue` takes. The payload must be JSON. Omit this type if the job
  * has no payload, or has a `schema`.
  * @typeParam Result - The value that the handler returns. With a `schema`, declare it as `result: resultType<…>()`.
- * @throws InvalidJobDefinitionError if the name or an option is invalid.
+ * @throws `INVALID_JOB_DEFINITION` if the name or an option is invalid.
  *
  * @example
  * export const SendInvoice = defineJob<{ orderId: string }>('invoice.send', { maxRetries: 5, timeout: '2m' });
@@ -173,7 +173,7 @@ function duplicateNameOf(limits: readonly LimitDefinition[]): string | undefined
 }
 
 export function definitionRefusal(jobName: string): InputRefusal {
-  return (...fault) => new InvalidJobDefinitionError(jobName, ...fault);
+  return (...fault) => ratchetError('INVALID_JOB_DEFINITION', jobName, ...fault);
 }
 
 export function readJobName(input: Input, maxLength: number = JOB_LIMITS.nameLength): string {

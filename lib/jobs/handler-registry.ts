@@ -167,7 +167,7 @@ export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'>
  */
 export abstract class ChildIntake {
   /**
-   * Enqueues one child. Rejects with `ClaimLostError` if the parent has lost its claim, and otherwise like
+   * Enqueues one child. Rejects with `CLAIM_LOST` if the parent has lost its claim, and otherwise like
    * `JobScheduler.enqueue`.
    */
   abstract enqueueChild(

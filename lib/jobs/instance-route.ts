@@ -3,7 +3,7 @@
  * its handlers, and the client uses it to reject a call on the wrong instance. Whatever names no instance belongs to the
  * default instance only, so that nothing runs once for each database by accident.
  */
-import { UnknownInstanceError, WrongInstanceError } from '../errors/instance-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { listOf, nearest, showValue } from '../errors/wording.js';
 import { accept } from '../support/input/reader.js';
 
@@ -73,7 +73,7 @@ export class InstanceRoute implements InstanceIdentity {
           'RatchetModule.forRoot() without a name.'
         : `belongs to ${showValue(target)}, but this app has no instance or group of that name. ` +
           `Correct the option instance, or add RatchetModule.forRoot({ name: '${target}', … }).`;
-    throw new UnknownInstanceError(`${subject} ${problem} ${knownNames(this.all, target)}`);
+    throw ratchetError('UNKNOWN_INSTANCE', `${subject} ${problem} ${knownNames(this.all, target)}`);
   }
 
   /**
@@ -87,7 +87,8 @@ export class InstanceRoute implements InstanceIdentity {
       ? [`the group "${target}"`, `pick('${target}', key)`]
       : [describeInstance(target), `get('${target}')`];
     const advice = fix ?? `Use RatchetInstances.${lookup}, or change the option instance of the definition.`;
-    throw new WrongInstanceError(
+    throw ratchetError(
+      'WRONG_INSTANCE',
       `${subject} belongs to ${owner}, but the call was made on ${describeInstance(this.name)}. ${advice}`,
     );
   }

@@ -103,7 +103,7 @@ const POLICY_KEYS: readonly string[] = [
  * Builds the definition of the `<name>#failed` jobs. Only the store creates such a job, when it moves a job to the dead
  * letter.
  *
- * @throws InvalidJobDefinitionError if the policy is invalid.
+ * @throws `INVALID_JOB_DEFINITION` if the policy is invalid.
  */
 export function failureDefinition(definition: JobDefinition, policy: unknown = {}): JobDefinition {
   const name = definition.name + FAILURE_SUFFIX;

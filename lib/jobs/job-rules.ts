@@ -2,6 +2,7 @@
  * Defines the bounds of a job's settings, and the rules that validate them. Definitions, enqueue options, schedules and
  * filters all use these rules, so that they accept the same values.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { accept, type Input, type InputRefusal } from '../support/input/reader.js';
 import { MAX_DURATION_MS } from '../support/input/values.js';
 import { wallClockMs } from '../support/timing/clock.js';
@@ -9,7 +10,6 @@ import { readBackoff } from './backoff.js';
 import type { PlainAttributes } from './job-attributes.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { SCOPE_PREFIX, unscoped } from './tenants.js';
-import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 
 /**
  * The maximum sizes of a job's strings and numbers. A larger value is probably a mistake, and a longer string might not
@@ -77,5 +77,5 @@ function readRunAt(input: Input): Date {
 }
 
 export function enqueueRefusal(jobName: string): InputRefusal {
-  return (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
+  return (...fault) => ratchetError('INVALID_ENQUEUE_OPTION', jobName, ...fault);
 }

@@ -2,8 +2,8 @@
  * Declares the option `tags` of `defineJob`, and works out the tags of a new job. A job has the tags of its enqueue
  * call, the tags of its definition, and the tags that it inherits. Only the last two kinds pass on to its children.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { type Input, readInput } from '../support/input/reader.js';
 import { contextFor, type SavedOrigin } from './job-extras.js';
 import { enqueueRefusal, JOB_LIMITS, JOB_RULES } from './job-rules.js';
@@ -35,7 +35,7 @@ export function readJobTags(input: Input): JobTags {
 /**
  * Returns the tags that a definition gives to a job with this payload.
  *
- * @throws InvalidEnqueueOptionError if the definition's function throws, or returns invalid tags.
+ * @throws `INVALID_ENQUEUE_OPTION` if the definition's function throws, or returns invalid tags.
  */
 export function derivedTags(
   jobName: string,
@@ -67,7 +67,7 @@ function callTags(
     value = tags(...args);
   } catch (cause) {
     const problem = `cannot be derived, because the function of the ${owner} threw: ${describeError(cause).message}`;
-    throw new InvalidEnqueueOptionError(jobName, 'tags', tags, problem, { cause });
+    throw ratchetError('INVALID_ENQUEUE_OPTION', jobName, 'tags', tags, problem, { cause });
   }
   // An async function returns a promise. Catch its rejection, which would otherwise be unhandled.
   if (!Array.isArray(value)) Promise.resolve(value).catch(() => undefined);

@@ -2,7 +2,7 @@
  * Declares the types of cluster-wide limits and implements `defineLimit`. `defineJob` and `RatchetLimits` use the same
  * validation rules.
  */
-import { InvalidLimitError } from '../errors/limit-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import {
   accept,
   type Input,
@@ -219,7 +219,7 @@ const definedLimits = new WeakSet();
  * Defines a cluster-wide limit that several kinds of jobs can share. Add it to the `limits` option of each job.
  *
  * @typeParam Payload - The part of the payload that the limit's `key` functions need.
- * @throws InvalidLimitError if the name or an option is invalid.
+ * @throws `INVALID_LIMIT` if the name or an option is invalid.
  *
  * @example
  * export const Stripe = defineLimit('stripe', { concurrency: 20, rateLimit: { max: 25, duration: '1s' } });
@@ -230,7 +230,8 @@ export function defineLimit<Payload = unknown>(
   policy: LimitPolicy<Payload>,
 ): LimitDefinition<Payload> {
   const refusal: InputRefusal = (...fault) =>
-    new InvalidLimitError(
+    ratchetError(
+      'INVALID_LIMIT',
       typeof name === 'string' ? `defineLimit(${JSON.stringify(name)})` : 'defineLimit',
       ...fault,
     );
@@ -248,7 +249,7 @@ export function defineLimit<Payload = unknown>(
 /**
  * Builds a frozen limit definition. Returns undefined if it would have no settings.
  *
- * @throws InvalidLimitError if the breaker has a key although the limit has other settings.
+ * @throws `INVALID_LIMIT` if the breaker has a key although the limit has other settings.
  */
 export function limitOf(
   name: string,
@@ -259,14 +260,20 @@ export function limitOf(
     const why =
       'cannot be combined with concurrency or rateLimit, because the breaker then uses their key. ' +
       'For a different key, give the breaker a limit of its own.';
-    throw new InvalidLimitError(`Limit ${JSON.stringify(name)}`, 'breaker.key', breaker.key, why);
+    throw ratchetError('INVALID_LIMIT', `Limit ${JSON.stringify(name)}`, 'breaker.key', breaker.key, why);
   }
   // An open breaker puts the rate key on hold. A hold on anything wider would stop the other tenants too.
   const hasRateKey = (rateLimit ?? concurrency)?.key !== undefined;
   if (perTenant && (hasRateKey ? breaker?.scope === 'all' : breaker?.scope === 'key' && concurrency?.key)) {
     const why =
       'cannot be combined with perTenant and the keys of this limit. Give the breaker a perTenant limit of its own.';
-    throw new InvalidLimitError(`Limit ${JSON.stringify(name)}`, 'breaker.scope', breaker?.scope, why);
+    throw ratchetError(
+      'INVALID_LIMIT',
+      `Limit ${JSON.stringify(name)}`,
+      'breaker.scope',
+      breaker?.scope,
+      why,
+    );
   }
   const limit = Object.freeze({
     name,
@@ -396,7 +403,7 @@ export interface JobLimit {
    * shortened. The promise resolves when the hold has been stored. The promise never rejects: if the hold cannot be
    * stored, the error is logged.
    *
-   * @throws InvalidLimitError synchronously, if the options are invalid, or if `duration` is not a string, a number,
+   * @throws `INVALID_LIMIT` synchronously, if the options are invalid, or if `duration` is not a string, a number,
    * `null` or `undefined`.
    *
    * @param duration - Milliseconds, a duration string, or the raw value of a `Retry-After` header (seconds or a date).

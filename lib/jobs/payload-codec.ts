@@ -4,15 +4,9 @@
  * cleaned instead, because it must not fail the job.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import {
-  InvalidEnqueueOptionError,
-  PayloadInvalidError,
-  type PayloadIssue,
-  PayloadNotJsonError,
-  PayloadTooLargeError,
-  PayloadUpcastError,
-} from '../errors/enqueue-errors.js';
+import type { PayloadIssue } from '../errors/table/enqueue-errors.js';
 import { andThen, isThenable, type MaybePromise } from '../support/timing/maybe-promise.js';
 import type { JobDefinition } from './job-definition.js';
 import { EXTRAS_KEY } from './job-extras.js';
@@ -27,7 +21,7 @@ import { RECURRENCE_KEYS } from './recurrence.js';
  * read back as a plain object.
  *
  * @param root - The name of the payload in the paths of error messages.
- * @throws PayloadInvalidError, PayloadNotJsonError, PayloadTooLargeError
+ * @throws `PAYLOAD_INVALID`, `PAYLOAD_NOT_JSON`, `PAYLOAD_TOO_LARGE`
  */
 export async function encodePayload(
   definition: JobDefinition,
@@ -61,7 +55,7 @@ export function encodePayloadNow(
  * Returns the same text as `encodePayload`, but synchronously and without running the schema. This function is for
  * callers that cannot await, and that validate the payload later.
  *
- * @throws PayloadNotJsonError, PayloadTooLargeError
+ * @throws `PAYLOAD_NOT_JSON`, `PAYLOAD_TOO_LARGE`
  */
 export function payloadText(
   definition: JobDefinition,
@@ -85,9 +79,9 @@ function write(
     const text = writer.write(value);
     return { text, changed: writer.changed };
   } catch (error) {
-    if (error instanceof JsonTooLarge) throw new PayloadTooLargeError(name, maxBytes, root);
+    if (error instanceof JsonTooLarge) throw ratchetError('PAYLOAD_TOO_LARGE', name, maxBytes, root);
     if (!(error instanceof JsonFault)) throw error;
-    throw new PayloadNotJsonError(name, error.path, error.problem, { cause: error.cause });
+    throw ratchetError('PAYLOAD_NOT_JSON', name, error.path, error.problem, { cause: error.cause });
   }
 }
 
@@ -100,7 +94,7 @@ const STORED_HINT =
  * older version goes through `upcast` first. The result of `upcast` does not have to be JSON. Without a schema, the
  * handler receives that result unchanged.
  *
- * @throws PayloadInvalidError, PayloadUpcastError
+ * @throws `PAYLOAD_INVALID`, `PAYLOAD_UPCAST_FAILED`
  */
 export async function decodePayload(
   definition: JobDefinition,
@@ -137,7 +131,9 @@ async function upcast(definition: JobDefinition, stored: unknown, fromVersion: n
     return await definition.upcast(stored, fromVersion);
   } catch (error) {
     const { message } = describeError(error);
-    throw new PayloadUpcastError(definition.name, fromVersion, definition.version, message, { cause: error });
+    throw ratchetError('PAYLOAD_UPCAST_FAILED', definition.name, fromVersion, definition.version, message, {
+      cause: error,
+    });
   }
 }
 
@@ -163,7 +159,7 @@ function validateStored(
 /**
  * Returns the output of a successful validation.
  *
- * @throws PayloadInvalidError with the path and the message of each issue, if the validation failed.
+ * @throws `PAYLOAD_INVALID` with the path and the message of each issue, if the validation failed.
  */
 function outputOf(
   jobName: string,
@@ -173,7 +169,7 @@ function outputOf(
 ): unknown {
   if (result.issues === undefined) return result.value;
   const issues = result.issues.map((issue) => toIssue(issue, root));
-  throw new PayloadInvalidError(jobName, issues, hint);
+  throw ratchetError('PAYLOAD_INVALID', jobName, issues, hint);
 }
 
 function runSchema(
@@ -185,7 +181,7 @@ function runSchema(
   const reject = (error: unknown): never => {
     const { message } = describeError(error);
     const issue = { path: root, message: `The schema threw an error: ${message}` };
-    throw new PayloadInvalidError(jobName, [issue], '', { cause: error });
+    throw ratchetError('PAYLOAD_INVALID', jobName, [issue], '', { cause: error });
   };
   try {
     const result = schema['~standard'].validate(value);
@@ -204,7 +200,7 @@ function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): 
  * Returns the `metadata` option as JSON text, or undefined if there is no metadata.
  *
  * @param option - The path of the option, for error messages.
- * @throws InvalidEnqueueOptionError if the metadata is not JSON, is too large, or has a reserved key.
+ * @throws `INVALID_ENQUEUE_OPTION` if the metadata is not JSON, is too large, or has a reserved key.
  */
 export function encodeMetadata(jobName: string, value: unknown, option = 'metadata'): string | undefined {
   requireUnreserved(jobName, value, option);
@@ -214,7 +210,7 @@ export function encodeMetadata(jobName: string, value: unknown, option = 'metada
 /**
  * Returns the JSON of a small value that is stored with a job, such as its metadata or its context.
  *
- * @throws InvalidEnqueueOptionError if the value is not JSON, or is too large.
+ * @throws `INVALID_ENQUEUE_OPTION` if the value is not JSON, or is too large.
  */
 export function encodeOptionValue(jobName: string, value: unknown, option: string): string | undefined {
   if (value === undefined) return undefined;
@@ -222,7 +218,8 @@ export function encodeOptionValue(jobName: string, value: unknown, option: strin
     return new JsonWriter('strict', option, JOB_LIMITS.metadataBytes).write(value);
   } catch (error) {
     if (error instanceof JsonTooLarge) {
-      throw new InvalidEnqueueOptionError(
+      throw ratchetError(
+        'INVALID_ENQUEUE_OPTION',
         jobName,
         option,
         value,
@@ -230,7 +227,13 @@ export function encodeOptionValue(jobName: string, value: unknown, option: strin
       );
     }
     if (!(error instanceof JsonFault)) throw error;
-    throw new InvalidEnqueueOptionError(jobName, option, value, `JSON. The value at ${error.message}`);
+    throw ratchetError(
+      'INVALID_ENQUEUE_OPTION',
+      jobName,
+      option,
+      value,
+      `JSON. The value at ${error.message}`,
+    );
   }
 }
 
@@ -242,11 +245,12 @@ function requireUnreserved(jobName: string, value: unknown, option: string): voi
   if (typeof value !== 'object' || value === null) return;
   if (Object.hasOwn(value, EXTRAS_KEY)) {
     const allowed = 'cannot be set, because Ratchet reserves this key. Choose another key.';
-    throw new InvalidEnqueueOptionError(jobName, `${option}["${EXTRAS_KEY}"]`, value, allowed);
+    throw ratchetError('INVALID_ENQUEUE_OPTION', jobName, `${option}["${EXTRAS_KEY}"]`, value, allowed);
   }
   const reserved = Object.values(RECURRENCE_KEYS).find((key) => Object.hasOwn(value, key));
   if (reserved === undefined) return;
-  throw new InvalidEnqueueOptionError(
+  throw ratchetError(
+    'INVALID_ENQUEUE_OPTION',
     jobName,
     `${option}["${reserved}"]`,
     (value as Readonly<Record<string, unknown>>)[reserved],

@@ -4,7 +4,7 @@
  * claimed job. This file does no I/O.
  */
 import { describeError } from '../errors/describe-error.js';
-import { InvalidLimitKeyError } from '../errors/limit-errors.js';
+import { invalidKeyError, keyFunctionError } from '../errors/limit-key-errors.js';
 import { showValue } from '../errors/wording.js';
 import type { JobDefinition } from './job-definition.js';
 import { contextFor, extrasOf, type SavedOrigin, tenantInText, tenantOf } from './job-extras.js';
@@ -91,7 +91,7 @@ export function takesLimitKey(definition: JobDefinition): boolean {
  * Returns the permits that a job needs, or undefined if its definition has no limits.
  *
  * @param payload - The payload as the handler receives it.
- * @throws InvalidLimitKeyError if a key function throws or returns an invalid key.
+ * @throws `INVALID_LIMIT_KEY` if a key function throws or returns an invalid key.
  */
 export function permitsOf(
   definition: JobDefinition,
@@ -336,11 +336,11 @@ function callKey(
   try {
     value = keyOf(payload, context);
   } catch (cause) {
-    throw InvalidLimitKeyError.threw(jobName, limit, describeError(cause).message, cause);
+    throw keyFunctionError(jobName, limit, describeError(cause).message, cause);
   }
   const key = keyText(value);
   if (key !== undefined) return key;
   // An async key function returns a promise. Catch its rejection, which would otherwise be unhandled.
   Promise.resolve(value).catch(() => undefined);
-  throw InvalidLimitKeyError.returned(jobName, limit, value, ALLOWED_KEYS);
+  throw invalidKeyError(jobName, limit, value, ALLOWED_KEYS);
 }

@@ -3,8 +3,8 @@
  * This file also defines the version markers that keep older releases from running jobs with steps.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
+import { ratchetError } from '../errors/catalogue.js';
 import type { DeclaredTransaction } from './transaction-types.js';
-import { InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, type InputRule, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import type { Backoff } from './backoff.js';
@@ -201,11 +201,11 @@ export interface SignalDefinition<Payload = unknown> {
 export const SIGNAL_RETENTION_MS = 30 * 86_400_000;
 
 /**
- * Validates an argument of a call such as `ctx.step` or `defineSignal`. Throws an `InvalidStepError` if the argument is
- * invalid.
+ * Validates an argument of a call such as `ctx.step` or `defineSignal`. Throws the error `INVALID_STEP` if the argument
+ * is invalid.
  */
 export function readStepInput<T>(call: string, path: string, given: unknown, rule: InputRule<T>): T {
-  return readInput(given, path, (...fault) => new InvalidStepError(call, ...fault), rule);
+  return readInput(given, path, (...fault) => ratchetError('INVALID_STEP', call, ...fault), rule);
 }
 
 /** Validates the name of a step or a signal. */
@@ -233,7 +233,7 @@ export const SIGNAL_RULES = {
  * the payload as it was sent, not the schema's output. `instance` is the instance or group of the jobs that wait for
  * the signal, and defaults to the instance without a name. With `perTenant`, a signal reaches only the jobs of the
  * tenant that sends it, and sending or waiting without a tenant throws `TENANT_REQUIRED`.
- * @throws InvalidStepError if the name or an option is invalid.
+ * @throws `INVALID_STEP` if the name or an option is invalid.
  *
  * @example
  * export const Delivered = defineSignal<{ signedBy: string }>('shipment.delivered');

@@ -2,7 +2,7 @@
  * Says what a tenant is, how the tenant relates to the saved context, and how a key of one tenant is stored. A job's
  * tenant is a string in its extras (job-extras.ts). This file does no I/O.
  */
-import { InvalidTenantError } from '../errors/tenant-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { type Input, isPlainObject, textFault } from '../support/input/reader.js';
 import { hasMethods } from '../support/input/shapes.js';
@@ -43,7 +43,10 @@ export function refuseUnsetTenant(input: Input): Input {
 export function requireTenant(subject: string, value: unknown): string {
   const tenant = tenantText(value);
   if (tenant !== undefined) return tenant;
-  throw new InvalidTenantError(`${subject} must be ${ALLOWED_TENANTS}, but it is ${showValue(value)}.`);
+  throw ratchetError(
+    'INVALID_TENANT',
+    `${subject} must be ${ALLOWED_TENANTS}, but it is ${showValue(value)}.`,
+  );
 }
 
 /** Returns the unvalidated value of a saved context's tenant field. `field` is the module option `context.tenant`. */

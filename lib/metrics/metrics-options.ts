@@ -158,7 +158,7 @@ export function optionError(option: string, problem: string, cause?: unknown): I
 /**
  * Validates the options, and fills in the defaults.
  *
- * @throws InvalidOptionError with all problems that were found.
+ * @throws `INVALID_OPTION` with all problems that were found.
  */
 export function readMetricsOptions(given: unknown): MetricsSettings {
   return OptionSection.of(MODULE, given ?? {}, read);

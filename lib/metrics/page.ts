@@ -38,7 +38,7 @@ export abstract class RatchetMetrics {
   /**
    * Collects and returns all metrics in the registry.
    *
-   * @throws InvalidOptionError if the option `prometheus` is not set.
+   * @throws `INVALID_OPTION` if the option `prometheus` is not set.
    */
   abstract page(): Promise<MetricsPage>;
 }
@@ -74,7 +74,7 @@ export class PageRoute {
   /**
    * Serves the metrics on a separate HTTP server.
    *
-   * @throws InvalidOptionError if the port cannot be opened.
+   * @throws `INVALID_OPTION` if the port cannot be opened.
    */
   async listen(port: number, host: string): Promise<{ readonly url: string; close(): void }> {
     const server = createServer(({ method, url = '' }, response) => {

@@ -21,7 +21,7 @@ export function prometheusName({ spec, kind }: Instrument): string {
 /**
  * Adds the metrics to the registry, and returns a function that removes them.
  *
- * @throws InvalidOptionError if the registry already contains one of the metrics.
+ * @throws `INVALID_OPTION` if the registry already contains one of the metrics.
  */
 export function register(registry: PrometheusRegistry, { instruments, refresh }: Collection): () => void {
   const groups = groupByMetric(instruments);

@@ -58,7 +58,7 @@ export class RatchetMetricsModule extends ConfigurableModuleClass {
   /**
    * Registers the module with the given options.
    *
-   * @throws InvalidOptionError immediately if an option is invalid, before any connection is opened.
+   * @throws `INVALID_OPTION` immediately if an option is invalid, before any connection is opened.
    */
   static override forRoot(options: RatchetMetricsOptionsInput): DynamicModule;
   /**

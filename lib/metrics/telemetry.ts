@@ -11,7 +11,7 @@ import type {
 } from '@nestjs/common';
 import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
 import type * as Api from '@opentelemetry/api';
-import { MetricsPackageMissingError } from '../errors/subpath-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
@@ -52,7 +52,7 @@ interface Peers {
 /**
  * Loads the optional packages that the settings need.
  *
- * @throws MetricsPackageMissingError if such a package cannot be loaded.
+ * @throws `METRICS_PACKAGE_MISSING` if such a package cannot be loaded.
  */
 export async function loadPeers({ prometheus, openTelemetry }: MetricsSettings): Promise<Peers> {
   // Each import must be inside a `try` block, because only then do bundlers allow the package to be missing.
@@ -60,12 +60,12 @@ export async function loadPeers({ prometheus, openTelemetry }: MetricsSettings):
   try {
     if (prometheus) registry ??= new (await import('prom-client')).Registry();
   } catch (error) {
-    throw new MetricsPackageMissingError('prometheus', 'prom-client', error);
+    throw ratchetError('METRICS_PACKAGE_MISSING', 'prometheus', 'prom-client', error);
   }
   try {
     return { registry, api: openTelemetry && (await import('@opentelemetry/api')) };
   } catch (error) {
-    throw new MetricsPackageMissingError('openTelemetry', '@opentelemetry/api', error);
+    throw ratchetError('METRICS_PACKAGE_MISSING', 'openTelemetry', '@opentelemetry/api', error);
   }
 }
 

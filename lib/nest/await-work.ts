@@ -2,7 +2,8 @@
  * Waits for the work that the options `retention.archive` and `spool.put` return. Ratchet gives up its own copy of the
  * jobs afterwards, so a value such as an unsubscribed Observable must not count as success.
  */
-import { LazyValueError, runLazy } from '../jobs/lazy-values.js';
+import { ratchetError } from '../errors/catalogue.js';
+import { runLazy } from '../jobs/lazy-values.js';
 import type { OptionSection } from '../support/input/option-section.js';
 
 /** The warnings of `runLazy` are about handlers. Here, the option's timeout reports an Observable that stays open. */
@@ -22,7 +23,8 @@ export async function awaitWork(
     : [value];
   for (const result of results) {
     if (typeof result === 'function')
-      throw new LazyValueError(
+      throw ratchetError(
+        'LAZY_VALUE',
         subject,
         'a function, which Ratchet does not call. Call that function yourself.',
       );

@@ -3,7 +3,7 @@
  * calls this at boot. An expression is only checked then, because a disabled schedule needs no valid expression.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { InvalidRecurrenceError } from '../errors/recurring-errors.js';
+import { isRatchetError } from '../errors/catalogue.js';
 import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
 import type { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
@@ -41,7 +41,7 @@ export function readScheduleOverrides(schedules: OptionSection): ScheduleOverrid
 /**
  * Returns the expression and the time zone of a decorated schedule, with the override applied.
  *
- * @throws InvalidRecurrenceError, InvalidTimeZoneError, InvalidRecurringOptionError
+ * @throws `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`, `INVALID_RECURRING_OPTION`
  */
 export function resolveRule(
   { id, owner, source }: { readonly id: string; readonly owner: string; readonly source: RuleSource },
@@ -60,7 +60,7 @@ export function resolveRule(
     if (enabled) refuseLongJitter(origin, options.jitterMs, rule);
     return rule;
   } catch (error) {
-    if (enabled || !(error instanceof InvalidRecurrenceError)) throw error;
+    if (enabled || !isRatchetError(error, 'RECURRING_BAD_EXPRESSION')) throw error;
     return { expression: NO_EXPRESSION, timeZone };
   }
 }
@@ -68,7 +68,7 @@ export function resolveRule(
 /**
  * Only a process that runs schedules calls this, so that other processes boot without the configuration.
  *
- * @throws InvalidOptionError if an enabled schedule has no expression.
+ * @throws `INVALID_OPTION` if an enabled schedule has no expression.
  */
 export function requireExpressions(annotated: readonly AnnotatedSchedule[]): void {
   const problems = annotated

@@ -5,8 +5,8 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { ratchetError } from '../errors/catalogue.js';
 import { isKeyUnavailable } from '../errors/encryption-error.js';
-import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import {
@@ -63,14 +63,15 @@ export class ScheduleRegistration {
     return this.#postponed;
   }
 
-  /** @throws ScheduleIdTakenError, ScheduleRegistrationError, or any error that `until` throws. */
+  /** @throws `RECURRING_SCHEDULE_ID_TAKEN`, `RECURRING_REGISTRATION_CONTENDED`, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
     for (const { spec } of annotated) if (spec.scope === 'cluster') requireSupport(this.parts.store, spec);
     let left = annotated;
     for (let tries = 0; left.length > 0; tries += 1) {
       if (tries === MAX_ATTEMPTS)
-        throw new ScheduleRegistrationError(
+        throw ratchetError(
+          'RECURRING_REGISTRATION_CONTENDED',
           left.map(({ spec }) => spec.id),
           MAX_ATTEMPTS,
         );
@@ -107,7 +108,8 @@ export class ScheduleRegistration {
     const rows = new Map(schedules.map((row) => [row.id, row]));
     for (const { spec } of annotated) {
       const row = rows.get(spec.id);
-      if (row?.origin === 'api') throw new ScheduleIdTakenError(row.id, spec.owner ?? spec.id, row.name);
+      if (row?.origin === 'api')
+        throw ratchetError('RECURRING_SCHEDULE_ID_TAKEN', row.id, spec.owner ?? spec.id, row.name);
       if (isKeyUnavailable(row?.template.unreadable)) this.#postponed.add(spec.id);
     }
     const isLeftOn = (row: ScheduleRow | undefined): boolean =>

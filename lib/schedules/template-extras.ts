@@ -4,7 +4,7 @@
  * values are computed when the schedule is written.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { TenantRequiredError } from '../errors/tenant-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, FEATURES } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
@@ -42,7 +42,8 @@ export function withAdditions(template: JobTemplate, additions: TemplateAddition
 /** Call this for a schedule without a tenant. Throws `TENANT_REQUIRED` if the job or one of its limits is `perTenant`. */
 export function refusePerTenant(label: string, job: JobDefinition): void {
   if (!needsTenant(job)) return;
-  throw new TenantRequiredError(
+  throw ratchetError(
+    'TENANT_REQUIRED',
     `${label}: ${job.perTenant ? 'The' : 'A limit of the'} job ${showValue(job.name)}`,
     'the schedule has no tenant. Call RecurringScheduler.create() for each tenant, in its context or with the ' +
       'option tenant. Or schedule another job, which enqueues this job with forTenant(id).',
@@ -72,7 +73,7 @@ export function activateFeatures(
   for (const feature of FEATURES) if (template.features?.includes(feature)) gate?.isActive(feature);
 }
 
-/** @throws InvalidOptionError if a custom store would silently drop the schedule's dates or extras. */
+/** @throws `INVALID_OPTION` if a custom store would silently drop the schedule's dates or extras. */
 export function requireSupport(
   store: ScheduleStore<unknown>,
   { id, from, until, template }: ScheduleSpec,
@@ -82,7 +83,7 @@ export function requireSupport(
     requireExtended(store, `cannot store the context and the derived tags of the schedule ${showValue(id)}`);
 }
 
-/** @throws InvalidOptionError unless the store has `supportsExtendedSchedules`. */
+/** @throws `INVALID_OPTION` unless the store has `supportsExtendedSchedules`. */
 export function requireExtended(store: ScheduleStore<unknown>, lack: string): void {
   if (store.supportsExtendedSchedules) return;
   const problem = `${lack}. Add support for that to your scheduleStore, and set its supportsExtendedSchedules to true.`;

@@ -93,7 +93,7 @@ export class JobOverrides {
   /**
    * Returns the definition with the configured settings. The same definition always gives the same object.
    *
-   * @throws InvalidOptionError if an override contradicts the definition.
+   * @throws `INVALID_OPTION` if an override contradicts the definition.
    */
   apply(definition: JobDefinition): JobDefinition {
     if (this.isEmpty) return definition;

@@ -115,7 +115,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    *
    * `transaction.mark` is a unique string that identifies the transaction. A later insert with the same `mark` must
    * write inside that transaction or not at all. If the transaction has ended, the insert rejects with
-   * `TransactionNotActiveError`. That rejection must not abort a newer transaction on the same connection.
+   * `TRANSACTION_NOT_ACTIVE`. That rejection must not abort a newer transaction on the same connection.
    *
    * @returns The isolation level as PostgreSQL spells it, such as `read committed`. If `transaction.unheard` is set,
    * the result also has the `id` to pass to {@link JobStore.transactionEnds}. Without an id, the transaction's jobs
@@ -198,7 +198,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    * cannot keep the lock. If the job had waited in the node's buffer and `settlement` has no `ranMs`, the store looks
    * up when the job started.
    *
-   * @throws TransactionNotActiveError if the transaction that `transaction.mark` identifies has ended.
+   * @throws `TRANSACTION_NOT_ACTIVE` if the transaction that `transaction.mark` identifies has ended.
    * @throws StoreError if an earlier error has aborted the transaction (SQLSTATE 25P02).
    */
   abstract settleWithin(

@@ -1,6 +1,6 @@
 /** Waits for the database when a store opens, as the option `startup` says. The stores call this from `open`. */
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { DatabaseUnavailableError, StoreClosedError } from '../errors/store-errors.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { realTime } from '../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
@@ -28,7 +28,7 @@ export class StartUp {
   ) {}
 
   stop(): void {
-    this.#stopped.abort(new StoreClosedError());
+    this.#stopped.abort(ratchetError('STORE_CLOSED'));
   }
 
   async run(): Promise<void> {
@@ -41,7 +41,7 @@ export class StartUp {
         const waited = realTime.monotonicMs() - startedAt;
         const { message } = describeError(error);
         if (this.options.onDatabaseDown === 'fail' || waited >= this.options.timeoutMs) {
-          throw new DatabaseUnavailableError(waited, message, { cause: error });
+          throw ratchetError('DATABASE_UNAVAILABLE', waited, message, { cause: error });
         }
         if (failures === 1) this.logger.warn('DATABASE_STARTING', { error });
         return retryDelayMs(RETRIES, failures);

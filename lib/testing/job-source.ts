@@ -5,10 +5,9 @@
  * On its first claim, this class registers as a node, and rescues the jobs that an earlier process with the same node
  * id left running. It opens a bucket for each lane that it searches.
  */
+import { ratchetError } from '../errors/catalogue.js';
 import { unqueuedNames } from '../jobs/permits.js';
 import { hostname } from 'node:os';
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { featuresOf } from '../jobs/features.js';
@@ -110,9 +109,9 @@ export class JobSource {
   /** Throws if the store cannot support a handler that the app is about to register. */
   checkHandler({ definition, owner }: RegisteredHandler): void {
     const { name, limits, nodes } = this.store;
-    if (definition.limits && !limits) throw new LimitsUnsupportedError(owner);
+    if (definition.limits && !limits) throw ratchetError('LIMITS_UNSUPPORTED', owner);
     if (this.#node && !nodes.updateNode)
-      throw new StoreCapabilityError(name, 'RatchetHandlers after the start', 'nodes.updateNode');
+      throw ratchetError('STORE_UNSUPPORTED', name, 'RatchetHandlers after the start', 'nodes.updateNode');
   }
 
   /** Notes that a handler was added or removed. Returns false if the store is not in use yet, and may not be open. */
@@ -256,7 +255,7 @@ export class JobSource {
   /**
    * Writes the handlers, and their limits and scopes, to the store, unless the store knows them already.
    *
-   * @throws LimitsUnsupportedError, DuplicateLimitError
+   * @throws `LIMITS_UNSUPPORTED`, `DUPLICATE_LIMIT`
    */
   async declareHandlers(): Promise<void> {
     const revision = this.#revision;
@@ -266,7 +265,7 @@ export class JobSource {
     const declared = declaredLimits(handlers);
     const limited = handlers.find(({ definition }) => definition.limits);
     if (limited) {
-      if (!this.store.limits) throw new LimitsUnsupportedError(limited.owner);
+      if (!this.store.limits) throw ratchetError('LIMITS_UNSUPPORTED', limited.owner);
       await this.store.limits.declare(declared);
       this.#usesLimits = true;
     }

@@ -55,7 +55,7 @@ export interface ManualRatchetOptions {
  *
  * @param builder - The testing module builder of an application that imports `RatchetModule`.
  * @returns The same builder.
- * @throws InvalidOptionError if an option is invalid.
+ * @throws `INVALID_OPTION` if an option is invalid.
  *
  * @example
  * ```ts

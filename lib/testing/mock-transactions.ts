@@ -4,7 +4,7 @@
  * and signals, are held back until the commit, so that a failed attempt leaves none of them behind.
  */
 import { types } from 'node:util';
-import { TransactionOverError } from '../errors/execution-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { jobStorage } from '../jobs/current-job.js';
 import type { EntityManager } from '../jobs/transaction-types.js';
 import type { Settlement } from '../store/queue/exchange.js';
@@ -136,11 +136,11 @@ export class MockTransaction implements AppTransaction {
   /**
    * Holds a write back until the commit.
    *
-   * @throws TransactionOverError if the handler or step has ended.
+   * @throws `TRANSACTION_OVER` if the handler or step has ended.
    */
   atCommit(write: () => Promise<unknown>): void {
     if (!this.#isOpen)
-      throw this.#reason ?? new TransactionOverError(this.request.owner, 'an enqueue or a signal');
+      throw this.#reason ?? ratchetError('TRANSACTION_OVER', this.request.owner, 'an enqueue or a signal');
     this.#writes.push(write);
   }
 

@@ -1,12 +1,12 @@
-/** Explains why `RatchetTester` found no job to run. The explanation becomes the message of `NothingDueError`. */
+/** Explains why `RatchetTester` found no job to run. The explanation becomes the message of `TESTING_NOTHING_DUE`. */
 
+import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../support/input/values.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
 import type { JobView, StepWait, WaitingForLimit } from '../store/jobs/job-control.js';
 import type { Others } from './shared-store.js';
-import { NothingDueError } from './testing-errors.js';
 
 /** The time, lanes and handlers that decide whether the tester can run a job now. */
 export interface RunnerFacts {
@@ -88,7 +88,7 @@ export function nothingDue(
   facts: RunnerFacts,
   name: string | undefined,
   { takers, found }: Others = { takers: new Map(), found: [] },
-): NothingDueError {
+): RatchetErrorOf<'TESTING_NOTHING_DUE'> {
   const live = jobs.filter(({ status }) => LIVE_STATUSES.some((one) => one === status));
   const lines = live.map(
     (job) =>
@@ -117,7 +117,11 @@ export function nothingDue(
           'Use a new key each time, or call tester.clear() before the app closes.'
         : hint(jobs, live, facts);
   const what = name === undefined ? 'No job' : `No job "${name}"`;
-  return new NothingDueError(`runNext: ${what} is due. ${why}`, [...taken, ...repeated, ...lines]);
+  return ratchetError('TESTING_NOTHING_DUE', `runNext: ${what} is due. ${why}`, [
+    ...taken,
+    ...repeated,
+    ...lines,
+  ]);
 }
 
 function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: RunnerFacts): string {

@@ -2,6 +2,7 @@
  * `RatchetTester`, which users call to run jobs and move the clock in their tests. Claims, settlements and clock moves
  * go through one mutex, so they never overlap. Handlers run outside that mutex.
  */
+import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { defined } from '../support/collections/defined.js';
 import { accept, type InputRefusal, isDate, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
@@ -18,7 +19,6 @@ import {
   TestExecutions,
 } from './test-executions.js';
 import { type ScheduleFilter, TestSchedules } from './test-schedules.js';
-import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 import { getRatchetToken } from '../nest/instances/instance-tokens.js';
 import { RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { byFrequency } from '../errors/wording.js';
@@ -57,7 +57,7 @@ export interface ClearOptions {
 export interface DrainJobsOptions {
   /**
    * The maximum number of executions. If a job is still due after that many, `drain` assumes an endless loop and throws
-   * `EndlessDrainError`.
+   * `TESTING_ENDLESS_DRAIN`.
    *
    * @defaultValue `1000`
    */
@@ -127,7 +127,7 @@ export class RatchetTester {
    *
    * @param app - The result of `Test.createTestingModule(…).compile()` or of `createNestApplication()`.
    * @param instance - The name of the instance. Each instance has its own tester, with its own clock.
-   * @throws NoTesterError if the application uses neither `RatchetTestingModule` nor `manualRatchet`.
+   * @throws `TESTING_NO_TESTER` if the application uses neither `RatchetTestingModule` nor `manualRatchet`.
    * @throws An error with the code `UNKNOWN_INSTANCE` if the application has no such instance.
    */
   static of(app: AppUnderTest, instance?: string): RatchetTester {
@@ -137,11 +137,11 @@ export class RatchetTester {
       const runtime = app.get(token, { strict: false });
       if ('tester' in runtime && runtime.tester instanceof RatchetTester) return runtime.tester;
     } catch {
-      // `app.get` throws if the app has no Ratchet module. That case also ends in `NoTesterError`.
+      // `app.get` throws if the app has no Ratchet module. That case also ends in `TESTING_NO_TESTER`.
     }
     // If the name is wrong, `get` throws an error that lists the app's instances.
     instancesOf(app)?.get(instance);
-    throw new NoTesterError();
+    throw ratchetError('TESTING_NO_TESTER');
   }
 
   /** The number of executions whose handlers have not returned yet. */
@@ -176,7 +176,8 @@ export class RatchetTester {
    * waiting for more. The result is that of the first job.
    *
    * @param definition - Runs the next job of this definition. Leave it out to run the next job of any definition.
-   * @throws NothingDueError if no job can run now. The message lists the waiting jobs and what they are waiting for.
+   * @throws `TESTING_NOTHING_DUE` if no job can run now. The message lists the waiting jobs and what they are waiting
+   * for.
    */
   async runNext<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
@@ -197,7 +198,7 @@ export class RatchetTester {
    * A chunk that is not full runs when no other job is due. If `within` allows it, the chunk first waits for its `wait`.
    *
    * @returns The executions in the order in which they ran. The array is empty if no job was due.
-   * @throws EndlessDrainError if a job is still due after `limit` executions.
+   * @throws `TESTING_ENDLESS_DRAIN` if a job is still due after `limit` executions.
    *
    * @example
    * // Runs all retries, until the job succeeds or is moved to the dead letter.
@@ -241,7 +242,7 @@ export class RatchetTester {
    * `RecurringScheduler.occurrences` does not list it.
    *
    * @param scheduleId - The id of a schedule from `@Recurring` or `RecurringScheduler.create`. Its scope may be `node`.
-   * @throws RecurringScheduleNotFoundError if no schedule has this id.
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND` if no schedule has this id.
    *
    * @example
    * await tester.fire('daily-digest', { at: new Date('2027-03-28T06:00:00Z'), missed: 3 });
@@ -267,7 +268,7 @@ export class RatchetTester {
    * Moves the clock forward. During the move, running handlers time out and report progress, and recurring schedules
    * fire each occurrence at its time. Jobs that become due do not run until you call `runNext` or `drain`.
    *
-   * @throws InvalidTravelError if `duration` is negative or is not a duration.
+   * @throws `TESTING_INVALID_TRAVEL` if `duration` is negative or is not a duration.
    *
    * @example
    * // A handler that hangs reaches its timeout.
@@ -282,14 +283,15 @@ export class RatchetTester {
   /**
    * Moves the clock forward to a date, with the same effects as {@link RatchetTester.advance}.
    *
-   * @throws InvalidTravelError if `date` is not a Date, or has already passed.
+   * @throws `TESTING_INVALID_TRAVEL` if `date` is not a Date, or has already passed.
    */
   async travelTo(date: Date): Promise<void> {
-    if (!isDate(date)) throw new InvalidTravelError('travelTo', date, 'a Date');
+    if (!isDate(date)) throw ratchetError('TESTING_INVALID_TRAVEL', 'travelTo', date, 'a Date');
     const ms = await this.#parts.source.until(date);
     if (!(ms >= 0)) {
       const now = await this.now();
-      throw new InvalidTravelError(
+      throw ratchetError(
+        'TESTING_INVALID_TRAVEL',
         'travelTo',
         date,
         `a Date no earlier than the current time (${now.toISOString()}). The clock can only move forward.`,
@@ -395,10 +397,15 @@ export class RatchetTester {
     });
   }
 
-  #endless(limit: number, ran: readonly RanJob[]): EndlessDrainError {
+  #endless(limit: number, ran: readonly RanJob[]): RatchetErrorOf<'TESTING_ENDLESS_DRAIN'> {
     const [job] = byFrequency(ran.map(({ name }) => name));
     const [schedule] = byFrequency(ran.flatMap(({ id }) => this.#schedules.scheduleOf(id) ?? []));
-    return new EndlessDrainError(limit, job ? `${job.name} (${job.count})` : 'no job', schedule);
+    return ratchetError(
+      'TESTING_ENDLESS_DRAIN',
+      limit,
+      job ? `${job.name} (${job.count})` : 'no job',
+      schedule,
+    );
   }
 
   async #isAnyDue(): Promise<boolean> {
@@ -469,6 +476,7 @@ function instancesOf(app: AppUnderTest): RatchetInstances | undefined {
 }
 
 function travelMs(call: string, duration: Duration): number {
-  const refusal: InputRefusal = (_, value, allowed) => new InvalidTravelError(call, value, allowed);
+  const refusal: InputRefusal = (_, value, allowed) =>
+    ratchetError('TESTING_INVALID_TRAVEL', call, value, allowed);
   return readInput(duration, call, refusal, accept.duration);
 }

@@ -2,10 +2,10 @@
  * Fires recurring schedules for `RatchetTester`. In a shared database, it must not fire the schedules of other
  * applications.
  */
+import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { IF_BUSY } from '../store/rules/occurrences.js';
 import { defined } from '../support/collections/defined.js';
 import { pick } from '../support/collections/pick.js';
-import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
@@ -163,12 +163,12 @@ export class TestSchedules {
     });
   }
 
-  async #notFound(id: string): Promise<RecurringScheduleNotFoundError> {
+  async #notFound(id: string): Promise<RatchetErrorOf<'RECURRING_SCHEDULE_NOT_FOUND'>> {
     const { schedules, handlers } = this.parts;
     const rows = (await schedules?.list({ limit: MAX_RUNS })) ?? [];
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const reason = whyNotStored(handlers.schedules(), id);
-    return new RecurringScheduleNotFoundError('fire', id, nearest(id, ids), reason);
+    return ratchetError('RECURRING_SCHEDULE_NOT_FOUND', 'fire', id, nearest(id, ids), reason);
   }
 }
 

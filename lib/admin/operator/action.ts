@@ -2,7 +2,7 @@
  * The types of the actions that an operator can take, such as canceling jobs or pausing a lane.
  * The command line and the dashboard call `readAction` to validate an action before they pass it to `Operator`.
  */
-import { InvalidActionError } from '../../errors/control-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
@@ -90,13 +90,13 @@ export interface ActionOutcome extends WorkflowCounts {
  *
  * @param given - The action. Its `filter` has the form that `readFilterText` accepts.
  * @param asOf - The cutoff time for a bulk action that has no `asOf` of its own.
- * @throws InvalidActionError, InvalidJobFilterError, InvalidJobIdError
+ * @throws `INVALID_ACTION`, `INVALID_JOB_FILTER`, `INVALID_JOB_ID`
  */
 export function readAction(given: unknown, asOf?: Date): Action {
   return readInput(
     given,
     'action',
-    (...fault) => new InvalidActionError(...fault),
+    (...fault) => ratchetError('INVALID_ACTION', ...fault),
     (input) => parseAction(input, asOf),
   );
 }

@@ -2,8 +2,8 @@
  * Parses a job filter that a person typed, as command-line flags or as the dashboard's query string.
  * An empty value is rejected, because ignoring it would make the filter match more jobs than intended.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { defined } from '../../support/collections/defined.js';
-import { InvalidJobFilterError } from '../../errors/control-errors.js';
 import { splitList } from '../../support/input/list-text.js';
 import { accept, type Input, type InputRule, readInput } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
@@ -58,7 +58,7 @@ export type FilterKey = keyof ReturnType<typeof rulesAt>;
  *
  * @param given - An object with a string, or an array of strings, for any `FilterKey`.
  * @param nowMs - The time from which a relative time such as `2h` counts back.
- * @throws InvalidJobFilterError
+ * @throws `INVALID_JOB_FILTER`
  */
 export function readFilterText(given: unknown, nowMs = wallClockMs()): JobFilter {
   const {
@@ -74,7 +74,7 @@ export function readFilterText(given: unknown, nowMs = wallClockMs()): JobFilter
   } = readInput(
     given,
     'filter',
-    (...fault) => new InvalidJobFilterError('filter', ...fault),
+    (...fault) => ratchetError('INVALID_JOB_FILTER', 'filter', ...fault),
     (input) => input.fields(rulesAt(nowMs), { refuseUndefined: 'all keys' }),
   );
   const filter = defined({

@@ -9,8 +9,7 @@ import type {
   RotateKeyOptions,
 } from '../../encryption/ratchet-encryption.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { BulkInterruptedError, JobNotFoundError } from '../../errors/control-errors.js';
-import { BatchNotFoundError } from '../../errors/step-errors.js';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { cleanText, counted, showValue } from '../../errors/wording.js';
 import type { BatchProgress } from '../../jobs/batches.js';
 import type { EnqueueNamedOptions } from '../../jobs/enqueue-options.js';
@@ -151,7 +150,7 @@ export class Operator {
    * Performs an action and records who took it.
    *
    * @param signal - Stops a bulk action early.
-   * @throws JobNotFoundError, or any error of the service that performs the action.
+   * @throws `JOB_NOT_FOUND`, or any error of the service that performs the action.
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
     const id = newId();
@@ -166,7 +165,7 @@ export class Operator {
       await this.#record(id, toEvent(outcome.sentence), tenant);
       return outcome;
     } catch (error) {
-      if (error instanceof BulkInterruptedError)
+      if (isRatchetError(error, 'BULK_INTERRUPTED'))
         await this.#record(id, toEvent(interruptedSentence(action, error.changed)), tenant);
       throw error;
     }
@@ -261,7 +260,7 @@ export class Operator {
   /**
    * Returns the recorded actions, newest first.
    *
-   * @throws InvalidOptionError if the store does not record actions. An empty list would wrongly suggest that there
+   * @throws `INVALID_OPTION` if the store does not record actions. An empty list would wrongly suggest that there
    * were none.
    */
   async actions(options?: { readonly limit?: number | undefined }): Promise<readonly LoggedAction[]> {
@@ -299,14 +298,14 @@ export class Operator {
     };
   }
 
-  /** @throws JobNotFoundError */
+  /** @throws `JOB_NOT_FOUND` */
   async steps(id: string, maxSteps = DEFAULT_MAX_STEPS): Promise<Timeline> {
     const job = await this.#parts.scheduler.get(id);
-    if (!job) throw new JobNotFoundError(id);
+    if (!job) throw ratchetError('JOB_NOT_FOUND', id);
     return this.#timeline(job, await this.#parts.scheduler.steps(id, { results: maxSteps }), maxSteps);
   }
 
-  /** @throws BatchNotFoundError */
+  /** @throws `BATCH_NOT_FOUND` */
   async batch(id: string): Promise<BatchProgress> {
     return await this.#parts.scheduler.batch(id).progress();
   }
@@ -315,7 +314,7 @@ export class Operator {
     // The batch may not exist yet, because the parent job records its `ctx.all` step before it creates the batch.
     const progressOf = (id: string) =>
       this.batch(id).catch((error: unknown) => {
-        if (error instanceof BatchNotFoundError) return undefined;
+        if (isRatchetError(error, 'BATCH_NOT_FOUND')) return undefined;
         throw error;
       });
     return timelineOf({ job, records, redaction: this.#redaction, progressOf }, maxSteps);
@@ -392,7 +391,7 @@ export class Operator {
     return this.#redaction.of({ ...finding, sentence }, name);
   }
 
-  /** @throws RecurringScheduleNotFoundError */
+  /** @throws `RECURRING_SCHEDULE_NOT_FOUND` */
   async schedule(id: string, options?: OccurrencesOptions): Promise<ScheduleDetails> {
     const { recurring } = this.#parts;
     const [schedule, occurrences] = await Promise.all([
@@ -415,7 +414,7 @@ export class Operator {
    * Returns a limit with its keys. Like business keys, limit keys are not redacted, because operators need them to
    * filter and act.
    *
-   * @throws LimitNotFoundError
+   * @throws `LIMIT_NOT_FOUND`
    */
   async limit(
     name: string,

@@ -125,7 +125,7 @@ export class RatchetStatistics {
    * Returns outcomes, wait times, durations and the backlog over time. Nodes report their counts every 5 s, so a node
    * that crashes loses its most recent counts.
    *
-   * @throws InvalidJobFilterError
+   * @throws `INVALID_JOB_FILTER`
    */
   async series(options?: SeriesOptions): Promise<Series> {
     const { window: windowMs = HOUR_MS, lane } = readArgument('series', 'options', options, (input) =>
@@ -151,7 +151,7 @@ export class RatchetStatistics {
    * Finds jobs like `JobScheduler.find`, but returns the shorter form that lists need. If few jobs match, the search
    * stops after reading a few thousand jobs and sets `partial`.
    *
-   * @throws InvalidJobFilterError
+   * @throws `INVALID_JOB_FILTER`
    */
   async search(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
     const { jobs, before, partial } = await this.#store.search(
@@ -165,7 +165,7 @@ export class RatchetStatistics {
    * Counts jobs like `JobScheduler.count`, but returns an estimate if there are too many jobs to read. With `action`,
    * only the jobs that this action would apply to are counted.
    *
-   * @throws InvalidJobFilterError
+   * @throws `INVALID_JOB_FILTER`
    */
   async count(filter?: JobFilter, action?: JobAction): Promise<JobCount> {
     if (action === undefined)

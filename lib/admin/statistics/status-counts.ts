@@ -21,7 +21,7 @@ export class StatusCounts {
 
   /**
    * @param text - A filter in the form that `readFilterText` accepts. Its `status` is ignored.
-   * @throws InvalidJobFilterError
+   * @throws `INVALID_JOB_FILTER`
    */
   async of(text: Readonly<Record<string, readonly string[]>>): Promise<Record<JobStatus, JobCount>> {
     const filter = readFilterText(text);

@@ -2,7 +2,7 @@
  * The commands for limits, which run.ts registers. `limits` shows the limits of the cluster and their keys. Each
  * command that ends in `-limit` changes one limit through the `Operator`.
  */
-import { LimitNotFoundError } from '../../errors/limit-errors.js';
+import { isRatchetError } from '../../errors/catalogue.js';
 import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
 import { breakerText, numbersText, rateText, scopeText, statesOf } from '../../admin/operator/limit-words.js';
@@ -246,7 +246,7 @@ async function withLimitName<T>(typed: string, use: (name: string) => Promise<T>
   try {
     return await use(typed);
   } catch (error) {
-    const known = error instanceof LimitNotFoundError ? error.known : [];
+    const known = isRatchetError(error, 'LIMIT_NOT_FOUND') ? error.known : [];
     const alike = findLooseMatch(typed, known);
     if (alike === undefined) throw error;
     return use(alike);

@@ -2,7 +2,7 @@
  * The commands `migrate` and `sql`, which run.ts registers. `migrate` is the only command that changes the schema.
  * `sql` prints the migrations instead of running them.
  */
-import { SchemaPrivilegeError } from '../../errors/store-errors.js';
+import { isRatchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { accept } from '../../support/input/reader.js';
 import { migrationSql, SQL_VERSION } from '../../nest/store-by-url.js';
@@ -17,7 +17,7 @@ export const migrate: Command = {
     const database = await session.database();
     const { version: from, needed, role, migrations } = database;
     await migrations.migrate().catch((error: unknown) => {
-      if (!(error instanceof SchemaPrivilegeError)) throw error;
+      if (!isRatchetError(error, 'SCHEMA_PRIVILEGE')) throw error;
       throw new Failure(
         'database',
         `The database role "${role}" is not allowed to run the migrations: ${describeError(error.cause).message}`,

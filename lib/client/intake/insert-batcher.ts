@@ -5,9 +5,8 @@
  * - `Backlog` caps how many jobs and bytes may wait.
  */
 import { setImmediate } from 'node:timers';
-import { PriorityDisabledError } from '../../errors/control-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import { IntakeFullError } from '../../errors/enqueue-errors.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { faultKindOf, isKeyLocked, mayBeOneRow } from '../../store/faults/store-fault.js';
@@ -74,8 +73,8 @@ export class InsertBatcher {
    * Resolves when the jobs are committed. Either all jobs are saved or none. All jobs of a call must have the same
    * parent, or no parent.
    *
-   * @throws IntakeFullError if too many jobs are already waiting.
-   * @throws PriorityDisabledError if the priority of any of these jobs is disabled.
+   * @throws `INTAKE_FULL` if too many jobs are already waiting.
+   * @throws `PRIORITY_DISABLED` if the priority of any of these jobs is disabled.
    */
   async add(jobs: readonly NewJob[]): Promise<readonly Accepted[]> {
     this.#waiting.enter(jobs);
@@ -344,10 +343,10 @@ export class Backlog {
    * Adds jobs to the backlog. Call `leave` with the same jobs later. If the backlog is empty, a single call may exceed
    * the limits.
    *
-   * @throws IntakeFullError if the jobs do not fit.
+   * @throws `INTAKE_FULL` if the jobs do not fit.
    */
   enter(jobs: readonly NewJob[]): void {
-    if (!this.hasCapacityFor(jobs)) throw new IntakeFullError(this.#jobs);
+    if (!this.hasCapacityFor(jobs)) throw ratchetError('INTAKE_FULL', this.#jobs);
     this.#jobs += jobs.length;
     this.#bytes += bytesOf(jobs);
   }
@@ -378,11 +377,11 @@ export type Accepted = Exclude<Inserted, { readonly outcome: 'disabled' }>;
 function refusalOf(
   jobs: readonly NewJob[],
   inserted: readonly Inserted[],
-): PriorityDisabledError | undefined {
+): RatchetErrorOf<'PRIORITY_DISABLED'> | undefined {
   for (const [index, result] of inserted.entries()) {
     const job = jobs[index];
     if (job && result.outcome === 'disabled') {
-      return new PriorityDisabledError(job.name, job.lane, priorityOf(job.priority), result.nodes);
+      return ratchetError('PRIORITY_DISABLED', job.name, job.lane, priorityOf(job.priority), result.nodes);
     }
   }
   return undefined;
@@ -391,7 +390,7 @@ function refusalOf(
 /**
  * Returns the insert results, after checking that no job was rejected for its priority.
  *
- * @throws PriorityDisabledError if a job's priority is disabled. None of the jobs was saved in that case.
+ * @throws `PRIORITY_DISABLED` if a job's priority is disabled. None of the jobs was saved in that case.
  */
 export function requireAccepted(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
   const refusal = refusalOf(jobs, inserted);

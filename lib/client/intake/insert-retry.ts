@@ -4,8 +4,8 @@
  * After a lost reply, the job ids are looked up before anything is sent again, so that a retry does not duplicate a
  * job.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
 import { type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import {
@@ -236,19 +236,19 @@ function recognizeOwnWrite({ id, receipt }: NewJob, answer: Inserted | undefined
 
 /**
  * Converts a store error into the error that the caller of an enqueue gets. A deadlock or lock timeout becomes
- * `EnqueueConflictError`, which is worth retrying (the whole transaction, if the caller passed a transaction). A lost
- * reply becomes `EnqueueInDoubtError`. Other errors are returned unchanged.
+ * `ENQUEUE_CONFLICT`, which is worth retrying (the whole transaction, if the caller passed a transaction). A lost
+ * reply becomes `ENQUEUE_IN_DOUBT`. Other errors are returned unchanged.
  *
  * @param jobs - The jobs, if Ratchet does the commit. Empty for jobs in the caller's transaction.
  */
 export function enqueueError(error: unknown, jobs: readonly NewJob[]): unknown {
   const kind = faultKindOf(error);
   if ((kind === 'rolled_back' && !isStatementMissing(error)) || isLockTimeout(error)) {
-    return new EnqueueConflictError({ cause: error });
+    return ratchetError('ENQUEUE_CONFLICT', { cause: error });
   }
   if (kind !== 'unknown' || jobs.length === 0) return error;
   const ids = jobs.map(({ id }) => id);
-  return new EnqueueInDoubtError(ids, { cause: error }, adviceInDoubt(jobs));
+  return ratchetError('ENQUEUE_IN_DOUBT', ids, { cause: error }, adviceInDoubt(jobs));
 }
 
 /** Returns advice for the jobs that `get` may not find although they were saved. */

@@ -175,7 +175,7 @@ export class Intake {
    * Resolves when the jobs are in the in-memory buffer. The jobs are saved later, all or none. They must not have a
    * business key or an idempotency key.
    *
-   * @throws IntakeFullError, EnqueueAbandonedError
+   * @throws `INTAKE_FULL`, `ENQUEUE_ABANDONED`
    */
   async submitBuffered(validating: Promise<readonly NewJob[]>): Promise<Buffered> {
     return await this.#buffer.add(this.#noteUnservedLanes(await validating));

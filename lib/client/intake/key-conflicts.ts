@@ -1,9 +1,9 @@
 /** Reports the jobs whose key was taken under another job name or by another tenant. The intakes and `Restorer` call this file. */
-import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { bareKey } from '../../jobs/job-rules.js';
-import { keyConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
+import { keyConflictError } from '../../errors/tenant-error.js';
 
 /** Throws if the store has rejected such a job, and warns if the store has returned the other job. */
 export function reportKeyConflicts(
@@ -15,12 +15,12 @@ export function reportKeyConflicts(
     const result = inserted[index];
     const fault = result?.outcome === 'held' && result.tenantFault;
     const key = bareKey(fault === 'businessKey' ? businessKey : idempotencyKey?.key) ?? '';
-    if (fault === 'missing') throw new TenantRequiredError(`The job "${name}"`);
+    if (fault === 'missing') throw ratchetError('TENANT_REQUIRED', `The job "${name}"`);
     if (fault) throw keyConflictError(`Job "${name}"`, fault, key);
     if (!idempotencyKey || !result || !('otherName' in result) || !result.otherName) continue;
     if (result.outcome === 'held')
-      throw new IdempotencyKeyHeldError(name, key, result.holder ?? '', result.otherName);
-    const error = new IdempotencyKeyHeldError(name, key, result.id, result.otherName);
+      throw ratchetError('IDEMPOTENCY_KEY_HELD', name, key, result.holder ?? '', result.otherName);
+    const error = ratchetError('IDEMPOTENCY_KEY_HELD', name, key, result.id, result.otherName);
     logger
       .named('RatchetIntake')
       .warn('IDEMPOTENCY_KEY_SHARED', { error, pairOfNames: `${name}\0${result.otherName}` });

@@ -2,12 +2,12 @@
  * Implements `durability: 'buffered'` for `Intake`. `SaveBuffer` keeps jobs in memory until the insert commits.
  * A buffered job must never be lost silently, so `UnsavedReport` reports every job that could not be saved.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import { EnqueueAbandonedError } from '../../errors/enqueue-errors.js';
 import { counted } from '../../errors/wording.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -83,12 +83,12 @@ export class SaveBuffer {
   /**
    * Resolves when the jobs are in the buffer. The jobs must have no keys and no parent.
    *
-   * @throws IntakeFullError if too many calls already wait for space.
-   * @throws EnqueueAbandonedError if the application has stopped, or stops while the call waits.
+   * @throws `INTAKE_FULL` if too many calls already wait for space.
+   * @throws `ENQUEUE_ABANDONED` if the application has stopped, or stops while the call waits.
    */
   async add(jobs: readonly NewJob[]): Promise<Buffered> {
     if (jobs.length === 0) return { saved: Promise.resolve() };
-    if (this.#isClosed) throw new EnqueueAbandonedError();
+    if (this.#isClosed) throw ratchetError('ENQUEUE_ABANDONED');
     if (this.#callers.length === 0 && this.#taken.hasCapacityFor(jobs)) return this.#take(jobs);
     this.#waiting.enter(jobs);
     const admitted = new Promise<Buffered>((resolve, reject) => {
@@ -106,12 +106,12 @@ export class SaveBuffer {
   /** Rejects and reports all jobs that are not saved yet. The buffer still accepts new jobs afterwards. */
   abandon(): void {
     for (const { jobs, rejectCall } of this.#callers.splice(0)) {
-      const error = new EnqueueAbandonedError();
+      const error = ratchetError('ENQUEUE_ABANDONED');
       this.#waiting.leave(jobs);
       this.report.unsaved(jobs, error);
       rejectCall(error);
     }
-    this.#batcher.abandon(() => new EnqueueAbandonedError());
+    this.#batcher.abandon(() => ratchetError('ENQUEUE_ABANDONED'));
     this.#stop.abort();
     this.#stop = new AbortController();
   }
@@ -159,7 +159,7 @@ export class SaveBuffer {
   async #insert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
     const { inserts, report } = this;
     // A failed insert that is being retried in smaller parts can still get here after the buffer was closed.
-    if (this.#isClosed) throw new EnqueueAbandonedError();
+    if (this.#isClosed) throw ratchetError('ENQUEUE_ABANDONED');
     const { signal } = this.#stop;
     const failed = (error: unknown): void => {
       // Do not log a deadlock or a serialization failure. The insert is retried immediately.
@@ -173,7 +173,7 @@ export class SaveBuffer {
       // of throwing the database error.
       const isCutOff =
         signal.aborted && (kind === 'unavailable' || kind === 'rolled_back' || isKeyUnavailable(cause));
-      throw isCutOff ? new EnqueueAbandonedError({ cause }) : cause;
+      throw isCutOff ? ratchetError('ENQUEUE_ABANDONED', { cause }) : cause;
     }
   }
 }

@@ -3,14 +3,8 @@
  * for next (`PollPlanner`), and which waits have been announced to the cluster (`AwaitAnnouncer`).
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
-import { JobNotFoundError } from '../../errors/control-errors.js';
-import {
-  JobCanceledError,
-  JobFailedError,
-  ResultAbandonedError,
-  ResultNotKeptError,
-  ResultOfOtherJobError,
-} from '../../errors/result-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
+import { JobCanceledError, JobFailedError } from '../../errors/result-errors.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import { cancelReasonOf } from '../../jobs/cancel-reason.js';
 import { whyNotKept } from '../../jobs/payload-codec.js';
@@ -55,19 +49,20 @@ export class ResultCall implements Awaiter {
   end(job: EndedJob, shared: boolean): void {
     const { name } = this;
     const reason = whyNotKept(job.result);
-    if (name !== undefined && name !== job.name) this.fail(new ResultOfOtherJobError(job.id, job.name, name));
+    if (name !== undefined && name !== job.name)
+      this.fail(ratchetError('RESULT_OF_OTHER_JOB', job.id, job.name, name));
     else if (job.unreadable) this.fail(job.unreadable);
     else if (job.status !== 'succeeded') this.fail(errorOf(job));
-    else if (reason !== undefined) this.fail(new ResultNotKeptError(job.id, job.name, reason));
+    else if (reason !== undefined) this.fail(ratchetError('RESULT_NOT_KEPT', job.id, job.name, reason));
     else this.resolve(shared ? structuredClone(job.result) : job.result);
   }
 
   miss(id: string): void {
-    this.fail(new JobNotFoundError(id));
+    this.fail(ratchetError('JOB_NOT_FOUND', id));
   }
 
   abandon(id: string): void {
-    this.fail(new ResultAbandonedError(id));
+    this.fail(ratchetError('RESULT_ABANDONED', id));
   }
 }
 

@@ -3,7 +3,7 @@
  * `ResultWaiter` does the polling. Nothing in this file queries the database.
  */
 import type { Observable, Observer } from 'rxjs';
-import { JobNotFoundError } from '../../errors/control-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { Duration } from '../../support/input/values.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -69,7 +69,7 @@ export type JobWatch<Result = unknown> = Observable<JobUpdate<Result>> & AsyncIt
 export interface WatchOptions extends ResultOptions {
   /**
    * How long to wait for a job that does not exist yet, for example because its transaction is still open. After this
-   * time, the watch fails with `JobNotFoundError`.
+   * time, the watch fails with `JOB_NOT_FOUND`.
    *
    * @defaultValue `'2s'`
    */
@@ -118,7 +118,7 @@ export class Watcher implements Awaiter {
   miss(id: string, wasDiscarded: boolean): void {
     if (!wasDiscarded && this.#last && this.handlers?.find(this.#last.name)?.definition.history === 'drop')
       this.end({ ...this.#last, status: 'succeeded', error: undefined, result: undefined });
-    else this.fail(new JobNotFoundError(id));
+    else this.fail(ratchetError('JOB_NOT_FOUND', id));
   }
 
   /**

@@ -3,15 +3,9 @@
  * Events and cluster messages only make a poll happen sooner. The outcome of a job is always read from the database.
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import {
-  InvalidResultOptionError,
-  ResultAbandonedError,
-  ResultOfItselfError,
-  ResultOfUncommittedError,
-  ResultTimeoutError,
-} from '../../errors/result-errors.js';
 import {
   accept,
   type InputRefusal,
@@ -177,13 +171,13 @@ export class ResultWaiter {
       // An error that is thrown in this executor rejects the promise, so `result()` never throws synchronously.
       const settings = resultSettings(options);
       const running: (JobContext & Partial<TransactionalJobContext>) | undefined = currentJob();
-      if (running?.jobId === job.id) throw new ResultOfItselfError(job.id, running.name);
+      if (running?.jobId === job.id) throw ratchetError('RESULT_OF_ITSELF', job.id, running.name);
       if (
         running &&
         (job.within?.holds(job.id, running.transaction) || OwnTransaction.current()?.holds(job.id))
       )
-        throw new ResultOfUncommittedError(job.id, running.name);
-      if (this.#closed) throw new ResultAbandonedError(job.id);
+        throw ratchetError('RESULT_OF_UNCOMMITTED', job.id, running.name);
+      if (this.#closed) throw ratchetError('RESULT_ABANDONED', job.id);
       if (settings.signal && isAborted(settings.signal)) {
         const reason = abortReason(settings.signal) as Error;
         return reject(reason);
@@ -202,7 +196,7 @@ export class ResultWaiter {
   /**
    * Returns the Observable for `JobScheduler.watch()`.
    *
-   * @throws InvalidResultOptionError
+   * @throws `INVALID_RESULT_OPTION`
    */
   watch(id: string, options: unknown, scope?: JobScope): JobWatch {
     const settings = watchSettings(options);
@@ -261,7 +255,7 @@ export class ResultWaiter {
   }
 
   /**
-   * Polls one last time and then rejects the pending `result()` calls with `ResultAbandonedError`. Later calls also get
+   * Polls one last time and then rejects the pending `result()` calls with `RESULT_ABANDONED`. Later calls also get
    * only one poll. Never rejects.
    */
   endWaits(): Promise<void> {
@@ -279,7 +273,7 @@ export class ResultWaiter {
   }
 
   /**
-   * Completes all watches, and rejects all pending `result()` calls with `ResultAbandonedError`. Safe to call more than
+   * Completes all watches, and rejects all pending `result()` calls with `RESULT_ABANDONED`. Safe to call more than
    * once.
    */
   async close(): Promise<void> {
@@ -320,7 +314,8 @@ export class ResultWaiter {
     // case.
     if (signal) cleanups.push(this.#listenTo(signal, onLeave, () => giveUp(abortReason(signal))));
     if (timeoutMs !== undefined) {
-      const timeOut = (): void => giveUp(new ResultTimeoutError(id, timeoutMs, this.#keyErrors.get(awaiter)));
+      const timeOut = (): void =>
+        giveUp(ratchetError('RESULT_TIMEOUT', id, timeoutMs, this.#keyErrors.get(awaiter)));
       cleanups.push(this.#parts.clock.timer(timeoutMs, timeOut));
     }
     if (arrival && !arrival.isOver) cleanups.push(this.#warnIfLate(id, arrival));
@@ -332,14 +327,14 @@ export class ResultWaiter {
     this.#arm();
   }
 
-  /** @throws InvalidResultOptionError */
+  /** @throws `INVALID_RESULT_OPTION` */
   #listenTo(signal: AbortSignal, onLeave: (() => void) | undefined, call: () => void): () => void {
     try {
       return this.#aborts.on(signal, call);
     } catch (cause) {
       onLeave?.();
       const allowed = 'an AbortSignal with a working addEventListener()';
-      throw new InvalidResultOptionError('signal', signal, allowed, { cause });
+      throw ratchetError('INVALID_RESULT_OPTION', 'signal', signal, allowed, { cause });
     }
   }
 
@@ -578,12 +573,12 @@ const RESULT_RULES = {
 /** Builds the error for an invalid option. If reading the option threw an error, the value is left out. */
 function refusalOf(call: 'result' | 'watch'): InputRefusal {
   return (path, value, allowed, thrown) =>
-    new InvalidResultOptionError(path, thrown ? undefined : value, allowed, { ...thrown, call });
+    ratchetError('INVALID_RESULT_OPTION', path, thrown ? undefined : value, allowed, { ...thrown, call });
 }
 
 const WATCH_RULES = { ...RESULT_RULES, appearWithin: accept.duration } satisfies RulesFor<WatchOptions>;
 
-/** @throws InvalidResultOptionError */
+/** @throws `INVALID_RESULT_OPTION` */
 function watchSettings(options: unknown): ReadFields<typeof WATCH_RULES> {
   return readInput(options, 'options', refusalOf('watch'), (input) =>
     input
@@ -592,7 +587,7 @@ function watchSettings(options: unknown): ReadFields<typeof WATCH_RULES> {
   );
 }
 
-/** @throws InvalidResultOptionError */
+/** @throws `INVALID_RESULT_OPTION` */
 function resultSettings(options: unknown): ResultSettings {
   if (options === undefined) return {};
   return readInput(options, 'options', refusalOf('result'), (input) =>

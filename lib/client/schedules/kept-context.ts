@@ -2,7 +2,7 @@
  * Cuts a context down to the fields that a schedule keeps, for `ScheduleControl`. A schedule outlives the request that
  * has saved it, so its jobs must not carry that request's id or user for ever.
  */
-import { InvalidRecurringOptionError } from '../../errors/recurring-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import { derivedTags } from '../../jobs/job-tags.js';
@@ -12,7 +12,7 @@ import { permitsOf } from '../../jobs/permits.js';
 import { tenantField, tenantText } from '../../jobs/tenants.js';
 import { isPlainObject } from '../../support/input/reader.js';
 
-/** @throws InvalidRecurringOptionError if the keys or tags of the job depend on a field that is not kept. */
+/** @throws `INVALID_RECURRING_OPTION` if the keys or tags of the job depend on a field that is not kept. */
 export async function keptContext(
   label: string,
   definition: JobDefinition | undefined,
@@ -49,5 +49,5 @@ export async function keptContext(
   const problem =
     'has a key or tag function that needs fields of the context which a schedule does not keep. ' +
     `Add ${jsonText([...needed])} to the module option context.keepInSchedules.`;
-  throw new InvalidRecurringOptionError(label, 'job', name, problem);
+  throw ratchetError('INVALID_RECURRING_OPTION', label, 'job', name, problem);
 }

@@ -2,7 +2,7 @@
  * The public service for recurring schedules, which apps, the dashboard and the command line use.
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
-import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { isRatchetError } from '../../errors/catalogue.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { TenantId } from '../../jobs/tenants.js';
@@ -104,11 +104,11 @@ export class RecurringScheduler {
    * Creates a schedule. Each occurrence enqueues a job with the given definition and payload. With the module option
    * `context`, the jobs get the context and the tenant of this call. See also `context.keepInSchedules`.
    *
-   * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError if an argument is invalid.
-   * Nothing is written in that case. An invalid payload throws the same errors as in `enqueue`.
-   * @throws RecurringScheduleExistsError if a schedule with this id exists (see `ifExists`), or a `@Recurring` uses the
+   * @throws `INVALID_RECURRING_OPTION`, `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE` if an argument is
+   * invalid. Nothing is written in that case. An invalid payload throws the same errors as in `enqueue`.
+   * @throws `RECURRING_SCHEDULE_EXISTS` if a schedule with this id exists (see `ifExists`), or a `@Recurring` uses the
    * id.
-   * @throws ScheduleKeyHeldError if another schedule has the same business key.
+   * @throws `RECURRING_BUSINESS_KEY_HELD` if another schedule has the same business key.
    *
    * @example
    * await recurring.create({ id: 'heartbeat', every: '15s', job: Ping });
@@ -129,8 +129,8 @@ export class RecurringScheduler {
    * has a context (module option `context`), later jobs get that context. Otherwise they keep the schedule's context.
    * The schedule's tenant never changes.
    *
-   * @throws RecurringScheduleNotFoundError
-   * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND`
+   * @throws `RECURRING_SCHEDULE_ANNOTATED` if the schedule was declared with `@Recurring`.
    * @throws the same errors as {@link RecurringScheduler.create} for invalid settings or a business key that is in use.
    *
    * @example
@@ -160,7 +160,7 @@ export class RecurringScheduler {
    * created still run.
    *
    * @returns `false` if the schedule was already paused.
-   * @throws RecurringScheduleNotFoundError
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    *
    * @example
    * await recurring.pause('daily-digest');
@@ -174,7 +174,7 @@ export class RecurringScheduler {
    * with its next occurrence.
    *
    * @returns `false` if there was nothing to resume.
-   * @throws RecurringScheduleNotFoundError
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    *
    * @example
    * await recurring.resume('daily-digest');
@@ -188,10 +188,10 @@ export class RecurringScheduler {
    * paused, has not started or has ended. The job gets the schedule's context, and not the caller's. The call
    * commits separately unless you pass `transaction`.
    *
-   * @throws RecurringScheduleNotFoundError
-   * @throws NodeScheduleError if the schedule has `scope: 'node'`.
-   * @throws PriorityDisabledError if every live node that serves the schedule's lane has disabled its priority.
-   * @throws InvalidRecurringOptionError if an option is invalid. An invalid payload throws the same errors as in
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND`
+   * @throws `RECURRING_SCHEDULE_OF_NODES` if the schedule has `scope: 'node'`.
+   * @throws `PRIORITY_DISABLED` if every live node that serves the schedule's lane has disabled its priority.
+   * @throws `INVALID_RECURRING_OPTION` if an option is invalid. An invalid payload throws the same errors as in
    * `enqueue`.
    *
    * @example
@@ -227,8 +227,8 @@ export class RecurringScheduler {
    * Deletes a schedule that was made with `create`, together with its recorded occurrences. Jobs of the schedule that
    * are not running are canceled.
    *
-   * @throws RecurringScheduleNotFoundError
-   * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND`
+   * @throws `RECURRING_SCHEDULE_ANNOTATED` if the schedule was declared with `@Recurring`.
    *
    * @example
    * await recurring.delete('digest:7');
@@ -244,7 +244,7 @@ export class RecurringScheduler {
    * Deletes the schedule that has this business key, in the same way as {@link RecurringScheduler.delete}.
    *
    * @returns `false` if no schedule has the key.
-   * @throws InvalidRecurringOptionError
+   * @throws `INVALID_RECURRING_OPTION`
    *
    * @example
    * await recurring.cancelRecurringJobByBusinessKey(`digest:${tenant.id}`);
@@ -264,7 +264,7 @@ export class RecurringScheduler {
    * pause them. A caller with a tenant does not delete the schedules of other tenants.
    *
    * @returns the number of schedules that were deleted or paused.
-   * @throws InvalidRecurringOptionError
+   * @throws `INVALID_RECURRING_OPTION`
    *
    * @example
    * await recurring.cancelRecurringJobsByTag(`tenant:${tenant.id}`);
@@ -280,7 +280,7 @@ export class RecurringScheduler {
   /**
    * Returns the current state of a schedule, or `undefined` if no schedule has this id.
    *
-   * @throws InvalidRecurringOptionError
+   * @throws `INVALID_RECURRING_OPTION`
    *
    * @example
    * const { nextOccurrence, paused, fault } = (await recurring.get('daily-digest'))!;
@@ -294,7 +294,7 @@ export class RecurringScheduler {
    * Returns one page of schedules, sorted by id. Each schedule includes its next and last occurrence, and the fields
    * that show why it may not run: `paused`, `fault`, `handlerMissing` and `liveJobs`.
    *
-   * @throws InvalidRecurringOptionError
+   * @throws `INVALID_RECURRING_OPTION`
    *
    * @example
    * const { schedules, after } = await recurring.list({ tag: 'tenant:7', limit: 20 });
@@ -313,7 +313,7 @@ export class RecurringScheduler {
   /**
    * Iterates over all matching schedules, sorted by id. The schedules are fetched one page at a time.
    *
-   * @throws InvalidRecurringOptionError from the call itself, before the iteration starts.
+   * @throws `INVALID_RECURRING_OPTION` from the call itself, before the iteration starts.
    *
    * @example
    * for await (const { id, handlerMissing } of recurring.listAll()) if (handlerMissing) console.log(id);
@@ -327,7 +327,7 @@ export class RecurringScheduler {
    *
    * @returns the next `count` occurrences, earliest first. The list is shorter if the expression has no further
    * occurrences.
-   * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError
+   * @throws `INVALID_RECURRING_OPTION`, `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`
    *
    * @example
    * await recurring.preview('30 2 * * *', { timeZone: 'America/New_York', count: 3 });
@@ -351,8 +351,8 @@ export class RecurringScheduler {
    * not run. If a time is missing from the list, the schedule was not due then, did not exist yet, or was disabled or
    * paused.
    *
-   * @throws RecurringScheduleNotFoundError
-   * @throws InvalidRecurringOptionError
+   * @throws `RECURRING_SCHEDULE_NOT_FOUND`
+   * @throws `INVALID_RECURRING_OPTION`
    *
    * @example
    * const occurrences = await recurring.occurrences('daily-digest', { since: yesterday });
@@ -404,7 +404,8 @@ export class RecurringScheduler {
     return intake.choose({ name, isAction: true }, transaction, (chosen) =>
       control.within(chosen, change).catch((error: unknown) => {
         // A custom store without `within` rejects before anything is written.
-        const cannotJoin = error instanceof InvalidOptionError && error.problems[0]?.problem === CANNOT_JOIN;
+        const cannotJoin =
+          isRatchetError(error, 'INVALID_OPTION') && error.problems[0]?.problem === CANNOT_JOIN;
         if (!cannotJoin || transaction !== undefined) throw error;
         intake.warnCannotJoin(name, 'Implement within() in your scheduleStore, or pass transaction: false.');
         return change(control);

@@ -87,7 +87,7 @@ export interface ReadNewSchedule {
   readonly ifExists: ReturnType<typeof CREATE_RULES.ifExists>;
 }
 
-/** @throws InvalidRecurringOptionError */
+/** @throws `INVALID_RECURRING_OPTION` */
 export function readNewSchedule(given: unknown): ReadNewSchedule {
   const label = readInput(given, 'schedule', scheduleRefusal('create'), () =>
     labelOf('create', { ...(given as { id?: unknown } | null) }.id),
@@ -129,7 +129,7 @@ export interface ReadPatch {
   readonly clears: { readonly backoff: boolean; readonly timeout: boolean };
 }
 
-/** @throws InvalidRecurringOptionError */
+/** @throws `INVALID_RECURRING_OPTION` */
 export function readPatch(id: unknown, given: unknown): ReadPatch {
   const label = labelOf('update', id);
   return readInput(given, 'patch', scheduleRefusal(label), (input) => {
@@ -166,7 +166,7 @@ export interface ReadTrigger {
   readonly transaction: unknown;
 }
 
-/** @throws InvalidRecurringOptionError */
+/** @throws `INVALID_RECURRING_OPTION` */
 export function readTrigger(id: unknown, given: unknown, isInTransaction: () => boolean): ReadTrigger {
   const label = labelOf('trigger', id);
   const { payload, overlap, transaction } = readOptions(label, given, {
@@ -182,7 +182,7 @@ export function readTrigger(id: unknown, given: unknown, isInTransaction: () => 
   };
 }
 
-/** @throws InvalidRecurringOptionError */
+/** @throws `INVALID_RECURRING_OPTION` */
 export function readOptions<Rules extends RulesFor<Rules>>(
   label: string,
   given: unknown,
@@ -197,7 +197,7 @@ export function readOptions<Rules extends RulesFor<Rules>>(
 /**
  * Validates a schedule id, business key or tag that was passed to a call.
  *
- * @throws InvalidRecurringOptionError
+ * @throws `INVALID_RECURRING_OPTION`
  */
 export function readText(call: string, path: string, value: unknown, maxLength: number): string {
   return readInput(value, path, scheduleRefusal(call), accept.text(maxLength));

@@ -7,9 +7,8 @@
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { EntryRefusedError } from '../../errors/spool-error.js';
-import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { type Feature, type FeatureGate, reservedFor } from '../../jobs/features.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -72,7 +71,7 @@ export class Restorer {
   async #restore(entry: unknown, originOfWriter: OriginOfWriter | undefined): Promise<void> {
     const { instance, store, cipher } = this.parts;
     if (!store.jobs.restore)
-      throw new StoreCapabilityError(store.name, 'restore()', 'receipts for the spool');
+      throw ratchetError('STORE_UNSUPPORTED', store.name, 'restore()', 'receipts for the spool');
     const content = await readEntry(entry, cipher);
     if (content.instance !== instance) {
       const problem = `It belongs to the instance "${content.instance}", but this scheduler belongs to "${instance}".`;
@@ -185,6 +184,6 @@ export class Restorer {
 }
 
 function refused(problem: string, cause?: unknown): Error {
-  const message = `SPOOL_ENTRY_REFUSED: The entry cannot be restored until the cause is fixed. ${problem}`;
-  return new EntryRefusedError(message, cause === undefined ? undefined : { cause });
+  const message = `The entry cannot be restored until the cause is fixed. ${problem}`;
+  return ratchetError('SPOOL_ENTRY_REFUSED', message, cause === undefined ? undefined : { cause });
 }

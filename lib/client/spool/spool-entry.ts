@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { deflateSync, inflateSync } from 'node:zlib';
 import type { EntryCipher, EntryKey } from '../../encryption/entry-cipher.js';
-import { EntryTooNewError, InvalidEntryError } from '../../errors/spool-error.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { SpooledJob } from '../../store/jobs/spooled-job.js';
 import { fieldsOf, isPlainObject } from '../../support/input/reader.js';
@@ -62,7 +62,7 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
   const { ratchetSpool: format, key, checksum, body } = fieldsOf(outer);
   if (typeof format === 'number' && format > PACKED_FORMAT) {
     const problem = `The entry has the format ${format}, but this release reads only formats up to ${PACKED_FORMAT}.`;
-    throw new EntryTooNewError(`SPOOL_ENTRY_TOO_NEW: ${problem} Keep the entry, and upgrade nestjs-ratchet.`);
+    throw ratchetError('SPOOL_ENTRY_TOO_NEW', `${problem} Keep the entry, and upgrade nestjs-ratchet.`);
   }
   if ((format !== PLAIN_FORMAT && format !== PACKED_FORMAT) || typeof body !== 'string')
     throw invalid('It was not written by Ratchet.');
@@ -139,7 +139,7 @@ function parse(text: string): unknown {
   }
 }
 
-function invalid(problem: string): InvalidEntryError {
+function invalid(problem: string): RatchetErrorOf<'SPOOL_ENTRY_INVALID'> {
   const fix = 'Pass restore() exactly what spool.put received.';
-  return new InvalidEntryError(`SPOOL_ENTRY_INVALID: The entry cannot be restored. ${problem} ${fix}`);
+  return ratchetError('SPOOL_ENTRY_INVALID', `The entry cannot be restored. ${problem} ${fix}`);
 }

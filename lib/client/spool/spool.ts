@@ -4,9 +4,9 @@
  */
 import { setImmediate } from 'node:timers/promises';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { describeError } from '../../errors/describe-error.js';
-import { NotSpooledError, SpoolUnavailableError } from '../../errors/spool-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { currentJob } from '../../jobs/current-job.js';
@@ -228,8 +228,9 @@ export class Spool {
   }
 
   #unavailable(cause: unknown): Error {
-    return new SpoolUnavailableError(
-      'SPOOL_UNAVAILABLE: Neither the database nor the spool has confirmed the enqueue. The job may still run, because ' +
+    return ratchetError(
+      'SPOOL_UNAVAILABLE',
+      'Neither the database nor the spool has confirmed the enqueue. The job may still run, because ' +
         'the spool may have stored it. With an idempotencyKey, you can repeat the call safely. ' +
         `The spool's error was: ${this.#problem ?? 'unknown'}`,
       cause === undefined ? undefined : { cause },
@@ -290,8 +291,9 @@ export function explainNotSpooled(error: unknown, what: string): unknown {
 }
 
 function notSpooled(what: string, options?: { cause: unknown }): Error {
-  return new NotSpooledError(
-    `ENQUEUE_NOT_SPOOLED: The database is not available, and ${what} cannot be spooled. Try again later.`,
+  return ratchetError(
+    'ENQUEUE_NOT_SPOOLED',
+    `The database is not available, and ${what} cannot be spooled. Try again later.`,
     options,
   );
 }

@@ -2,8 +2,8 @@
  * Implements the `result()` of a job that is still in the spool. The handle of such a job calls this class, which polls
  * for the job's receipt. The job must not be reported as missing before that receipt exists.
  */
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { ResultTimeoutError } from '../../errors/result-errors.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
@@ -49,7 +49,9 @@ export class SpooledResults {
     const timeoutMs = durationMs(options?.timeout);
     const timeout = timeoutMs && Math.max(1, Math.ceil(timeoutMs - (realTime.monotonicMs() - startedAtMs)));
     return await results.result({ id, about: job.about }, { ...options, timeout }).catch((error: unknown) => {
-      throw timeoutMs && error instanceof ResultTimeoutError ? new ResultTimeoutError(id, timeoutMs) : error;
+      throw timeoutMs && isRatchetError(error, 'RESULT_TIMEOUT')
+        ? ratchetError('RESULT_TIMEOUT', id, timeoutMs)
+        : error;
     });
   }
 

@@ -32,8 +32,8 @@ export class AmqpCoordinator extends BrokerCoordinator {
    * `amqp-connection-manager`. In the options, `socketOptions` is passed as the second argument of amqplib's `connect`.
    * Ratchet opens one channel on an existing connection, and never closes that connection. An `amqplib` connection only
    * reconnects after an outage if it was created with `recovery`.
-   * @throws InvalidOptionError if `source` or an option is invalid.
-   * @throws BrokerPackageMissingError if `amqplib` is needed but not installed.
+   * @throws `INVALID_OPTION` if `source` or an option is invalid.
+   * @throws `BROKER_PACKAGE_MISSING` if `amqplib` is needed but not installed.
    */
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>);
   /**

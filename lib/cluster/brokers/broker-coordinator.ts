@@ -116,7 +116,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   /**
    * Checks the arguments. The first connection opens later, when the app starts.
    *
-   * @throws InvalidOptionError if `broker` or an option is invalid.
+   * @throws `INVALID_OPTION` if `broker` or an option is invalid.
    */
   protected constructor(broker: Broker, options?: WithStrings<BrokerOptions>) {
     super(limitsOf(broker));

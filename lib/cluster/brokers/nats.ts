@@ -30,8 +30,8 @@ export class NatsCoordinator extends BrokerCoordinator {
    * @param source - One or more comma-separated URLs, or the connection options or an existing connection of
    * `@nats-io/transport-node` or `nats`. Ratchet shares an existing connection with your app, and never closes it.
    * Create such a connection with `maxReconnectAttempts: -1`, so that it always reconnects.
-   * @throws InvalidOptionError if `source` or an option is invalid.
-   * @throws BrokerPackageMissingError if a NATS package is needed but not installed.
+   * @throws `INVALID_OPTION` if `source` or an option is invalid.
+   * @throws `BROKER_PACKAGE_MISSING` if a NATS package is needed but not installed.
    */
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>);
   /**

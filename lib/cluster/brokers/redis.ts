@@ -25,8 +25,8 @@ export class RedisCoordinator extends BrokerCoordinator {
   /**
    * @param source - A URL, or the options or an existing client of `ioredis` or `redis`. Ratchet only duplicates an
    * existing client. It never sends commands on that client, and never closes it.
-   * @throws InvalidOptionError if `source` or an option is invalid.
-   * @throws BrokerPackageMissingError if a Redis package is needed but not installed.
+   * @throws `INVALID_OPTION` if `source` or an option is invalid.
+   * @throws `BROKER_PACKAGE_MISSING` if a Redis package is needed but not installed.
    */
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>);
   /**

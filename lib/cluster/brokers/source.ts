@@ -3,11 +3,11 @@
  * must connect by itself. Error messages must never show the source, because any part of it may contain a password.
  */
 import { Module } from 'node:module';
+import { ratchetError } from '../../errors/catalogue.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { defined } from '../../support/collections/defined.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { describeError } from '../../errors/describe-error.js';
-import { BrokerPackageMissingError } from '../../errors/subpath-errors.js';
 import { escapeControls, listOf } from '../../errors/wording.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import { parseBoolean, parseInteger } from '../../support/input/values.js';
@@ -17,7 +17,7 @@ import { parseBoolean, parseInteger } from '../../support/input/values.js';
  * client that your app has created.
  *
  * The type includes `undefined` so that you can pass an environment variable directly. If the value is `undefined`, the
- * coordinator's constructor throws `InvalidOptionError`.
+ * coordinator's constructor throws `INVALID_OPTION`.
  */
 export type BrokerSource = string | object | undefined;
 
@@ -103,7 +103,7 @@ export class SourceReader {
         }
       }
     }
-    throw new BrokerPackageMissingError(this.form.coordinator, names, broken);
+    throw ratchetError('BROKER_PACKAGE_MISSING', this.form.coordinator, names, broken);
   }
 
   /**

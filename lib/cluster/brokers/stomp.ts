@@ -26,7 +26,7 @@ export class StompCoordinator extends BrokerCoordinator {
   /**
    * @param source - A URL such as `stomp://user:password@broker:61613`, or connection options. The type includes
    * `undefined` so that you can pass an environment variable directly.
-   * @throws InvalidOptionError if `source` is undefined or invalid, or if an option is invalid.
+   * @throws `INVALID_OPTION` if `source` is undefined or invalid, or if an option is invalid.
    */
   constructor(
     source: string | URL | StompConnectionOptions | undefined,

@@ -5,7 +5,7 @@
  */
 import 'reflect-metadata';
 import type { ModulesContainer } from '@nestjs/core';
-import { CronNotAdoptableError, CronStillLocalError } from '../../errors/handler-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { listOf, nearest, showValue, wrongValue } from '../../errors/wording.js';
 import { type InputRefusal, readInput } from '../../support/input/reader.js';
 import { defaultScheduleId, readScheduleId, SCHEDULE_RULES } from '../../schedules/schedule-options.js';
@@ -37,7 +37,7 @@ export function cronOptionsOf(method: unknown): object | undefined {
  * cannot stop individual timers. Call this after all providers are created, because the options of `ScheduleModule` may
  * come from a factory.
  *
- * @throws CronStillLocalError
+ * @throws `CRON_STILL_LOCAL`
  */
 export function refuseLocalCron(modules: ModulesContainer): void {
   for (const { providers } of modules.values()) {
@@ -45,7 +45,7 @@ export function refuseLocalCron(modules: ModulesContainer): void {
       | { readonly cronJobs?: unknown }
       | null
       | undefined;
-    if (options?.cronJobs) throw new CronStillLocalError();
+    if (options?.cronJobs) throw ratchetError('CRON_STILL_LOCAL');
   }
 }
 
@@ -92,15 +92,22 @@ const DATE_ADVICE =
  * zone of the process applies.
  *
  * @param owner - The class of the instance and the method, such as `ReportJobs.daily`.
- * @throws CronNotAdoptableError
+ * @throws `CRON_NOT_ADOPTABLE`
  */
 export function translateCron(owner: string, options: object): AdoptedCron {
   const given = options as Readonly<Record<string, unknown>>;
   const refusal: InputRefusal = (path, value, allowed) =>
-    new CronNotAdoptableError(owner, path, value, `The option ${path} ${wrongValue(value, allowed)}`);
+    ratchetError(
+      'CRON_NOT_ADOPTABLE',
+      owner,
+      path,
+      value,
+      `The option ${path} ${wrongValue(value, allowed)}`,
+    );
   refuseUnsupportedOptions(owner, given);
   const { cronTime, name, timeZone } = given;
-  if (typeof cronTime !== 'string') throw new CronNotAdoptableError(owner, 'cronTime', cronTime, DATE_ADVICE);
+  if (typeof cronTime !== 'string')
+    throw ratchetError('CRON_NOT_ADOPTABLE', owner, 'cronTime', cronTime, DATE_ADVICE);
   const zoneOfProcess = timeZone === undefined || timeZone === null || timeZone === '';
   return {
     declaration: {
@@ -139,7 +146,7 @@ function refuseUnsupportedOptions(owner: string, given: object): void {
     const unknown =
       `The supported options are ${listOf(SUPPORTED_OPTIONS, 'and')}.` +
       (near === undefined ? '' : ` Did you mean ${near}?`);
-    throw new CronNotAdoptableError(owner, option, value, UNSUPPORTED_OPTIONS[option] ?? unknown);
+    throw ratchetError('CRON_NOT_ADOPTABLE', owner, option, value, UNSUPPORTED_OPTIONS[option] ?? unknown);
   }
 }
 
@@ -156,5 +163,5 @@ function processTimeZone(owner: string): string {
   const fix =
     `The time zone of this process (TZ=${showValue(process.env['TZ'])}) has no IANA name. ` +
     'Set timeZone in @Cron, or set TZ to a name such as "Asia/Kolkata".';
-  throw new CronNotAdoptableError(owner, 'timeZone', undefined, fix);
+  throw ratchetError('CRON_NOT_ADOPTABLE', owner, 'timeZone', undefined, fix);
 }

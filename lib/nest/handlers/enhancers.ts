@@ -11,9 +11,8 @@ import {
   type ModuleRef,
   type ModulesContainer,
 } from '@nestjs/core';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { GuardRefusedError } from '../../errors/execution-errors.js';
-import { EnhancerUnreachableError } from '../../errors/handler-errors.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
 import { subscribingCreator } from './interception.js';
@@ -81,7 +80,7 @@ export class HandlerEnhancers {
   /**
    * Returns a function that calls the handler through its enhancers.
    *
-   * @throws EnhancerUnreachableError if Nest would skip an enhancer.
+   * @throws `ENHANCER_UNREACHABLE` if Nest would skip an enhancer.
    */
   call(host: HandlerMethod): CallMethod {
     this.#requireReachable(host);
@@ -92,7 +91,7 @@ export class HandlerEnhancers {
       try {
         return await call(parameters, context);
       } catch (error) {
-        throw isRefusal(error) ? new GuardRefusedError(host.owner, { cause: error }) : error;
+        throw isRefusal(error) ? ratchetError('GUARD_REFUSED', host.owner, { cause: error }) : error;
       }
     };
   }
@@ -183,7 +182,7 @@ export class HandlerEnhancers {
         for (const enhancer of enhancers) {
           if (typeof enhancer !== 'function' || method in enhancer) continue;
           if (isClassProvider && host.injectables.has(enhancer)) continue;
-          throw new EnhancerUnreachableError(owner, decorator, enhancer.name, constructor.name);
+          throw ratchetError('ENHANCER_UNREACHABLE', owner, decorator, enhancer.name, constructor.name);
         }
       }
     }

@@ -2,9 +2,9 @@
  * Builds a schedule from a `@Recurring` declaration. `JobExplorer` calls this at boot, because the provider and the
  * module options are not yet known when the decorator runs.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { RatchetError } from '../../errors/ratchet-error.js';
-import { InvalidRecurringOptionError, RecurringPayloadError } from '../../errors/recurring-errors.js';
 import type { InputRefusal } from '../../support/input/reader.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { combineTags, derivedTags } from '../../jobs/job-tags.js';
@@ -49,7 +49,7 @@ export interface FoundSchedule {
    * Validates the payload against the schema of the definition, and adds the definition's tags to the schedule. This is
    * a separate step, because a schema may be asynchronous.
    *
-   * @throws RecurringPayloadError
+   * @throws `RECURRING_BAD_PAYLOAD`
    */
   readonly verify: () => Promise<void>;
 }
@@ -57,7 +57,7 @@ export interface FoundSchedule {
 /**
  * Builds the schedule for a declaration, and fills in the defaults from the module options.
  *
- * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, RecurringPayloadError
+ * @throws `INVALID_RECURRING_OPTION`, `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`, `RECURRING_BAD_PAYLOAD`
  */
 export function buildSchedule(
   declaration: RecurringDeclaration,
@@ -66,7 +66,8 @@ export function buildSchedule(
 ): FoundSchedule {
   const { source, options, scope, payload } = declaration;
   const refusal: InputRefusal = (path, value, allowed) =>
-    new InvalidRecurringOptionError(
+    ratchetError(
+      'INVALID_RECURRING_OPTION',
       owner,
       path,
       value,
@@ -77,13 +78,13 @@ export function buildSchedule(
     const allowed =
       `cannot be combined with @Job("${job.name}"), because this scope creates no jobs. ` +
       "Use the scope 'cluster', or remove @Job from the method.";
-    throw new InvalidRecurringOptionError(owner, 'scope', scope, allowed);
+    throw ratchetError('INVALID_RECURRING_OPTION', owner, 'scope', scope, allowed);
   }
   const policyKey = HANDLER_KEYS.find((key) => declaration[key] !== undefined);
   if (job && policyKey) {
     const place = policyKey === 'transactional' ? '@Job' : 'the definition of that job';
     const allowed = `cannot be combined with @Job("${job.name}"). Set ${policyKey} in ${place}.`;
-    throw new InvalidRecurringOptionError(owner, policyKey, declaration[policyKey], allowed);
+    throw ratchetError('INVALID_RECURRING_OPTION', owner, policyKey, declaration[policyKey], allowed);
   }
   if (job) refusePerTenant(`@Recurring on ${owner}`, job);
   const tenantLimit = declaration.limits?.find(({ perTenant }) => perTenant);
@@ -91,7 +92,7 @@ export function buildSchedule(
     const allowed =
       'cannot be a perTenant limit, because the schedule has no tenant. ' +
       'Define a job with that limit, and let this method enqueue the job with forTenant(id).';
-    throw new InvalidRecurringOptionError(owner, 'limits', tenantLimit.name, allowed);
+    throw ratchetError('INVALID_RECURRING_OPTION', owner, 'limits', tenantLimit.name, allowed);
   }
   const override = defaults.overrides?.schedules.get(id);
   const timeZone = options.timeZone ?? defaults.timeZone;
@@ -181,5 +182,5 @@ function withPayloadError<T>(owner: string, id: string, read: () => T): T {
  * user may never have seen that generated name.
  */
 function payloadError(owner: string, id: string, cause: unknown): RatchetError {
-  return new RecurringPayloadError(owner, id, describeError(cause).message, { cause });
+  return ratchetError('RECURRING_BAD_PAYLOAD', owner, id, describeError(cause).message, { cause });
 }

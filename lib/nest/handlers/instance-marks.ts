@@ -2,7 +2,7 @@
  * Selects the decorators of a method that belong to one instance. `JobExplorer` calls this for each decorated method.
  * A handler or schedule that no instance would run must fail the boot.
  */
-import { WrongInstanceError } from '../../errors/instance-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/instance-route.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import type { MarkedMethod } from './job-metadata.accessor.js';
@@ -39,14 +39,16 @@ function targetOfSchedule(
   if (!job) return target;
   const ofJob = job.instance ?? DEFAULT_INSTANCE;
   if (named === undefined && route.isGroup(ofJob)) {
-    throw new WrongInstanceError(
+    throw ratchetError(
+      'WRONG_INSTANCE',
       `${subject} must name its instance, because its job belongs to the group "${ofJob}". Set the option instance ` +
         'of @Recurring to one instance of that group, or to the group to run each occurrence once in every instance.',
     );
   }
   const allowed = route.membersOf(ofJob);
   if (route.membersOf(target).every((member) => allowed.includes(member))) return target;
-  throw new WrongInstanceError(
+  throw ratchetError(
+    'WRONG_INSTANCE',
     `${subject} belongs to "${target ?? DEFAULT_INSTANCE}", but its job ${JSON.stringify(job.name)} belongs to ` +
       `"${ofJob}". Correct the option instance of @Recurring, or remove that option.`,
   );

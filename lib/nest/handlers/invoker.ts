@@ -6,7 +6,7 @@ import { types } from 'node:util';
 import type { OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { DuplicateHandlerError } from '../../errors/handler-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { differingKey } from '../../jobs/define-job.js';
 import { HandlerRegistry, type HandlerWatcher, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
@@ -30,7 +30,7 @@ export interface Discovered {
   /**
    * Runs the asynchronous checks, which validate the payloads of the schedules.
    *
-   * @throws RecurringPayloadError
+   * @throws `RECURRING_BAD_PAYLOAD`
    */
   readonly verify: () => Promise<void>;
   /** False if Nest has created a provider since the scan. */
@@ -219,11 +219,12 @@ export function duplicateHandlerError(
   earlier: RegisteredHandler,
   later: RegisteredHandler,
   fix?: string,
-): DuplicateHandlerError {
+): RatchetErrorOf<'DUPLICATE_HANDLER'> {
   const one = earlier.failureOf ?? earlier.definition;
   const other = later.failureOf ?? later.definition;
   const differs = differingKey(one, other);
-  return new DuplicateHandlerError(
+  return ratchetError(
+    'DUPLICATE_HANDLER',
     one.name,
     describeLocation(earlier, later),
     describeLocation(later, earlier),

@@ -3,7 +3,7 @@
  * that those decorators store (see marks.ts). `JobExplorer` calls this for each provider and controller.
  */
 import 'reflect-metadata';
-import { HandlerHiddenError } from '../../errors/handler-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { cronOptionsOf } from './adopted-cron.js';
 import {
   decoratorOf,
@@ -45,7 +45,7 @@ export class JobMetadataAccessor {
   /**
    * Returns the decorated methods of a prototype, including inherited ones.
    *
-   * @throws HandlerHiddenError if a decorated method was replaced by a function without the metadata.
+   * @throws `HANDLER_HIDDEN` if a decorated method was replaced by a function without the metadata.
    */
   markedMethods(prototype: object): MarkedMethod[] {
     const found: MarkedMethod[] = [];
@@ -72,7 +72,7 @@ export class JobMetadataAccessor {
 function jobMark(location: MethodLocation): JobMark | undefined {
   const { onFunction, onPrototype } = marksAt<JobMark>(JOB_MARK, location);
   if (onFunction || !onPrototype) return onFunction;
-  throw new HandlerHiddenError(onPrototype.owner, location.found, decoratorOf(onPrototype));
+  throw ratchetError('HANDLER_HIDDEN', onPrototype.owner, location.found, decoratorOf(onPrototype));
 }
 
 /**
@@ -86,7 +86,7 @@ function recurringMark(location: MethodLocation): RecurringMark | undefined {
     (declaration) => !onFunction?.declarations.includes(declaration),
   );
   if (onPrototype && hidden) {
-    throw new HandlerHiddenError(onPrototype.owner, location.found, recurringDecoratorOf(hidden));
+    throw ratchetError('HANDLER_HIDDEN', onPrototype.owner, location.found, recurringDecoratorOf(hidden));
   }
   return onFunction;
 }

@@ -28,7 +28,7 @@ import { markMethod } from './marks.js';
  *
  * @param definition - The result of `defineJob`, which holds all settings of the job.
  * @param options - `chunk` decides which jobs share a call.
- * @throws InvalidJobDefinitionError if an option is unknown or invalid.
+ * @throws `INVALID_JOB_DEFINITION` if an option is unknown or invalid.
  *
  * @example
  * ```ts
@@ -62,7 +62,7 @@ export function Job<In, Out, Result>(
  *
  * @param definition - The result of `defineJob`, which holds all settings of the job.
  * @param options - How this node runs the handler: in a transaction, or for many jobs at once with `chunk`.
- * @throws InvalidJobDefinitionError if an option is unknown or invalid.
+ * @throws `INVALID_JOB_DEFINITION` if an option is unknown or invalid.
  *
  * @example
  * ```ts
@@ -98,7 +98,7 @@ export function Job<In, Out, Result, Definition, Option extends PropertyKey>(
  *
  * @param name - The name of the job. The name must be unique among all job definitions that use the database.
  * @param policy - The options of `defineJob`, and `transactional` or `chunk`.
- * @throws InvalidJobDefinitionError if the name or the policy is invalid.
+ * @throws `INVALID_JOB_DEFINITION` if the name or the policy is invalid.
  */
 export function Job<
   T extends Transactional | undefined = undefined,
@@ -144,7 +144,7 @@ type OnlyIfMisplaced<Definition, Option> = [Definition] extends [string]
  *
  * @param definition - The result of `defineJob` for the job whose failures the method handles.
  * @param policy - The settings of the failure handler's own job, such as its retries.
- * @throws InvalidJobDefinitionError if the policy is invalid.
+ * @throws `INVALID_JOB_DEFINITION` if the policy is invalid.
  *
  * @example
  * ```ts

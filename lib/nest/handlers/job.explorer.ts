@@ -3,8 +3,7 @@
  * this at boot. A mistake in how a handler is declared must fail here, and not later when a job runs.
  */
 import type { DiscoveryService } from '@nestjs/core';
-import { JobDecoratorMisplacedError, TransientHandlerError } from '../../errors/handler-errors.js';
-import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { withChunks } from '../../worker/chunks/chunk-call.js';
 import { translateCron } from './adopted-cron.js';
@@ -167,7 +166,7 @@ export class JobExplorer {
     const decorator = mark ? decoratorOf(mark) : first ? recurringDecoratorOf(first) : '@Cron';
     // Check for a transient provider first. Nest reports the dependency tree of such a provider as static, and exposes
     // an instance whose constructor never ran.
-    if (wrapper.isTransient) throw new TransientHandlerError(location.owner, decorator);
+    if (wrapper.isTransient) throw ratchetError('TRANSIENT_HANDLER', location.owner, decorator);
     const adopted = cron ? this.#adopted(wrapper, location, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
     const call = this.#callOf(wrapper, location);
@@ -189,7 +188,7 @@ export class JobExplorer {
       const problem =
         `cannot be combined with ${decoratorOf(mark)}, because a failure handler is called with a failed job. ` +
         'Use a separate method.';
-      throw new JobDecoratorMisplacedError(location.owner, '@Recurring', problem);
+      throw ratchetError('JOB_DECORATOR_MISPLACED', location.owner, '@Recurring', problem);
     }
     const on = { owner: location.owner, method: String(location.key), job: mark?.definition };
     const found = declarations.map((declaration) => ({
@@ -221,7 +220,7 @@ export class JobExplorer {
     if (recurring) {
       const problem =
         'cannot be combined with @Recurring, because adoptCron turns both into schedules. Remove one of them.';
-      throw new JobDecoratorMisplacedError(location.owner, '@Cron', problem);
+      throw ratchetError('JOB_DECORATOR_MISPLACED', location.owner, '@Cron', problem);
     }
     const { owner, key } = location;
     const { declaration, ...adopted } = translateCron(owner, cron);
@@ -242,7 +241,8 @@ function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): v
   if (earlier && isSameMethod(earlier, scheduled) && earlier.by === scheduled.by) return;
   if (earlier) {
     const decorator = scheduled.schedule.adopted ? '@Cron' : '@Recurring';
-    throw new DuplicateScheduleError(
+    throw ratchetError(
+      'DUPLICATE_SCHEDULE',
       id,
       describeLocation(earlier, scheduled),
       describeLocation(scheduled, earlier),

@@ -3,7 +3,7 @@
  * decorator is on an instance method. The decorators write the marks, and `JobMetadataAccessor` reads them.
  */
 import 'reflect-metadata';
-import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import type { ChunkSettings } from '../../jobs/chunks.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
@@ -90,7 +90,7 @@ export function recurringDecoratorOf({ id, source }: Pick<RecurringDeclaration, 
  * @param definition - The argument of the decorator, which is not validated yet.
  * @param createMark - Creates the rest of the mark. Called only after the method and the definition are
  * validated.
- * @throws JobDecoratorMisplacedError
+ * @throws `JOB_DECORATOR_MISPLACED`
  */
 export function markMethod(
   decorator: '@Job' | '@OnJobFailure',
@@ -99,8 +99,8 @@ export function markMethod(
   createMark: () => Omit<JobMark, 'owner'>,
 ): void {
   const { owner, method } = decoratedMethod(decorator, decorated);
-  const misplaced = (problem: string): JobDecoratorMisplacedError =>
-    new JobDecoratorMisplacedError(owner, decorator, problem);
+  const misplaced = (problem: string): RatchetErrorOf<'JOB_DECORATOR_MISPLACED'> =>
+    ratchetError('JOB_DECORATOR_MISPLACED', owner, decorator, problem);
   if (!isDefinition(definition)) {
     const names =
       decorator === '@Job' ? 'a definition from defineJob, or a job name' : 'a definition from defineJob';
@@ -137,7 +137,7 @@ interface DecoratorArguments {
  *
  * @param decorator - The name of the decorator for error messages, such as `@Job`.
  * @returns The method, and its name with the class that was decorated, such as `InvoiceJobs.send`.
- * @throws JobDecoratorMisplacedError
+ * @throws `JOB_DECORATOR_MISPLACED`
  */
 export function decoratedMethod(
   decorator: string,
@@ -147,7 +147,7 @@ export function decoratedMethod(
   const className = isStatic ? target.name : target.constructor.name;
   const owner = `${className}.${String(key)}`;
   const method: unknown = descriptor?.value;
-  const misplaced = (problem: string) => new JobDecoratorMisplacedError(owner, decorator, problem);
+  const misplaced = (problem: string) => ratchetError('JOB_DECORATOR_MISPLACED', owner, decorator, problem);
   if (isStatic) throw misplaced('cannot be used on a static method. Move it to an instance method.');
   if (typeof method !== 'function') throw misplaced('can only be used on a method.');
   return { owner, method };

@@ -4,7 +4,7 @@
  */
 import type { InjectionToken } from '@nestjs/common';
 import type { ModulesContainer } from '@nestjs/core';
-import { InstanceConflictError } from '../../errors/instance-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeInstance, type InstanceIdentity } from '../../jobs/instance-route.js';
 import { INSTANCE_IDENTITY } from './instance-directory.js';
 import { dependenciesOfClass, getRatchetToken, isForwardReference } from './instance-tokens.js';
@@ -25,7 +25,8 @@ export function refuseDependencyCycle(modules: ModulesContainer): void {
     if (!injector) continue;
     const { inject, metatype, token } = injector;
     const label = inject ? `the factory of ${nameOf(token)}` : nameOf(metatype);
-    throw new InstanceConflictError(
+    throw ratchetError(
+      'INSTANCE_CONFLICT',
       `Ratchet cannot create ${describeInstance(identity.name)}, because that instance depends on ${label}, which ` +
         'injects RatchetInstances. RatchetInstances exists only after all instances. Inject ModuleRef there instead, ' +
         'and call moduleRef.get(RatchetInstances, { strict: false }) in onModuleInit or later.',

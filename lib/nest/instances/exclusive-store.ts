@@ -3,7 +3,7 @@
  * schedules. store-providers.ts wraps each connection with this file. The database itself is asked, because different
  * URLs can lead to the same database. No other member needs a wrapper, because the engine sends no request before `open`.
  */
-import { InstanceConflictError } from '../../errors/instance-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
 import type { StoreConnection } from '../../store/store.js';
 import { withMembers } from '../../support/with-members.js';
@@ -24,7 +24,8 @@ export function exclusiveStore(
       const owner = directory.claimLocation(`${store.name} ${await store.location?.()}`, name);
       if (owner === name) return;
       const [first, second] = [owner, name].sort();
-      throw new InstanceConflictError(
+      throw ratchetError(
+        'INSTANCE_CONFLICT',
         `The instances "${first}" and "${second}" use the same database and the same schema "${schema}", so they would ` +
           "take each other's jobs and schedules. Give one of them another database, or another option schema.",
       );

@@ -4,8 +4,7 @@
  */
 import type { InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
-import { ModuleImportedTwiceError } from '../../errors/boot-errors.js';
-import { InstanceConflictError, UnknownInstanceError } from '../../errors/instance-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { listOf, showValue } from '../../errors/wording.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import {
@@ -58,7 +57,7 @@ export class InstanceDirectory {
   readonly #locations = new Map<string, string>();
   #cronAdopter: string | undefined;
 
-  /** @throws ModuleImportedTwiceError, InstanceConflictError */
+  /** @throws `MODULE_IMPORTED_TWICE`, `INSTANCE_CONFLICT` */
   constructor(modules: ModulesContainer) {
     const sortKey = ({ name }: InstanceEntry): string => (name === DEFAULT_INSTANCE ? '' : name);
     this.entries = [...modules.values()]
@@ -81,7 +80,7 @@ export class InstanceDirectory {
       : name === DEFAULT_INSTANCE
         ? 'This app has only named instances, so pass a name.'
         : `This app has no instance named ${showValue(name)}.`;
-    throw new UnknownInstanceError(`${problem} ${knownNames(this.entries, name, 'names')}`);
+    throw ratchetError('UNKNOWN_INSTANCE', `${problem} ${knownNames(this.entries, name, 'names')}`);
   }
 
   routeOf(name: string): InstanceRoute {
@@ -105,7 +104,8 @@ export class InstanceDirectory {
     this.#cronAdopter ??= name;
     if (this.#cronAdopter === name) return;
     const both = [this.#cronAdopter, name].sort().map((each) => `"${each}"`);
-    throw new InstanceConflictError(
+    throw ratchetError(
+      'INSTANCE_CONFLICT',
       `The instances ${listOf(both, 'and')} both have the option adoptCron, so each @Cron method would run twice. ` +
         'Set adoptCron on one instance only.',
     );
@@ -115,9 +115,10 @@ export class InstanceDirectory {
 function requireDistinctNames(entries: readonly InstanceIdentity[]): void {
   for (const { name } of entries) {
     const count = entries.filter((other) => other.name === name).length;
-    if (count > 1) throw new ModuleImportedTwiceError(count, name);
+    if (count > 1) throw ratchetError('MODULE_IMPORTED_TWICE', count, name);
     if (entries.some(({ group }) => group === name)) {
-      throw new InstanceConflictError(
+      throw ratchetError(
+        'INSTANCE_CONFLICT',
         `"${name}" is the name of an instance and of a group, so the option instance of a job would be ambiguous. ` +
           'Rename the group.',
       );

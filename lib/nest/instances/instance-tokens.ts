@@ -22,7 +22,7 @@ import { argumentRefusal } from '../../support/input/option-section.js';
  *
  * @param token - The token that the provider has in the default instance, such as `RecurringScheduler`.
  * @param name - The name of the instance. Without a name, or with `'default'`, the result is `token` itself.
- * @throws InvalidOptionError if `name` is not a valid name.
+ * @throws `INVALID_OPTION` if `name` is not a valid name.
  *
  * @example
  * constructor(@Inject(getRatchetToken(RecurringScheduler, 'billing')) schedules: RecurringScheduler) {}
@@ -36,7 +36,7 @@ export function getRatchetToken(token: InjectionToken, name?: string): Injection
  * Returns the injection token of an instance's `JobScheduler`, for `inject`, `app.get` and `overrideProvider`.
  *
  * @param name - The name of the instance. Without a name, or with `'default'`, the result is `JobScheduler` itself.
- * @throws InvalidOptionError if `name` is not a valid name.
+ * @throws `INVALID_OPTION` if `name` is not a valid name.
  */
 export function getJobSchedulerToken(name?: string): InjectionToken {
   return getRatchetToken(JobScheduler, name);
@@ -46,7 +46,7 @@ export function getJobSchedulerToken(name?: string): InjectionToken {
  * Injects the `JobScheduler` of the instance that `RatchetModule.forRoot({ name })` created.
  *
  * @param name - The name of the instance. Without a name, the scheduler of the default instance is injected.
- * @throws InvalidOptionError if `name` is not a valid name.
+ * @throws `INVALID_OPTION` if `name` is not a valid name.
  *
  * @example
  * constructor(@InjectJobScheduler('billing') private readonly billing: JobScheduler) {}

@@ -1,6 +1,6 @@
 /** Implements `RatchetInstances`, through which an app reaches its instances by name, by group or by key. */
 import { JobScheduler } from '../../client/job-scheduler.js';
-import { UnknownInstanceError } from '../../errors/instance-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import type { RatchetEventName } from '../../events/ratchet-event-map.js';
 import { type RatchetEventListener, RatchetEvents } from '../../events/ratchet-events.js';
@@ -70,7 +70,7 @@ export class RatchetInstances {
    * instance takes over an equal share of the keys, and all other keys stay where they are.
    *
    * @param key - A non-empty string, an integer or an ObjectId. Each is the same key as its string, as with `7` and `'7'`.
-   * @throws InvalidOptionError if the key is invalid.
+   * @throws `INVALID_OPTION` if the key is invalid.
    * @throws An error with the code `UNKNOWN_INSTANCE` if the app has no such group.
    */
   pick(group: string, key: string | number | bigint | { toHexString(): string }): RatchetInstance {
@@ -105,7 +105,8 @@ export class RatchetInstances {
       (instance) => instance.group !== undefined && instance.group === group,
     );
     if (members.length > 0) return members;
-    throw new UnknownInstanceError(
+    throw ratchetError(
+      'UNKNOWN_INSTANCE',
       `This app has no group named ${showValue(group)}. Set the option group in RatchetModule.forRoot(). ` +
         knownNames(this.#directory.entries, group, 'groups'),
     );

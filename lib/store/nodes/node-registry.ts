@@ -77,8 +77,8 @@ export interface NodeRegistry {
    * Opens a bucket. A second call with the same `id` returns the same bucket, so the call can be repeated after a lost
    * reply.
    *
-   * @throws NodeDeposedError if the node's id has been registered with a newer epoch.
-   * @throws NodeCordonedError if an operator has drained the node.
+   * @throws `NODE_DEPOSED` if the node's id has been registered with a newer epoch.
+   * @throws `NODE_CORDONED` if an operator has drained the node.
    */
   openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id?: string): Promise<BucketRef>;
   /**

@@ -6,7 +6,7 @@
  * leaves a note of its period, which is a further key that lasts as long as a receipt.
  */
 import { createHash } from 'node:crypto';
-import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { Inserted } from '../jobs/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
 import {
@@ -20,7 +20,7 @@ import {
 } from './keys.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 import { bareKey } from '../../jobs/job-rules.js';
-import { keyConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
+import { keyConflictError } from '../../errors/tenant-error.js';
 
 export interface KeyRow extends KeyOwner {
   readonly expiresAtMs: number;
@@ -101,10 +101,10 @@ function errorOf(
   key: string,
   result: Inserted | undefined,
 ): string | undefined {
-  if (lacksTenant) return String(new TenantRequiredError(`The job "${name}"`));
+  if (lacksTenant) return String(ratchetError('TENANT_REQUIRED', `The job "${name}"`));
   if (result?.outcome !== 'held') return undefined;
   if (result.tenantFault) return String(keyConflictError(`Job "${name}"`, result.tenantFault, key));
-  return String(new IdempotencyKeyHeldError(name, key, result.holder ?? '', result.otherName ?? ''));
+  return String(ratchetError('IDEMPOTENCY_KEY_HELD', name, key, result.holder ?? '', result.otherName ?? ''));
 }
 
 /** Returns a job whose period overlaps the period of the call. Entries can be moved in any order, so that job may be a later one. */

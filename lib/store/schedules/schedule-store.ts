@@ -84,7 +84,7 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
 
   /**
    * Returns methods that read and write schedules inside a transaction of the app. The default implementation rejects
-   * with `InvalidOptionError`.
+   * with `INVALID_OPTION`.
    */
   // oxlint-disable-next-line no-unused-vars
   within(transaction: Tx): Promise<SchedulesWithin> {

@@ -26,7 +26,7 @@ export interface Transactions<Tx = unknown> {
    *
    * @param job - The only job that the call will insert, if it is already known. A store may ignore it. A store that
    * needs a request to join a transaction may insert the job with that request: see {@link JoinedCall.inserted}.
-   * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
+   * @throws `TRANSACTION_NOT_ACTIVE`, `TRANSACTION_RELEASED`, `FOREIGN_TRANSACTION`
    */
   join(handle: unknown, job?: NewJob): JoinedCall<Tx>;
   /**
@@ -93,7 +93,7 @@ export interface JoinedCall<Tx = unknown> {
   /**
    * Checks that the transaction is still open. The engine calls this method before the first write.
    *
-   * @throws TransactionNotActiveError, ForeignTransactionError
+   * @throws `TRANSACTION_NOT_ACTIVE`, `FOREIGN_TRANSACTION`
    */
   requireOpen(): Promise<void>;
   /**
@@ -154,7 +154,7 @@ export interface AppTransactions<Tx = unknown> {
   /**
    * Records the outcome as the last write of the transaction, and locks the job until the commit. Returns `false` if
    * the claim is no longer held. On failure, the method rejects with a `StoreError`, or with
-   * `TransactionNotActiveError` if the handler has ended the transaction.
+   * `TRANSACTION_NOT_ACTIVE` if the handler has ended the transaction.
    */
   settle(transaction: Tx, settlement: SettlementWithin): Promise<boolean>;
   /**
@@ -218,7 +218,7 @@ export interface AppTransaction {
    * Stops the handler from sending more statements, and resolves when all statements already sent have finished.
    * TypeORM entity subscribers may still send statements from their commit and rollback hooks.
    *
-   * @throws TransactionEndedByHandlerError, NestedTransactionOpenError or TransactionCutOffError if the transaction
+   * @throws `TRANSACTION_ENDED_BY_HANDLER`, `NESTED_TRANSACTION_OPEN` or `TRANSACTION_CUT_OFF` if the transaction
    * cannot be committed. If `end` was called in the meantime, the method throws the `reason` passed to `end`.
    */
   close(): Promise<void>;

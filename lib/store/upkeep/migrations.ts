@@ -16,7 +16,7 @@ export interface Migrations {
   /**
    * Applies the missing migrations, regardless of the option `migrations`.
    *
-   * @throws SchemaPrivilegeError if the role lacks the privileges to migrate.
+   * @throws `SCHEMA_PRIVILEGE` if the role lacks the privileges to migrate.
    */
   migrate(): Promise<void>;
 }

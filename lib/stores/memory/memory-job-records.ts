@@ -2,7 +2,7 @@
  * Implements `JobRecords` for the memory store. The client calls this class to insert and read jobs, and to apply
  * actions such as cancel or redrive. Workers call the methods for job logs and retention.
  */
-import { TravelRefusedError } from '../../errors/store-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { type BatchProgress, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
@@ -259,7 +259,7 @@ export class MemoryJobRecords implements Required<
   }
 
   travel(offsetMs: number): void {
-    if (isProduction()) throw new TravelRefusedError();
+    if (isProduction()) throw ratchetError('TRAVEL_REFUSED');
     this.session.offsetMs = offsetMs;
   }
 

@@ -2,9 +2,8 @@
  * Implements `NodeRegistry` for the memory store. Workers call this class to register a node, send heartbeats, open and
  * close buckets, and rescue the jobs of dead nodes.
  */
-import { NodeCordonedError } from '../../errors/control-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { tenantInText } from '../../jobs/job-extras.js';
-import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { ENCRYPTION_FEATURE, reservedFor } from '../../jobs/features.js';
 import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
@@ -170,12 +169,13 @@ export class MemoryNodes implements Required<NodeRegistry> {
       const owner = this.#cluster.nodes.get(node.id);
       const known = this.#cluster.buckets.get(id);
       if (owner?.epoch !== node.epoch || (known && !isSameNode(known.ref.node, node)))
-        throw new NodeDeposedError(
+        throw ratchetError(
+          'NODE_DEPOSED',
           node.id,
           owner && { host: owner.registration.host, pid: owner.registration.pid },
         );
       if (known) return { ...known.ref };
-      if (owner.drainedAt) throw new NodeCordonedError(node.id);
+      if (owner.drainedAt) throw ratchetError('NODE_CORDONED', node.id);
       return this.#open(defined({ id, epoch: 1, lane, node, priority }), now);
     });
   }

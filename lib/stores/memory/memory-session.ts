@@ -4,7 +4,7 @@
  * `MemorySession.run`, which makes each request atomic.
  */
 import { setImmediate } from 'node:timers/promises';
-import { StoreClosedError } from '../../errors/store-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { LoggedAction } from '../../store/operations/action-log.js';
 import type { ArchiveState } from '../../store/upkeep/archive-store.js';
 import type { StoredDataKey } from '../../store/data-keys/data-key-store.js';
@@ -86,7 +86,7 @@ export class MemorySession {
    * see a half-finished change.
    */
   async run<Result>(work: (now: Date) => Result): Promise<Result> {
-    if (this.#isClosed) throw new StoreClosedError();
+    if (this.#isClosed) throw ratchetError('STORE_CLOSED');
     this.data.now = this.now;
     const result = deepCopy(work(this.data.now));
     // Yield to the event loop. Otherwise a busy worker or a polling caller would run an endless chain of promises, and

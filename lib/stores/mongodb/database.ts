@@ -14,8 +14,8 @@ import type {
   ObjectId,
   ReadConcern,
 } from 'mongodb';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import { StoreError } from '../../store/faults/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
@@ -125,7 +125,11 @@ export class Database {
     readonly context: StoreContext,
   ) {
     if (/[$\0]|^system(\.|$)/.test(context.schema))
-      throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
+      throw ratchetError(
+        'SCHEMA_NAME',
+        context.schema,
+        'contains "$" or is "system", which MongoDB does not allow',
+      );
     this.logger = context.events.logger.named('RatchetStore');
     this.client = link.client;
     this.#primary = PrimaryWatch.of(link.client);
@@ -166,7 +170,7 @@ export class Database {
    * after a timeout, so its writes may still arrive later.
    */
   request<T>(use: RequestUse, work: () => Promise<T>, timeoutMs = TIMEOUTS_MS[use]): Promise<T> {
-    if (this.#isClosed) return Promise.reject(new StoreClosedError());
+    if (this.#isClosed) return Promise.reject(ratchetError('STORE_CLOSED'));
     const run = async (): Promise<T> => {
       try {
         for (let count = 0; count < MAX_READINGS && this.clock.isStale; count += 1) await this.readClock();
@@ -189,7 +193,7 @@ export class Database {
   /** The driver would connect by itself, but a client whose first attempt has failed then stays closed. */
   async connect(): Promise<void> {
     if (this.#hasConnected) return;
-    if (this.#isClosed) throw new StoreClosedError();
+    if (this.#isClosed) throw ratchetError('STORE_CLOSED');
     await this.client.connect().catch((cause: unknown) => {
       // The DNS lookup for a `mongodb+srv://` URL fails with an error of Node.js.
       if (!/^query/.test(String(at(cause, 'syscall')))) throw cause;

@@ -15,7 +15,7 @@ export type { MongoStoreOptions };
  * Creates a store that keeps jobs in MongoDB 7 or later. The server must be a replica set, which may have only one
  * member, or a sharded cluster. The names of the collections start with the module option `schema`, as in `ratchet.job`.
  *
- * @throws InvalidOptionError if an option is invalid, or if both `client` and `url` are missing.
+ * @throws `INVALID_OPTION` if an option is invalid, or if both `client` and `url` are missing.
  *
  * @example
  * RatchetModule.forRootAsync({

@@ -6,12 +6,9 @@ import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import pg, { type ClientConfig } from 'pg';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { DataSource } from '../../jobs/transaction-types.js';
-import {
-  DataSourceNotFoundError,
-  DataSourceUnfitError,
-  InvalidOptionError,
-} from '../../errors/boot-errors.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { StoreContext } from '../../store/store.js';
 import { type DatabaseChoice, isDataSource, missingUrlProblem } from './database-choice.js';
@@ -91,8 +88,8 @@ const REMIND_MS = 15_000;
  * directly. The function waits until the DataSource has been created, so the import order of the modules does not
  * matter.
  *
- * @throws DataSourceNotFoundError if no module provides the DataSource.
- * @throws DataSourceUnfitError if the value is not an initialized DataSource.
+ * @throws `DATA_SOURCE_NOT_FOUND` if no module provides the DataSource.
+ * @throws `DATA_SOURCE_UNFIT` if the value is not an initialized DataSource.
  */
 async function findDataSource(
   requested: DataSource | InjectionToken,
@@ -103,9 +100,10 @@ async function findDataSource(
   const found: unknown = isDataSource(requested)
     ? requested
     : await resolveToken(tokensOf(requested, modules), label, modules, logger);
-  if (!isDataSource(found)) throw new DataSourceUnfitError(label, 'not a TypeORM DataSource');
+  if (!isDataSource(found)) throw ratchetError('DATA_SOURCE_UNFIT', label, 'not a TypeORM DataSource');
   if (!found.isInitialized) {
-    throw new DataSourceUnfitError(
+    throw ratchetError(
+      'DATA_SOURCE_UNFIT',
       label,
       'not initialized. Await dataSource.initialize() before you create the app, or let TypeOrmModule initialize it.',
     );
@@ -160,7 +158,7 @@ async function resolveToken(
       clearInterval(reminder);
     }
   }
-  throw new DataSourceNotFoundError(label, tokens.map(labelOf), dataSourceTokens(modules));
+  throw ratchetError('DATA_SOURCE_NOT_FOUND', label, tokens.map(labelOf), dataSourceTokens(modules));
 }
 
 /**

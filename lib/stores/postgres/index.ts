@@ -16,7 +16,7 @@ export { type PostgresStoreOptions } from './options.js';
 
 /**
  * Creates the PostgreSQL store, for the module option `store`. Set `schema`, `migrations`, `pool` and `startup` on the
- * module, not here. Invalid options cause an `InvalidOptionError` when the app starts.
+ * module, not here. Invalid options cause the error `INVALID_OPTION` when the app starts.
  *
  * @example
  * RatchetModule.forRoot({ store: postgresStore({ connection: process.env.DATABASE_URL }) });
@@ -26,7 +26,7 @@ export function postgresStore(options: WithStrings<PostgresStoreOptions, 'dataSo
   return { connect: async (context) => new PostgresStore(readOptions(given)).connect(context) };
 }
 
-/** @throws InvalidOptionError if an option is missing, invalid or unknown. */
+/** @throws `INVALID_OPTION` if an option is missing, invalid or unknown. */
 function readOptions(given: Record<string, unknown>): DatabaseChoice {
   return OptionSection.collect(given, (reader) => {
     const database = readDatabase(reader);

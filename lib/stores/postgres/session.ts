@@ -5,6 +5,7 @@
  * (`engine`). The service connection is the dedicated connection for background work that may have to wait.
  */
 import type { ClientConfig } from 'pg';
+import { isRatchetError } from '../../errors/catalogue.js';
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import { showValue } from '../../errors/wording.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
@@ -144,7 +145,7 @@ export class PostgresSession {
           )
         : await this.engine.watched('app', this.client.query(statement, parameters));
     } catch (error) {
-      if (error instanceof TransactionNotActiveError) throw error;
+      if (isRatchetError(error, 'TRANSACTION_NOT_ACTIVE')) throw error;
       const fault = toStoreError(error);
       this.engine.onFault?.(fault);
       if (isReadOnlyFault(fault)) transaction?.onReadOnly?.();
@@ -214,7 +215,7 @@ export class PostgresSession {
    * Sends a write like `app` does. If the transaction has a `mark` (a unique value that identifies it on its
    * connection), the write only takes effect while that transaction is still open.
    *
-   * @throws TransactionNotActiveError if the transaction has already ended.
+   * @throws `TRANSACTION_NOT_ACTIVE` if the transaction has already ended.
    */
   async write(
     { plain, marked }: MarkableStatement,

@@ -2,7 +2,7 @@
  * Contains the basics that all SQL of the PostgreSQL store shares: the types of statements and clients, quoting, and
  * small SQL fragments. Many statements take a clock offset as a parameter, which is 0 unless a test uses time travel.
  */
-import { SchemaNameError } from '../../errors/store-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
@@ -92,14 +92,20 @@ export const READ_ONLY_COLUMN = `case when pg_is_in_recovery() then 'on'
 
 const MAX_SCHEMA_NAME_BYTES = 63;
 
-/** Validates a schema name, and returns it quoted for use in SQL. Throws a `SchemaNameError` if the name is invalid. */
+/**
+ * Validates a schema name, and returns it quoted for use in SQL. Throws the error `SCHEMA_NAME` if the name is invalid.
+ */
 export function quoteSchema(name: string): string {
-  if (name === '') throw new SchemaNameError(name, 'is empty');
+  if (name === '') throw ratchetError('SCHEMA_NAME', name, 'is empty');
   if (Buffer.byteLength(name) > MAX_SCHEMA_NAME_BYTES)
-    throw new SchemaNameError(name, 'is longer than 63 bytes');
-  if (name.includes('\0')) throw new SchemaNameError(name, 'contains a NUL character');
+    throw ratchetError('SCHEMA_NAME', name, 'is longer than 63 bytes');
+  if (name.includes('\0')) throw ratchetError('SCHEMA_NAME', name, 'contains a NUL character');
   if (name.startsWith('pg_'))
-    throw new SchemaNameError(name, 'starts with "pg_", which PostgreSQL reserves for its own schemas');
+    throw ratchetError(
+      'SCHEMA_NAME',
+      name,
+      'starts with "pg_", which PostgreSQL reserves for its own schemas',
+    );
   return `"${name.replaceAll('"', '""')}"`;
 }
 

@@ -1,8 +1,10 @@
 /**
  * Reads and validates the options of modules and factory functions, such as `RatchetModule.forRoot`. `OptionSection`
- * collects all problems into one `InvalidOptionError`, so that a user can fix them in one go.
+ * collects all problems into one `INVALID_OPTION`, so that a user can fix them in one go.
  */
-import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { isRatchetError } from '../../errors/catalogue.js';
+import type { OptionProblem } from '../../errors/table/boot-errors.js';
 import { escapeControls, listOf, nearest, wrongValue } from '../../errors/wording.js';
 import {
   accept,
@@ -61,7 +63,7 @@ export class OptionSection {
 
   /**
    * Reads the options of `RatchetModule`. `read` must call `refuseUnasked` itself if unknown keys should be rejected.
-   * @throws InvalidOptionError with all problems that `read` found.
+   * @throws `INVALID_OPTION` with all problems that `read` found.
    */
   static collect<T>(given: Readonly<Record<string, unknown>>, read: (options: OptionSection) => T): T {
     const problems: OptionProblem[] = [];
@@ -73,7 +75,7 @@ export class OptionSection {
   /**
    * Reads the options of another module or function. Keys that `read` does not read are rejected as unknown.
    * @param owner - The name of the module or function, for the message.
-   * @throws InvalidOptionError with all problems that were found.
+   * @throws `INVALID_OPTION` with all problems that were found.
    */
   static of<T>(owner: string, given: unknown, read: (options: OptionSection) => T): T {
     const problems: OptionProblem[] = isPlainObject(given)
@@ -92,7 +94,7 @@ export class OptionSection {
     try {
       return rule(new Input(this.given, '', optionRefusal, this.prefix).acceptingStrings().at(key, value));
     } catch (error) {
-      if (!(error instanceof InvalidOptionError)) throw error;
+      if (!isRatchetError(error, 'INVALID_OPTION')) throw error;
       this.problems.push(...error.problems);
       return undefined;
     }

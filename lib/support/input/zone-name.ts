@@ -17,7 +17,7 @@ const known = new Set<string>();
  * Validates a time zone, and returns its name in the official letter case. An alias is not resolved, because all nodes
  * must store the same name, and versions of Node.js disagree on whether Asia/Kolkata or Asia/Calcutta is canonical.
  *
- * @throws InvalidTimeZoneError if the value is an unknown zone, an offset or an abbreviation.
+ * @throws `RECURRING_BAD_TIME_ZONE` if the value is an unknown zone, an offset or an abbreviation.
  */
 export function zoneName(value: unknown, owner: string): string {
   const refusal = (problem: string) => new InvalidTimeZoneError(owner, value, problem);

@@ -5,10 +5,8 @@
 import { setMaxListeners } from 'node:events';
 import type { LoggerService } from '@nestjs/common';
 import { JobMaker, transactionOf } from '../../client/job-maker.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
-import { WrongInstanceError } from '../../errors/instance-error.js';
-import { LimitNotFoundError } from '../../errors/limit-errors.js';
-import { InvalidStepError } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
@@ -39,7 +37,6 @@ import type { Duration } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
 import { readCancelReason, readCleanup, readSnoozeMs, readTimer } from '../../worker/steps/step-arguments.js';
-import { NotSuppliedError } from '../testing-errors.js';
 import type {
   DefinitionOf,
   RecordedCalls,
@@ -58,7 +55,7 @@ import { argumentRefusal } from '../../support/input/option-section.js';
  * `recorded` shows what the handler has done.
  *
  * @param definition - Supplies the type of the payload, and the defaults for the name, lane, priority, retries and deadline.
- * @throws InvalidOptionError if an option is unknown or invalid.
+ * @throws `INVALID_OPTION` if an option is unknown or invalid.
  *
  * @example
  * ```ts
@@ -84,7 +81,7 @@ export function createJobContext(first?: object, second?: object): TestJobContex
  * Creates the two arguments for calling a handler with the option `chunk` directly in a unit test.
  *
  * @param options - The fields that the contexts of all items share.
- * @throws InvalidOptionError if an argument is invalid.
+ * @throws `INVALID_OPTION` if an argument is invalid.
  *
  * @example
  * ```ts
@@ -315,7 +312,7 @@ class DirectContext extends JobContext implements TestJobContext {
     const ms = readSnoozeMs(this.name, delay, wallClockMs());
     const step = this.#steps.current();
     const allowed = `cannot be set inside step "${step?.name}". Call ctx.snooze outside the step.`;
-    if (step) throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);
+    if (step) throw ratchetError('INVALID_STEP', 'ctx.snooze', 'delay', delay, allowed);
     this.recorded.snoozeMs = ms;
   }
 
@@ -332,7 +329,7 @@ class DirectContext extends JobContext implements TestJobContext {
     const name = typeof limit === 'string' ? limit : limit.name;
     // Without a definition, the job's limits are unknown, so every name is accepted.
     const known = this.#definition && (this.#definition.limits ?? []).map((one) => one.name);
-    if (known && !known.includes(name)) throw new LimitNotFoundError(name, known, this.name);
+    if (known && !known.includes(name)) throw ratchetError('LIMIT_NOT_FOUND', name, known, this.name);
     return { hold: (duration) => Promise.resolve(void this.recorded.holds.push({ limit: name, duration })) };
   }
 
@@ -346,7 +343,8 @@ class DirectContext extends JobContext implements TestJobContext {
       (definition as Partial<JobDefinition> | undefined)?.name &&
       !definition.instance
     ) {
-      throw new WrongInstanceError(
+      throw ratchetError(
+        'WRONG_INSTANCE',
         `The job "${definition.name}" belongs to the default instance, but its parent "${this.name}" belongs to ` +
           `"${this.instance}". A child stays on the instance of its parent. Give both the same option instance, or ` +
           'enqueue the job with the JobScheduler of the default instance.',
@@ -372,7 +370,8 @@ class DirectContext extends JobContext implements TestJobContext {
       name,
       saved: Promise.resolve(),
       status: 'pending',
-      result: () => Promise.reject(new NotSuppliedError(`result() of "${name}"`, 'a worker', fix)),
+      result: () =>
+        Promise.reject(ratchetError('TESTING_NOT_SUPPLIED', `result() of "${name}"`, 'a worker', fix)),
     };
   }
 

@@ -2,14 +2,9 @@
  * Implements steps, waits and batches for the context of `createJobContext`. Nothing is stored and nothing waits. A
  * handler must see the same values and errors as in production, so results go through JSON and errors are wrapped.
  */
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
-import {
-  BatchFailedError,
-  InvalidStepError,
-  StepFailedError,
-  StepsUnsupportedError,
-  usedTwice,
-} from '../../errors/step-errors.js';
+import { BatchFailedError, StepFailedError, usedTwice } from '../../errors/step-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { type BatchItem, type BatchOptions, type BatchResult, newBatchId } from '../../jobs/batches.js';
 import { jobStorage, warningsOf } from '../../jobs/current-job.js';
@@ -28,7 +23,6 @@ import {
   requireTenantFor,
 } from '../../worker/steps/step-arguments.js';
 import { encodeStepValue } from '../../worker/steps/step-value.js';
-import { NotSuppliedError } from '../testing-errors.js';
 import type { RecordedCalls, TestContextOptions, TestSignal } from './context-types.js';
 
 /** `RecordedCalls`, as the context writes it. */
@@ -73,10 +67,11 @@ export class DirectSteps {
     return step?.isOver ? undefined : step;
   }
 
-  /** @throws NotSuppliedError if the test has not set the option `transaction`. */
+  /** @throws `TESTING_NOT_SUPPLIED` if the test has not set the option `transaction`. */
   transactionFor(call: string): unknown {
     if (this.options.transaction !== undefined) return this.options.transaction;
-    throw new NotSuppliedError(
+    throw ratchetError(
+      'TESTING_NOT_SUPPLIED',
       call,
       'a transaction',
       'Pass a mock, as in createJobContext({ transaction }).',
@@ -148,7 +143,7 @@ export class DirectSteps {
     const { batches = {} } = this.options;
     const stub = Object.hasOwn(batches, name) ? batches[name] : undefined;
     const fix = `Pass a function, as in createJobContext({ batches: { ${showValue(name)}: (payload) => result } }).`;
-    if (!stub) throw new NotSuppliedError(call, 'the results of its jobs', fix);
+    if (!stub) throw ratchetError('TESTING_NOT_SUPPLIED', call, 'the results of its jobs', fix);
     const { onFailure, maxFailures, ...shared } = (options ?? {}) as BatchOptions;
     const allowed = onFailure === 'continue' ? Infinity : (maxFailures ?? 0);
     const failsFast = onFailure === 'failFast' || maxFailures !== undefined;
@@ -186,13 +181,17 @@ export class DirectSteps {
   /** Runs the checks that all steps and waits share, and records the name. */
   #reach(method: string, givenName: unknown): { readonly name: string; readonly call: string } {
     if (this.isChunkItem)
-      throw new StepsUnsupportedError(`ctx.${method}`, 'cannot be used in a handler with the option chunk.');
+      throw ratchetError(
+        'STEPS_UNSUPPORTED',
+        `ctx.${method}`,
+        'cannot be used in a handler with the option chunk.',
+      );
     this.context.signal.throwIfAborted();
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const call = `ctx.${method}(${JSON.stringify(name)})`;
     const outer = this.current();
     const refuse = (problem: string): never => {
-      throw new InvalidStepError(call, 'name', name, problem);
+      throw ratchetError('INVALID_STEP', call, 'name', name, problem);
     };
     if (outer)
       refuse(`cannot be used inside the step "${outer.name}". Move this call into the handler itself.`);
@@ -240,7 +239,7 @@ export class DirectSteps {
       if (transaction !== undefined)
         recorded.children = recorded.children.filter(({ id }) => !step.childIds.has(id));
       signal.throwIfAborted();
-      if (error instanceof NotSuppliedError) throw error;
+      if (isRatchetError(error, 'TESTING_NOT_SUPPLIED')) throw error;
       const { name: kind, message, code } = describeError(error);
       const failure = { name: kind, message, ...(code !== undefined && { code }), text: errorText(error) };
       throw new StepFailedError(name, 1, failure);
@@ -273,7 +272,7 @@ export class DirectSteps {
       ({ signal, key }) => `the signal ${showValue(signal)}${key ? ` with the key ${showValue(key)}` : ''}`,
     );
     const fix = 'Pass the signal, as in createJobContext({ signals: [{ signal, payload }] }).';
-    throw new NotSuppliedError(call, wanted.join(' or '), fix);
+    throw ratchetError('TESTING_NOT_SUPPLIED', call, wanted.join(' or '), fix);
   }
 }
 

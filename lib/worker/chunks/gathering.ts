@@ -3,6 +3,7 @@
  * `Gathering`. It holds a bounded number of jobs, and does no I/O.
  */
 import { types } from 'node:util';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { type ChunkSettings, chunkSizeFor } from '../../jobs/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -15,7 +16,6 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
 import { copyOf } from '../execution/hooks.js';
 import { timeToExpiryMs } from '../execution/stored-extras.js';
-import { InvalidChunkKeyError } from './errors.js';
 
 /**
  * If a handler has this many jobs in chunks, or twice its chunk size if that is more, its fullest chunks start early.
@@ -339,7 +339,7 @@ export function keyedOf(
 /**
  * Calls the `key` function of a handler.
  *
- * @throws InvalidChunkKeyError
+ * @throws `INVALID_CHUNK_KEY`
  */
 export function chunkKeyOf(
   jobName: string,
@@ -351,11 +351,13 @@ export function chunkKeyOf(
   try {
     key = keyOf?.(payload, copyOf(contextFor(keyOf, origin)));
   } catch (cause) {
-    throw new InvalidChunkKeyError(jobName, `threw an error: ${describeError(cause).message}`, { cause });
+    throw ratchetError('INVALID_CHUNK_KEY', jobName, `threw an error: ${describeError(cause).message}`, {
+      cause,
+    });
   }
   if (key === null || (typeof key !== 'object' && typeof key !== 'function')) return key;
-  if (!types.isPromise(key)) throw new InvalidChunkKeyError(jobName, 'returned an object');
+  if (!types.isPromise(key)) throw ratchetError('INVALID_CHUNK_KEY', jobName, 'returned an object');
   // Nothing else awaits this promise, so its rejection would be unhandled.
   key.catch(() => undefined);
-  throw new InvalidChunkKeyError(jobName, 'returned a promise, but it must be synchronous');
+  throw ratchetError('INVALID_CHUNK_KEY', jobName, 'returned a promise, but it must be synchronous');
 }

@@ -3,12 +3,8 @@
  * whether the database and not the handler was the cause. `verdictOn` then decides whether that uses a retry.
  * `HandlerTransactions` creates these objects for `Execution` and `StepTransactions`.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import {
-  TransactionBrokenError,
-  TransactionCutOffError,
-  TransactionEndedByHandlerError,
-} from '../../errors/execution-errors.js';
 import type { DebugPoints } from '../../events/engine-events.js';
 import { outageOf } from '../../jobs/outage.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
@@ -240,15 +236,18 @@ export class HandlerTransaction implements StepTransaction {
     const { retries, source, owner } = this.parts;
     const claim = { id, claimSeq, ...(drop ? { drop } : {}) };
     const fate = await retries.until('commit of a handler', () => source.fateOf(claim), `${id}/${claimSeq}`);
-    if (fate === 'standing') throw new TransactionCutOffError(owner, { cause });
+    if (fate === 'standing') throw ratchetError('TRANSACTION_CUT_OFF', owner, { cause });
     return fate;
   }
 
   #toUserError(error: unknown): unknown {
     const { owner } = this.parts;
     if (describeError(error).code === 'TRANSACTION_NOT_ACTIVE')
-      return new TransactionEndedByHandlerError(owner, 'a manual COMMIT or ROLLBACK');
-    if (faultReasonOf(error) === 'aborted') return new TransactionBrokenError(owner, { cause: error });
-    return faultKindOf(error) === 'unknown' ? new TransactionCutOffError(owner, { cause: error }) : error;
+      return ratchetError('TRANSACTION_ENDED_BY_HANDLER', owner, 'a manual COMMIT or ROLLBACK');
+    if (faultReasonOf(error) === 'aborted')
+      return ratchetError('TRANSACTION_BROKEN', owner, { cause: error });
+    return faultKindOf(error) === 'unknown'
+      ? ratchetError('TRANSACTION_CUT_OFF', owner, { cause: error })
+      : error;
   }
 }

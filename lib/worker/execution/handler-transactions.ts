@@ -3,9 +3,9 @@
  * `StepTransactions` call this. The transactions must never take every connection of the pool.
  */
 import type { OnModuleInit } from '@nestjs/common';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { RatchetAbort, TransactionalPoolTooSmallError } from '../../errors/execution-errors.js';
-import { StoreCapabilityError } from '../../errors/store-capability-error.js';
+import { RatchetAbort } from '../../errors/execution-errors.js';
 import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
@@ -119,7 +119,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   /**
    * Checks at startup that the store and the pool can run the app's transactional handlers.
    *
-   * @throws TransactionalNeedsDataSourceError, StoreCapabilityError, TransactionalPoolTooSmallError
+   * @throws `TRANSACTIONAL_NEEDS_DATA_SOURCE`, `STORE_UNSUPPORTED`, `TRANSACTIONAL_POOL_TOO_SMALL`
    */
   onModuleInit(): void {
     const { handlers, worker } = this.parts;
@@ -229,17 +229,17 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
       const feature = `the option transactional (${owners.join(', ')})`;
       throw (
         transactions?.setUpError?.(owners) ??
-        new StoreCapabilityError(name, feature, 'transactions for handlers')
+        ratchetError('STORE_UNSUPPORTED', name, feature, 'transactions for handlers')
       );
     }
     const serializable = handlers.find(({ transactional }) => transactional?.isolation === 'SERIALIZABLE');
     if (serializable && source.lacksSerializable) {
       const feature = `the isolation level SERIALIZABLE (${serializable.owner})`;
-      throw new StoreCapabilityError(name, feature, 'serializable transactions');
+      throw ratchetError('STORE_UNSUPPORTED', name, feature, 'serializable transactions');
     }
     const { poolSize, option, lendsPerCommand } = source.pool;
     if (poolSize < MIN_POOL_SIZE && !lendsPerCommand)
-      throw new TransactionalPoolTooSmallError(owners, poolSize, MIN_POOL_SIZE, option);
+      throw ratchetError('TRANSACTIONAL_POOL_TOO_SMALL', owners, poolSize, MIN_POOL_SIZE, option);
     return source;
   }
 }

@@ -3,7 +3,7 @@
  * from another server. So a bad header value must not cause an error, and must not hold a limit for longer than the job
  * itself would snooze.
  */
-import { InvalidLimitError } from '../../errors/limit-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import { accept, type InputRefusal, readInput, type RulesFor } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
@@ -42,7 +42,7 @@ const readDuration = accept.when(
  *
  * @param permit - the permit that the job needs at the limit that the handler named.
  * @param permits - the permits that the job needs at all of its limits.
- * @throws InvalidLimitError if the duration has the wrong type, or the options are invalid.
+ * @throws `INVALID_LIMIT` if the duration has the wrong type, or the options are invalid.
  */
 export function readHold(
   permit: Permit,
@@ -53,7 +53,7 @@ export function readHold(
   fallback: HoldFallback,
 ): HoldTarget & { readonly call: string; readonly forMs: number } {
   const call = `ctx.limit(${JSON.stringify(permit.limit)}).hold`;
-  const refusal: InputRefusal = (...fault) => new InvalidLimitError(call, ...fault);
+  const refusal: InputRefusal = (...fault) => ratchetError('INVALID_LIMIT', call, ...fault);
   readInput(duration, 'duration', refusal, readDuration);
   const { scope } = readInput(options, 'options', refusal, (input) => input.orEmpty().fields(HOLD_RULES));
 
@@ -67,7 +67,7 @@ export function readHold(
     const why =
       `cannot be used, because this perTenant limit is held for ${rateKey ? 'each key' : 'a whole tenant'}. ` +
       `Leave scope out, or hold a second perTenant limit ${rateKey ? 'without' : 'with'} a key.`;
-    throw new InvalidLimitError(call, 'options.scope', scope, why);
+    throw ratchetError('INVALID_LIMIT', call, 'options.scope', scope, why);
   }
   const target =
     scope === 'key'

@@ -5,6 +5,7 @@
  */
 import { AsyncResource } from 'node:async_hooks';
 import { isDeepStrictEqual, types } from 'node:util';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText, propertyOf } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/job-hooks.js';
@@ -12,7 +13,6 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { isolated } from '../../support/timing/clock.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
-import { ContextRunError } from './errors.js';
 import type { ExecutionLog } from './outcome.js';
 
 export class ExecutionHooks {
@@ -143,7 +143,7 @@ export class ExecutionHooks {
  * does not settle before `work` has.
  *
  * @param abandoned - Resolves the promise that `run` got from `next`, in case `work` never ends.
- * @throws the error of `run`, or else that of `work`. ContextRunError if `run` has ended without calling `next`.
+ * @throws the error of `run`, or else that of `work`. `CONTEXT_RUN_FAILED` if `run` has ended without calling `next`.
  */
 export async function runInSavedContext(
   hooks: JobContextHooks,
@@ -173,7 +173,7 @@ export async function runInSavedContext(
     throw error;
   }
   hasRunEnded = true;
-  if (!working) throw new ContextRunError(ctx.name);
+  if (!working) throw ratchetError('CONTEXT_RUN_FAILED', ctx.name);
   return working;
 }
 

@@ -2,11 +2,11 @@
  * Checks a job's expiry before its handler is called. `Execution` calls this only for a job that has
  * metadata, or whose definition has `expiresIn`. The age of a job is measured by the database's clock.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { roundedDuration } from '../../store/findings/words.js';
-import { JobExpiredError } from './errors.js';
 
 /**
  * Returns the error that fails the job if it is too old to start, and otherwise undefined.
@@ -22,7 +22,7 @@ export function expiryOf(
   if (ageAtClaimMs(job) + sinceClaimMs <= expiresInMs) return undefined;
   // After a redrive, the last error is from before the job's time began again.
   const lastError = job.firstDueAt && job.lastError?.split('\n', 1).join();
-  return new JobExpiredError(job.name, roundedDuration(expiresInMs), lastError);
+  return ratchetError('JOB_EXPIRED', job.name, roundedDuration(expiresInMs), lastError);
 }
 
 /** Returns how long after its claim the job expires. That is `Infinity` for a job that never expires. */

@@ -4,7 +4,7 @@
  * Whenever a permit becomes free for a waiting job, some node must be woken to use it. A node that has no jobs with limits
  * sends no admissions.
  */
-import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { rankOf } from '../../jobs/priority.js';
@@ -117,18 +117,18 @@ export class NodeLimits {
     });
   }
 
-  /** @throws LimitsUnsupportedError if the handler has limits or breakers, but the store does not support them. */
+  /** @throws `LIMITS_UNSUPPORTED` if the handler has limits or breakers, but the store does not support them. */
   requireSupport({ definition, owner }: RegisteredHandler): void {
     const { store } = this.parts;
-    if (definition.limits && !store) throw new LimitsUnsupportedError(owner);
+    if (definition.limits && !store) throw ratchetError('LIMITS_UNSUPPORTED', owner);
     if (!store?.reportToBreakers && definition.limits?.some(({ breaker }) => breaker))
-      throw new LimitsUnsupportedError(owner, 'circuit breakers');
+      throw ratchetError('LIMITS_UNSUPPORTED', owner, 'circuit breakers');
   }
 
   /**
    * Sets the handlers that this node runs.
    *
-   * @throws The error of `requireSupport`, or DuplicateLimitError if two different limits have the same name.
+   * @throws The error of `requireSupport`, or `DUPLICATE_LIMIT` if two different limits have the same name.
    */
   setHandlers(handlers: readonly RegisteredHandler[]): void {
     const { store, events, messages, wake } = this.parts;
@@ -209,7 +209,7 @@ export class NodeLimits {
   ): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { source, logger } = this.parts;
     const { limits: store } = source;
-    if (!store) throw new LimitsUnsupportedError('admission');
+    if (!store) throw ratchetError('LIMITS_UNSUPPORTED', 'admission');
     const admission = { ...request, wantAhead: request.wantAhead ?? 0, limits: this.#declared, ...options };
     const answer = await this.#freed.reuseIn(() => store.admit(admission));
     this.#busy = answer.busy ? this.#busy + 1 : 0;

@@ -11,7 +11,7 @@
  * Hung handlers stop the claims of their name in the same way. That is not declared, because the node still has the handler.
  */
 import { setImmediate } from 'node:timers';
-import { StoreCapabilityError } from '../../errors/store-capability-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { counted } from '../../errors/wording.js';
 import { currentJob } from '../../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
@@ -89,7 +89,7 @@ export class HandlerChanges implements HandlerWatcher {
     limits.requireSupport(handler);
     if (store.nodes.updateNode) return;
     const feature = 'a handler that is registered later than onModuleInit';
-    throw new StoreCapabilityError(store.name, feature, 'the method updateNode');
+    throw ratchetError('STORE_UNSUPPORTED', store.name, feature, 'the method updateNode');
   }
 
   added(handler: RegisteredHandler): Promise<void> {

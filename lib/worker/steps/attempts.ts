@@ -2,6 +2,7 @@
  * Runs and retries the function of a step or a compensation, until its result or its last failure is recorded.
  * `JobSteps` calls this for steps, and `Undo` for compensations.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepFailedError } from '../../errors/step-errors.js';
@@ -12,7 +13,6 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import { claimedAtMs } from '../../store/rules/breaker.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import { StepsTooLargeError } from './errors.js';
 import { IdempotencyKeys } from './idempotency-keys.js';
 import type { NodeSteps } from './node-steps.js';
 import type { OpenWaits } from './open-waits.js';
@@ -296,7 +296,8 @@ export class Attempts {
     }
     const { bytes } = replay.records;
     if (!isNew || bytes < (stepBytes ?? Infinity)) return;
-    const error = new StepsTooLargeError(
+    const error = ratchetError(
+      'STEPS_TOO_LARGE',
       `Step "${name}" was not started, ` +
         `because the job has recorded ${bytes} bytes and limits.stepBytes is ${stepBytes}.`,
     );

@@ -4,9 +4,10 @@
  * recorded a call's result, the call returns that result. Otherwise the call does its work. docs/steps-reference.md
  * lists the guarantees that must hold.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { propertyOf } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
-import { InvalidStepError, usedTwice } from '../../errors/step-errors.js';
+import { usedTwice } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
@@ -14,7 +15,6 @@ import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.j
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { EnqueuedChildren } from './enqueued-children.js';
-import { ExecutionEndedError, WaitInTransactionError } from './errors.js';
 import { ForgottenAwaits } from './forgotten-awaits.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
@@ -206,7 +206,7 @@ export class JobSteps {
    * ending, `ignored` if the job is undone or canceled anyway, and `skipped` if the handler must also continue as if it had not made the call.
    *
    * @param isOpen - False if the outcome of the execution is already decided.
-   * @throws InvalidStepError inside a compensation.
+   * @throws `INVALID_STEP` inside a compensation.
    */
   cancel(reason: string, isOpen: boolean): 'accepted' | 'late' | 'ignored' | 'skipped' {
     const { records, isEnding } = this.#replay;
@@ -214,7 +214,7 @@ export class JobSteps {
     const step = scope?.isOver === false ? scope : undefined;
     if (step && isInternal(step)) {
       const allowed = 'cannot be given inside a compensation, because the job is already being undone.';
-      throw new InvalidStepError('ctx.cancel', 'reason', reason, allowed);
+      throw ratchetError('INVALID_STEP', 'ctx.cancel', 'reason', reason, allowed);
     }
     if (this.#undo) {
       if (step) this.#attempts.noteCancelIn(step.name);
@@ -385,7 +385,7 @@ export class JobSteps {
   /**
    * Runs the checks that all step and wait calls share, and then passes the call to `answer`.
    *
-   * @throws InvalidStepError if the name is invalid or already used, the call is inside a step, or the job has too many
+   * @throws `INVALID_STEP` if the name is invalid or already used, the call is inside a step, or the job has too many
    * steps.
    */
   #call<T>(
@@ -411,7 +411,7 @@ export class JobSteps {
       const allowed =
         `cannot be used inside the step "${outer.name}", because a step cannot contain other steps or waits. ` +
         'Move this call into the handler itself.';
-      throw new InvalidStepError(label, 'name', name, allowed);
+      throw ratchetError('INVALID_STEP', label, 'name', name, allowed);
     }
     const earlier = this.#repeatable?.get(name);
     const isRepeat = earlier?.wasRolledBack() === true;
@@ -419,7 +419,7 @@ export class JobSteps {
       const problem = `${label} was still running when its transaction was rolled back and repeated`;
       const advice =
         'Await every step before the callback of the transaction throws, for example with Promise.allSettled.';
-      const error = new ExecutionEndedError(this.parts.job.name, problem, advice);
+      const error = ratchetError('EXECUTION_ENDED', this.parts.job.name, problem, advice);
       replay.end({ error }, error);
       return this.#refuse(callKind);
     }
@@ -486,11 +486,12 @@ export class JobSteps {
   /**
    * Notes that the handler has used a step name, and returns the record with that name if there is one.
    *
-   * @throws InvalidStepError if the name was already used, or the job has too many steps.
+   * @throws `INVALID_STEP` if the name was already used, or the job has too many steps.
    */
   #useName(name: string, method: string, label: string): StepRecord | undefined {
     const firstMethod = this.#names.get(name);
-    if (firstMethod) throw new InvalidStepError(label, 'name', name, usedTwice(name, firstMethod, method));
+    if (firstMethod)
+      throw ratchetError('INVALID_STEP', label, 'name', name, usedTwice(name, firstMethod, method));
     this.#names.set(name, method);
     const isNewCall = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
     if (isNewCall) this.#lines?.flush();
@@ -499,7 +500,8 @@ export class JobSteps {
     if (record || this.#undo) return record;
     const fix = 'Use ctx.all, or enqueue another job for the remaining work.';
     if (this.#recordCount >= MAX_RECORDS)
-      throw new InvalidStepError(
+      throw ratchetError(
+        'INVALID_STEP',
         label,
         'name',
         name,
@@ -537,7 +539,7 @@ export class JobSteps {
     const call = replay.calls.open<T>(request);
     if (this.#undo) this.#undo.blocked();
     else if (request.isWait && request.transaction !== undefined) {
-      const error = new WaitInTransactionError(request.label, this.parts.owner);
+      const error = ratchetError('WAIT_IN_TRANSACTION', request.label, this.parts.owner);
       replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error }, error);
       replay.halt(call);
     } else {

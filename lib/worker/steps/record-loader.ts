@@ -4,6 +4,7 @@
  * them. So a job with large results neither fills the heap nor delays the other jobs of its node.
  */
 import { getHeapStatistics } from 'node:v8';
+import { ratchetError } from '../../errors/catalogue.js';
 import { isDecryptionFailure, isKeyUnavailable } from '../../errors/encryption-error.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
@@ -12,7 +13,6 @@ import { nodeFlags } from '../../support/node-flags.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
-import { StepsTooLargeError } from './errors.js';
 import { type Journal, LOST } from './journal.js';
 import { endOfUnreadable, Halt, type Replay } from './replay.js';
 
@@ -194,7 +194,8 @@ export class RecordLoader {
     const usable = usableHeapBytes();
     if (this.#fetchedBytes < usable / 10 || used < usable * MAX_HEAP_USE || this.#unfetched.size === 0)
       return;
-    const error = new StepsTooLargeError(
+    const error = ratchetError(
+      'STEPS_TOO_LARGE',
       'This node does not have enough memory to replay the job. ' +
         `The job's steps have recorded ${megabytes(this.#totalBytes)}, ` +
         `and the heap of ${megabytes(usable)} was nearly full after loading ${megabytes(this.#fetchedBytes)}. ` +

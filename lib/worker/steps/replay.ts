@@ -10,18 +10,18 @@
  * - Over: No work is in progress, and a handler whose calls were rejected has had time to clean up. `onEnd` is called.
  */
 import { setImmediate } from 'node:timers';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RenewedMap } from '../../support/collections/renewed-map.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
-import { type StepsChange, StepsChangedError } from '../../errors/step-errors.js';
+import type { StepsChange } from '../../errors/step-errors.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { StepRecord, StepWrite } from '../../store/steps/step-store.js';
 import { isOutage } from '../../store/faults/store-fault.js';
 import { Alarm, inOwnContext, realTime, Waiters } from '../../support/timing/clock.js';
 import { Answers } from './answers.js';
-import { ExecutionEndedError } from './errors.js';
 import { type AnyCall, HandlerCalls } from './handler-calls.js';
 import { HeldUpTime } from './held-up-time.js';
 import { type Journal, LOST } from './journal.js';
@@ -251,7 +251,7 @@ export class Replay {
 
   /**
    * Ends the execution without waiting for the handler's result. The handler's pending `ctx` calls reject with
-   * `reason`, or by default with an `ExecutionEndedError`. If the job is being suspended, held or undone, only calls
+   * `reason`, or by default with the error `EXECUTION_ENDED`. If the job is being suspended, held or undone, only calls
    * inside a transaction reject, and the others never settle.
    */
   end(end: ReplayEnd, reason?: Error): void {
@@ -313,7 +313,7 @@ export class Replay {
 
   /** Holds the job or fails it with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
-    const cause = new StepsChangedError(this.parts.owner, step, how, waitedMs, this.#firstNewCall);
+    const cause = ratchetError('STEPS_CHANGED', this.parts.owner, step, how, waitedMs, this.#firstNewCall);
     const text = `StepsChangedError: ${cause.message}`;
     this.end(this.holdFor(step, how, waitedMs) ?? { left: 'failed', text, cause });
   }
@@ -510,7 +510,9 @@ export class Replay {
   #endByHandler(end: HandlerEnd): void {
     if (!this.#isAborted) {
       const rejected = 'error' in end ? 'steps' : 'calls in a transaction';
-      this.calls.stop(rejected, () => new ExecutionEndedError(this.parts.job.name, 'its handler has ended'));
+      this.calls.stop(rejected, () =>
+        ratchetError('EXECUTION_ENDED', this.parts.job.name, 'its handler has ended'),
+      );
     }
     this.#end = end;
     this.#stopWaiting();
@@ -589,7 +591,8 @@ export class Replay {
 }
 
 function reasonOf(end: ReplayEnd, { name }: ClaimedJob): Error {
-  if (!('left' in end)) return new ExecutionEndedError(name, "an error occurred outside the step's function");
+  if (!('left' in end))
+    return ratchetError('EXECUTION_ENDED', name, "an error occurred outside the step's function");
   const why = {
     lost: 'a step record may not have been saved',
     waiting: 'the job has to wait',
@@ -600,5 +603,5 @@ function reasonOf(end: ReplayEnd, { name }: ClaimedJob): Error {
     canceled: 'the job was canceled',
     failed: 'the job has failed',
   };
-  return new ExecutionEndedError(name, why[end.left]);
+  return ratchetError('EXECUTION_ENDED', name, why[end.left]);
 }

@@ -1,12 +1,10 @@
 /**
  * Validates the arguments of `ctx.step`, `ctx.defer`, `ctx.cancel`, `ctx.timer` and the methods that wait, such as
- * `ctx.waitForSignal`. `JobSteps` and the job context call these functions, which throw `InvalidStepError` for an
+ * `ctx.waitForSignal`. `JobSteps` and the job context call these functions, which throw `INVALID_STEP` for an
  * invalid argument.
  */
 import { types } from 'node:util';
-import { InvalidSnoozeError } from '../../errors/execution-errors.js';
-import { InvalidStepError } from '../../errors/step-errors.js';
-import { TenantRequiredError } from '../../errors/tenant-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { cleanText } from '../../errors/wording.js';
 import {
   accept,
@@ -64,7 +62,7 @@ export function readStep(
     : given;
   if (compensate && compensateAlways) {
     const allowed = 'cannot be combined with compensateAlways, which also undoes a step that has succeeded.';
-    throw new InvalidStepError(call, 'options.compensate', compensate, allowed);
+    throw ratchetError('INVALID_STEP', call, 'options.compensate', compensate, allowed);
   }
   return {
     name,
@@ -96,11 +94,12 @@ export function readCancelReason(reason: unknown = 'No reason was given.'): stri
 /**
  * Returns the delay of `ctx.snooze`. A date in the past means no delay.
  *
- * @throws InvalidSnoozeError
+ * @throws `INVALID_SNOOZE`
  */
 export function readSnoozeMs(jobName: string, delay: unknown, nowMs: number): number {
   const ms = durationMs(isDate(delay) ? Math.max(0, delay.getTime() - nowMs) : delay);
-  if (ms === undefined) throw new InvalidSnoozeError(jobName, delay, `a valid Date or ${DURATION_WORDS}`);
+  if (ms === undefined)
+    throw ratchetError('INVALID_SNOOZE', jobName, delay, `a valid Date or ${DURATION_WORDS}`);
   return ms;
 }
 
@@ -163,7 +162,7 @@ export function readSignalBranches(
 
 export function requireTenantFor(branches: readonly Branch[], tenant: string | undefined): void {
   const scoped = tenant === undefined && branches.find(({ perTenant }) => perTenant);
-  if (scoped) throw new TenantRequiredError(`The signal ${JSON.stringify(scoped.signal)}`);
+  if (scoped) throw ratchetError('TENANT_REQUIRED', `The signal ${JSON.stringify(scoped.signal)}`);
 }
 
 const WRONG_SIGNAL_FIX =

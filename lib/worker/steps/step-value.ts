@@ -4,7 +4,7 @@
  * data, one warning is logged.
  */
 import { types } from 'node:util';
-import { InvalidStepError } from '../../errors/step-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { withFullStop } from '../../errors/wording.js';
 import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '../../jobs/json-writer.js';
 import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
@@ -23,7 +23,7 @@ interface Loss {
 /**
  * Returns the result as JSON text, or undefined if the result is undefined.
  *
- * @throws InvalidStepError if the result is too large, is nested too deeply, or cannot be read.
+ * @throws `INVALID_STEP` if the result is too large, is nested too deeply, or cannot be read.
  */
 export function encodeStepValue(step: string, result: unknown, parts: StepValueParts): string | undefined {
   if (result === undefined) return undefined;
@@ -50,13 +50,13 @@ function refusalOf(step: string, error: unknown, maxBytes: number): unknown {
     const allowed =
       `is larger than the ${maxBytes} bytes that limits.resultBytes allows. ` +
       'Store the data elsewhere, and return its id from the step.';
-    return new InvalidStepError(call, 'result', `larger than ${maxBytes} bytes`, allowed);
+    return ratchetError('INVALID_STEP', call, 'result', `larger than ${maxBytes} bytes`, allowed);
   }
   if (!(error instanceof JsonFault)) return error;
   const allowed =
     `is not storable as JSON, because it ${withFullStop(error.problem)} ` +
     'Return only the plain data that the handler needs.';
-  return new InvalidStepError(call, error.path, error.problem, allowed, { cause: error.cause });
+  return ratchetError('INVALID_STEP', call, error.path, error.problem, allowed, { cause: error.cause });
 }
 
 const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {

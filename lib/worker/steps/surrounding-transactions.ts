@@ -5,8 +5,9 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
+import { isRatchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { requireMember, UnsupportedLibraryError } from '../../errors/private-member.js';
+import { requireMember } from '../../errors/private-member.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import { type StepStore, STOPPED } from '../../store/steps/step-store.js';
@@ -59,7 +60,7 @@ export class SurroundingTransactions {
       return this.intake.ambientTransaction?.() ?? this.intake.transactions?.openedByHandler?.();
     } catch (error) {
       // There may be a transaction that Ratchet cannot read, and a step must not count as done after its rollback.
-      if (error instanceof UnsupportedLibraryError) throw error;
+      if (isRatchetError(error, 'UNSUPPORTED_LIBRARY')) throw error;
       return undefined;
     }
   }

@@ -7,13 +7,13 @@
  * handler opened around that call.
  */
 import { setImmediate } from 'node:timers';
-import { slowBranchMend, UndoFailedError } from '../../errors/step-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
+import { slowBranchMend } from '../../errors/step-errors.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { AttemptParts, Attempts } from './attempts.js';
 import type { BatchSteps } from './batch-steps.js';
-import { ExecutionEndedError } from './errors.js';
 import type { RecordLoader } from './record-loader.js';
 import { attemptNoteOf, type UndoCause, undoOf } from './records.js';
 import { Halt, type HandlerEnd, type Replay, type ReplayEnd, type Write } from './replay.js';
@@ -211,7 +211,9 @@ export class Undo {
     await new Promise(setImmediate);
     this.#haltIfEnding();
     replay.answers.close();
-    calls.stop('steps', () => new ExecutionEndedError(this.parts.job.name, 'the job is being undone'));
+    calls.stop('steps', () =>
+      ratchetError('EXECUTION_ENDED', this.parts.job.name, 'the job is being undone'),
+    );
     calls.haltAll();
     const waitMs = this.#sawTransaction ? replay.patienceMs : Math.min(HANDLER_END_MS, replay.patienceMs / 2);
     const untilMs = realTime.monotonicMs() + waitMs;
@@ -318,7 +320,7 @@ export class Undo {
   #failure(problem: string, thrown?: string): ReplayEnd {
     const { reason } = this.replay.records.cancelNote ?? {};
     const canceled = `the job was canceled${reason === undefined ? '' : ` (${reason})`}`;
-    const cause = new UndoFailedError(problem, 'error' in this.cause ? this.cause.error : canceled);
+    const cause = ratchetError('UNDO_FAILED', problem, 'error' in this.cause ? this.cause.error : canceled);
     const text = `UndoFailedError: ${cause.message}`;
     return thrown === undefined
       ? { left: 'failed', text, cause }

@@ -20,7 +20,7 @@ import {
 } from 'nestjs-ratchet/dashboard';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { Operator } from '../../../lib/admin/operator/operator.js';
-import { DatabaseUnavailableError } from '../../../lib/errors/store-errors.js';
+import { ratchetError } from '../../../lib/errors/catalogue.js';
 import { until } from '../../support/until.js';
 import { ask, PAUSE, WebApps } from './support.js';
 
@@ -464,7 +464,7 @@ describe('a guard that refuses to reveal values', () => {
   it('hides the message of a database error from a user of basicAuthGuard with reveal: false', async () => {
     const guard = basicAuthGuard({ ops: { password: 'x' }, support: { password: 'x', reveal: false } });
     const { app, url } = await apps.listen({ imports: [RatchetDashboardModule.forRoot({ guard })] });
-    const error = new DatabaseUnavailableError(0, mark('database'), { cause: undefined });
+    const error = ratchetError('DATABASE_UNAVAILABLE', 0, mark('database'), { cause: undefined });
     jest.spyOn(app.get(RatchetStatistics), 'count').mockRejectedValue(error);
     const countAs = (name: string) =>
       ask(`${url}/ratchet/api/count`, { authorization: `Basic ${btoa(`${name}:x`)}` });

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { type PriorityDisabledError } from '../../../lib/errors/control-errors.js';
+import type { RatchetErrorOf } from '../../../lib/errors/catalogue.js';
 import { defineJob } from '../../../lib/jobs/define-job.js';
 import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
@@ -75,7 +75,9 @@ describe('an enqueue with a priority that is turned off', () => {
       ),
     );
     const refused = outcomes.flatMap((outcome, n) =>
-      outcome.status === 'rejected' ? [[n, (outcome.reason as PriorityDisabledError).code]] : [],
+      outcome.status === 'rejected'
+        ? [[n, (outcome.reason as RatchetErrorOf<'PRIORITY_DISABLED'>).code]]
+        : [],
     );
     expect(refused).toEqual([7, 57, 107, 157].map((n) => [n, 'PRIORITY_DISABLED']));
     expect(await stored()).toEqual(Array.from({ length: 200 }, (_, n) => n).filter((n) => n % 50 !== 7));

@@ -1,4 +1,4 @@
-import { InvalidEnqueueOptionError } from '../../../lib/errors/enqueue-errors.js';
+import { ratchetError } from '../../../lib/errors/catalogue.js';
 import { accept, type Input, readInput } from '../../../lib/support/input/reader.js';
 
 const RULES = {
@@ -11,7 +11,7 @@ const read = (options: unknown) =>
   readInput(
     options,
     'options',
-    (...fault) => new InvalidEnqueueOptionError('job', ...fault),
+    (...fault) => ratchetError('INVALID_ENQUEUE_OPTION', 'job', ...fault),
     (input) => input.fields(RULES),
   );
 
@@ -37,7 +37,9 @@ describe('readInput', () => {
         throw new Error('not loaded');
       },
     };
-    expect(() => read(options)).toThrow(InvalidEnqueueOptionError);
+    expect(() => read(options)).toThrow(
+      expect.objectContaining({ name: 'InvalidEnqueueOptionError', code: 'INVALID_ENQUEUE_OPTION' }),
+    );
     expect(() => read(options)).toThrow('reading it threw an error: not loaded');
   });
 });

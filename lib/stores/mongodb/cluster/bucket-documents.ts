@@ -4,8 +4,7 @@
  * a drain or a takeover, or the process that made the change sees the bucket.
  */
 import type { Filter } from 'mongodb';
-import { NodeCordonedError } from '../../../errors/control-errors.js';
-import { NodeDeposedError } from '../../../errors/store-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { DrainedByHand } from '../../../store/buckets/bucket-store.js';
 import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/membership.js';
 import { ageMs, isSameNode } from '../../../store/rules/nodes.js';
@@ -27,21 +26,21 @@ export async function openBucket(database: Database, bucket: BucketRef): Promise
   const readOwner = async (): Promise<{ drainedAt?: Date | undefined }> => {
     const owner = await database.nodes.findOne({ _id: node.id });
     if (owner?.epoch === node.epoch) return owner;
-    throw new NodeDeposedError(node.id, owner ? { host: owner.host, pid: owner.pid } : undefined);
+    throw ratchetError('NODE_DEPOSED', node.id, owner ? { host: owner.host, pid: owner.pid } : undefined);
   };
   const wasDrained = (await readOwner()).drainedAt !== undefined;
   const isNew = !wasDrained && (await insertBucket(database, bucket));
   if (!isNew) {
     const known = await database.buckets.findOne({ _id: id });
-    if (!known && wasDrained) throw new NodeCordonedError(node.id);
+    if (!known && wasDrained) throw ratchetError('NODE_CORDONED', node.id);
     if (known?.epoch !== bucket.epoch || !isSameNode(known.node, node))
-      throw new NodeDeposedError(node.id, undefined);
+      throw ratchetError('NODE_DEPOSED', node.id, undefined);
   }
   if (!(await readOwner()).drainedAt) return bucket;
   // The drain of the node may have come too early to see this bucket. A new bucket has no jobs yet, so it can be refused.
   if (!isNew) await drainBuckets(database, { _id: id });
   else if ((await database.buckets.deleteOne({ _id: id, status: 'active' })).deletedCount > 0)
-    throw new NodeCordonedError(node.id);
+    throw ratchetError('NODE_CORDONED', node.id);
   return bucket;
 }
 

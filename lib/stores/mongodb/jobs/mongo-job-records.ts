@@ -2,7 +2,7 @@
  * Implements `JobRecords` for MongoDB. The client calls these methods to insert and read jobs, and to apply actions such as
  * cancel or redrive. Workers call the methods for job logs and retention.
  */
-import { TravelRefusedError } from '../../../errors/store-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { FoundJobs, JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
 import type { JobRecords, KeyedJob } from '../../../store/jobs/job-records.js';
 import { hasStatedKey } from '../../../store/jobs/new-job.js';
@@ -112,7 +112,7 @@ export function mongoJobRecords(
         return database.now;
       }),
     travel(offsetMs) {
-      if (isProduction()) throw new TravelRefusedError();
+      if (isProduction()) throw ratchetError('TRAVEL_REFUSED');
       database.clock.offsetMs = offsetMs;
     },
   };

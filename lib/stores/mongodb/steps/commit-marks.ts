@@ -7,7 +7,7 @@
  * still locked. So either the transaction sees the new claim and fails, or the new execution sees the commit.
  */
 import type { ClientSession } from 'mongodb';
-import { ClaimLostError } from '../../../errors/execution-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { STOPPED } from '../../../store/steps/step-store.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
@@ -41,7 +41,7 @@ export async function insertMarks(
 /**
  * Runs directly before the commit of the app's transaction around these steps.
  *
- * @throws ClaimLostError if the handler was stopped, or if the job was claimed again.
+ * @throws `CLAIM_LOST` if the handler was stopped, or if the job was claimed again.
  */
 export async function fenceCommit(
   database: Database,
@@ -49,7 +49,7 @@ export async function fenceCommit(
   { id, claimSeq }: ClaimRef,
   steps: readonly string[],
 ): Promise<void> {
-  if (steps.includes(STOPPED)) throw new ClaimLostError(id, claimSeq);
+  if (steps.includes(STOPPED)) throw ratchetError('CLAIM_LOST', id, claimSeq);
   const isSuperseded = async (): Promise<boolean> =>
     (await database.jobs.findOne(
       { _id: id, claimSeq: { $gt: Number(claimSeq) } },
@@ -60,7 +60,7 @@ export async function fenceCommit(
   await insertMarks(database, session, marks).catch(async (error: unknown) => {
     if (!(await isSuperseded())) throw error;
   });
-  if (await isSuperseded()) throw new ClaimLostError(id, claimSeq);
+  if (await isSuperseded()) throw ratchetError('CLAIM_LOST', id, claimSeq);
 }
 
 /** Returns the ids of the marks whose transactions have committed. */

@@ -4,11 +4,7 @@
  * a timeout or a rollback is rejected, and never commits by itself.
  */
 import type { ClientSession } from 'mongodb';
-import {
-  TransactionBrokenError,
-  TransactionEndedByHandlerError,
-  TransactionOverError,
-} from '../../../errors/execution-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import type { AppTransaction, CommitEnd } from '../../../store/transactions/transactions.js';
 import { at } from '../../../support/input/shapes.js';
@@ -139,7 +135,7 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
       state: { value: 'TRANSACTION_IN_PROGRESS', writable: true },
     }) as object;
     const refuse = (method: string) => (): never => {
-      const error = new TransactionEndedByHandlerError(this.settings.owner, `${method}()`, false);
+      const error = ratchetError('TRANSACTION_ENDED_BY_HANDLER', this.settings.owner, `${method}()`, false);
       this.#reason ??= error;
       throw error;
     };
@@ -164,7 +160,7 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
   }
 
   #over(): Error {
-    return new TransactionOverError(this.settings.owner, 'a command with the session');
+    return ratchetError('TRANSACTION_OVER', this.settings.owner, 'a command with the session');
   }
 
   #requireUsable(): void {
@@ -183,7 +179,7 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
     if (codeOf(error) !== CODE.noSuchTransaction) return error;
     const fix =
       'MongoDB has no nested transactions, so rethrow the error, or avoid it, for example with an upsert.';
-    return new TransactionBrokenError(this.settings.owner, { cause: error }, fix);
+    return ratchetError('TRANSACTION_BROKEN', this.settings.owner, { cause: error }, fix);
   }
 
   #tooLong(): Error {

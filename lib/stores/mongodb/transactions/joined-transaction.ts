@@ -74,7 +74,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     return !this.isActive && !this.#mayHaveCommitted;
   }
 
-  /** @throws TransactionNotActiveError once the commit or the abort was called. */
+  /** @throws `TRANSACTION_NOT_ACTIVE` once the commit or the abort was called. */
   join(): this {
     if (this.#isClosed || !this.isActive) throw hasEnded();
     return this;

@@ -4,8 +4,8 @@
  */
 import type { ClientSession } from 'mongodb';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
-import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
 import type {
   TransactionContext,
@@ -85,7 +85,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
   }
 
   setUpError(owners: readonly string[]): Error {
-    return new TransactionalNeedsDataSourceError(owners, GIVE_CLIENT);
+    return ratchetError('TRANSACTIONAL_NEEDS_DATA_SOURCE', owners, GIVE_CLIENT);
   }
 
   faultIn(thrown: unknown): TransactionFault | undefined {
@@ -107,7 +107,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
         "that client or its Mongoose Connection. With Mongoose's transactionAsyncLocalStorage, make the call after the transaction, " +
         'or pass transaction: false.'
       : `mongoStore has only the option url, so it cannot use the sessions of your client. ${GIVE_CLIENT}`;
-    throw new ForeignTransactionError('database of another MongoClient', problem);
+    throw ratchetError('FOREIGN_TRANSACTION', 'database of another MongoClient', problem);
   }
 }
 

@@ -52,7 +52,7 @@ export function serverSessionOf(session: ClientSession): unknown {
 /**
  * Examines a new session of the client, which stands for all of its sessions. Sends no command.
  *
- * @throws UnsupportedLibraryError
+ * @throws `UNSUPPORTED_LIBRARY`
  */
 export async function requireSessionShape(client: MongoClient): Promise<void> {
   const session = client.startSession();

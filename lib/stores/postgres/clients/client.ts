@@ -31,7 +31,7 @@ export interface Client {
    * Returns the transaction of a handle. Returns `undefined` if the handle is the client itself, outside any
    * transaction.
    *
-   * @throws ForeignTransactionError if the handle is not connected to PostgreSQL.
+   * @throws `FOREIGN_TRANSACTION` if the handle is not connected to PostgreSQL.
    */
   open(handle: unknown): ClientTransaction | undefined;
 }
@@ -162,7 +162,7 @@ export function withMethods<T extends object>(original: T, methods: Record<strin
 /**
  * Checks that a function such as `fromPg` has received the client or pool itself, and not a transaction.
  *
- * @throws InvalidOptionError if `isRoot` is false. The message does not show the argument, because a client contains
+ * @throws `INVALID_OPTION` if `isRoot` is false. The message does not show the argument, because a client contains
  * the database password.
  */
 export function requireRoot(call: string, isRoot: boolean, allowed: string): void {
@@ -174,7 +174,7 @@ export function requireRoot(call: string, isRoot: boolean, allowed: string): voi
 /**
  * Returns the option `poolSize`, or else the size that the client reports, or else the default.
  *
- * @throws InvalidOptionError if an option is invalid.
+ * @throws `INVALID_OPTION` if an option is invalid.
  */
 export function poolSizeOf(
   options: WithStrings<HandlerTransactionOptions> | undefined,
@@ -186,7 +186,7 @@ export function poolSizeOf(
 /**
  * Reads `poolSize`, and the client-specific options that `rules` describes.
  *
- * @throws InvalidOptionError if an option is invalid.
+ * @throws `INVALID_OPTION` if an option is invalid.
  */
 export function readSourceOptions<Rules extends RulesFor<Rules>>(
   options: WithStrings<HandlerTransactionOptions> | undefined,

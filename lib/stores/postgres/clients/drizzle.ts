@@ -3,9 +3,9 @@
  * directly to the underlying driver, because Drizzle's logger and errors would show the parameters, which contain job
  * payloads.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { DrizzleHandle } from '../../../jobs/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
-import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
@@ -36,7 +36,8 @@ export const drizzle: Client = {
     requireMember('Drizzle', 'tx.session', tx.session);
     const { client } = tx.session;
     if (tx.dialect.escapeParam(0) !== '$1' || !(isSql(client) || hasMethods(client, 'query')))
-      throw new ForeignTransactionError(
+      throw ratchetError(
+        'FOREIGN_TRANSACTION',
         'database of a Drizzle driver other than node-postgres and postgres.js',
       );
     // Without a scope, a late enqueue would join the connection's next transaction.
@@ -50,7 +51,7 @@ export const drizzle: Client = {
  * Creates the module option `handlerTransactions` for Drizzle. `ctx.transaction` is then the `tx` of
  * `db.transaction()`.
  *
- * @throws InvalidOptionError if `db` is not a Drizzle database on a `Pool` of pg or on postgres.js, or if an option is
+ * @throws `INVALID_OPTION` if `db` is not a Drizzle database on a `Pool` of pg or on postgres.js, or if an option is
  * invalid.
  */
 export function fromDrizzle(

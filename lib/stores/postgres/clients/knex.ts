@@ -2,9 +2,10 @@
  * The adapter for Knex, used by `any-client.ts` and `mikro-orm.ts`. Ratchet sends its statements directly to the
  * transaction's connection, because `raw()` would rewrite the SQL, and `postProcessResponse` would change the results.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { KnexHandle } from '../../../jobs/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
-import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
@@ -32,7 +33,8 @@ export const knex: Client = {
   owns: (handle) => hasMethods(handle, 'queryBuilder', 'raw', 'transaction'),
   open({ isTransaction, isCompleted, client }: Knex) {
     if (!isTransaction) return undefined;
-    if (client.dialect !== 'postgresql') throw new ForeignTransactionError(`${client.dialect} database`);
+    if (client.dialect !== 'postgresql')
+      throw ratchetError('FOREIGN_TRANSACTION', `${client.dialect} database`);
     requireMember('Knex', 'trx.client.acquireConnection', hasMethods(client, 'acquireConnection'));
     requireMember('Knex', 'trx.client.config', client.config);
     let connection: PgClient | undefined;
@@ -58,7 +60,7 @@ export const knex: Client = {
 /**
  * Creates the module option `handlerTransactions` for Knex. `ctx.transaction` is then a `Knex.Transaction`.
  *
- * @throws InvalidOptionError if `db` is not an instance that `knex()` returned, or if an option is invalid.
+ * @throws `INVALID_OPTION` if `db` is not an instance that `knex()` returned, or if an option is invalid.
  */
 export function fromKnex(
   db: KnexHandle,

@@ -2,8 +2,8 @@
  * The adapter for MikroORM, used by `any-client.ts`. An EntityManager wraps a Knex transaction in MikroORM 6 and a
  * Kysely transaction in MikroORM 7, so this adapter delegates to one of those two adapters.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
-import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
@@ -37,7 +37,7 @@ export const mikroOrm: Client = {
     const inner = em.getTransactionContext();
     if (!inner) return undefined;
     const client = [knex, kysely].find((candidate) => candidate.owns(inner));
-    if (!client) throw new ForeignTransactionError('database of a non-SQL MikroORM driver');
+    if (!client) throw ratchetError('FOREIGN_TRANSACTION', 'database of a non-SQL MikroORM driver');
     return client.open(inner);
   },
 };
@@ -46,7 +46,7 @@ export const mikroOrm: Client = {
  * Creates the module option `handlerTransactions` for MikroORM. `ctx.transaction` is then a fork of the EntityManager.
  * Ratchet flushes the fork when the handler returns.
  *
- * @throws InvalidOptionError if `orm` is neither a MikroORM instance nor an EntityManager, or if an option is invalid.
+ * @throws `INVALID_OPTION` if `orm` is neither a MikroORM instance nor an EntityManager, or if an option is invalid.
  */
 export function fromMikroOrm(
   orm: MikroOrmHandle | { readonly em: MikroOrmHandle },

@@ -3,7 +3,7 @@
  * Drizzle, Knex, pg-promise, Sequelize and TypeORM have a pg client inside, so their adapters reuse these helpers.
  */
 import type { EventEmitter } from 'node:events';
-import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
@@ -156,7 +156,7 @@ export function guardedQuery(client: PgClient, requireOpen: (statement: unknown)
  * Creates the module option `handlerTransactions` for node-postgres. `ctx.transaction` is then a client from `pool`, on
  * which `BEGIN` has been sent.
  *
- * @throws InvalidOptionError if `pool` is not a `Pool` of pg, or if an option is invalid.
+ * @throws `INVALID_OPTION` if `pool` is not a `Pool` of pg, or if an option is invalid.
  */
 export function fromPg(
   pool: { readonly totalCount: number; connect(): Promise<unknown> },
@@ -184,7 +184,7 @@ export function fromPg(
       withMethods(client, {
         query: guardedQuery(client, requireOpen),
         release() {
-          throw new TransactionEndedByHandlerError('ctx.transaction', 'release()');
+          throw ratchetError('TRANSACTION_ENDED_BY_HANDLER', 'ctx.transaction', 'release()');
         },
       }),
   };

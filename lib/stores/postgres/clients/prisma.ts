@@ -2,9 +2,10 @@
  * The adapter for Prisma 6 and 7, including clients made with `$extends`, used by `any-client.ts`. The app passes the
  * client of an interactive transaction. Prisma does not report when a transaction ends, so this adapter has no `onEnd`.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { PrismaHandle } from '../../../jobs/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
-import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { accept, isPlainObject } from '../../../support/input/reader.js';
 import type { Duration } from '../../../support/input/values.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -78,7 +79,7 @@ export const prisma: Client = {
   open(tx: Prisma) {
     if (hasMethods(tx, '$connect')) return undefined;
     const { _activeProvider: provider = 'postgresql', _engineConfig: database = {} } = tx;
-    if (!provider.startsWith('postgres')) throw new ForeignTransactionError(`${provider} database`);
+    if (!provider.startsWith('postgres')) throw ratchetError('FOREIGN_TRANSACTION', `${provider} database`);
     const scope = at(tx, SCOPE);
     const openScopes = at(scope, 'scopeState', 'stack');
     // Only a client with savepoints has `$transaction` inside a transaction. A stand-in for a client has no version.
@@ -142,7 +143,7 @@ function mentionsTransaction(hooks: unknown): boolean {
  * `prisma.$transaction()`. The transaction has no time limit of its own unless you set `timeout`. Set `poolSize` unless
  * the client uses `@prisma/adapter-pg`, whose pool size Ratchet can read.
  *
- * @throws InvalidOptionError if `client` is not a `PrismaClient`, or if an option is invalid.
+ * @throws `INVALID_OPTION` if `client` is not a `PrismaClient`, or if an option is invalid.
  */
 export function fromPrisma(
   client: PrismaHandle,

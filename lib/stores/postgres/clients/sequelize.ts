@@ -2,9 +2,9 @@
  * The adapter for Sequelize 6, used by `any-client.ts`. Ratchet sends its statements directly to the transaction's
  * connection, because `sequelize.query()` would rewrite the `$` in the SQL, and its log would show job payloads.
  */
-import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { requireMember, UnsupportedLibraryError } from '../../../errors/private-member.js';
-import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { requireMember } from '../../../errors/private-member.js';
 import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -50,7 +50,8 @@ const isInstance = (handle: unknown): handle is Sequelize =>
 /** Sequelize 7 hides a transaction's connection in a private field, so `guarded` could not stop late statements. */
 function requireVersion6(database: unknown): void {
   if (!hasMethods(database, 'startUnmanagedTransaction')) return;
-  throw new UnsupportedLibraryError(
+  throw ratchetError(
+    'UNSUPPORTED_LIBRARY',
     'Ratchet does not support Sequelize 7 (@sequelize/core). Use Sequelize 6 (sequelize), or pass no transaction of Sequelize.',
   );
 }
@@ -69,7 +70,7 @@ export const sequelize: Client = {
     if (isInstance(transaction)) return undefined;
     const { connection, options, sequelize: database } = transaction;
     if (database.getDialect() !== 'postgres')
-      throw new ForeignTransactionError(`${database.getDialect()} database`);
+      throw ratchetError('FOREIGN_TRANSACTION', `${database.getDialect()} database`);
     requireMember('Sequelize', 'transaction.connection', hasMethods(connection, 'query'));
     requireMember('Sequelize', 'transaction.options', options);
     // `finished` cannot be checked, because an open transaction does not have that field. `parent` can be undefined, so its
@@ -97,7 +98,7 @@ export const sequelize: Client = {
 /**
  * Creates the module option `handlerTransactions` for Sequelize. `ctx.transaction` is then a Sequelize `Transaction`.
  *
- * @throws InvalidOptionError if `db` is not an instance of Sequelize with the dialect `postgres`, or if an option is
+ * @throws `INVALID_OPTION` if `db` is not an instance of Sequelize with the dialect `postgres`, or if an option is
  * invalid.
  * @throws an error with the code `UNSUPPORTED_LIBRARY` for Sequelize 7.
  */
@@ -155,7 +156,7 @@ async function runManaged(
 function guarded(transaction: Transaction, requireOpen: (statement: unknown) => void): Transaction {
   const { connection } = transaction;
   const refuse = (call: string) => () =>
-    Promise.reject(new TransactionEndedByHandlerError('ctx.transaction', call));
+    Promise.reject(ratchetError('TRANSACTION_ENDED_BY_HANDLER', 'ctx.transaction', call));
   return withMethods(transaction, {
     // A savepoint takes the connection from its parent, so this wrapper also stops the statements of savepoints.
     connection: withMethods(connection, { query: guardedQuery(connection, requireOpen) }),

@@ -4,9 +4,8 @@
  * A claim share-locks the row of its bucket, so every status change waits for a claim that is in progress.
  */
 import { setImmediate } from 'node:timers';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { defined } from '../../../support/collections/defined.js';
-import { NodeCordonedError } from '../../../errors/control-errors.js';
-import { NodeDeposedError } from '../../../errors/store-errors.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/buckets/bucket-transitions.js';
 import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/membership.js';
@@ -56,9 +55,9 @@ export async function openBucket(
   const parameters = [session.offsetMs, id, node.id, node.epoch, lane, priority ?? null];
   const [row] = await session.service(insertBucket, parameters);
   if (typeof row?.['epoch'] !== 'number') {
-    if (row?.['cordoned'] === 'true') throw new NodeCordonedError(node.id);
+    if (row?.['cordoned'] === 'true') throw ratchetError('NODE_CORDONED', node.id);
     const by = row && { host: row['host'] as string, pid: row['pid'] as number };
-    throw new NodeDeposedError(node.id, by);
+    throw ratchetError('NODE_DEPOSED', node.id, by);
   }
   return defined({ id, epoch: row['epoch'], lane, node, priority });
 }

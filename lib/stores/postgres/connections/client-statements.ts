@@ -30,7 +30,7 @@ const MAX_WRAPPERS = 5;
 /**
  * Sends a statement into a transaction of the app. The client receives the statement before this function returns.
  *
- * @throws TransactionNotActiveError if the client reports that the transaction has ended.
+ * @throws `TRANSACTION_NOT_ACTIVE` if the client reports that the transaction has ended.
  */
 export async function sendThrough(
   transaction: ClientTransaction,

@@ -3,10 +3,10 @@
  * client for the option `dataSource`, and transactional handlers get their connections from `borrowRunner`.
  */
 import type { ClientBase } from 'pg';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import type { DataSource, QueryRunner } from '../../../jobs/transaction-types.js';
 import { describeError } from '../../../errors/describe-error.js';
-import { StoreClosedError } from '../../../errors/store-errors.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
@@ -80,7 +80,7 @@ export class DataSourceSqlClient implements SqlClient {
   }
 
   async #use<T>(work: (connection: BorrowedRunner) => Promise<T>, statement?: Statement): Promise<T> {
-    if (this.#closed) throw new StoreClosedError();
+    if (this.#closed) throw ratchetError('STORE_CLOSED');
     const borrow = async (): Promise<BorrowedRunner> => {
       const borrowed = await borrowRunner(this.dataSource, this.connectTimeoutMs);
       this.isPooled ||= borrowed.session.pooled;

@@ -4,11 +4,11 @@
  * worker's two loops: the *claimer*, which claims jobs, and the *recorder*, which writes their outcomes. A request must
  * never keep a transaction open across a round trip, because a frozen process would keep its locks.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { RequestUse } from '../../../store/store.js';
 import type { Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
 import { describeError } from '../../../errors/describe-error.js';
-import { StoreClosedError } from '../../../errors/store-errors.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { Alarm, realTime, Waiters, within } from '../../../support/timing/clock.js';
@@ -260,7 +260,7 @@ export class EngineConnection {
     while (requests.length > 0) {
       let link: Link;
       try {
-        if (this.#closed) throw new StoreClosedError();
+        if (this.#closed) throw ratchetError('STORE_CLOSED');
         this.#leaveReadOnlyServer();
         // This `await` yields even if the connection is already open, so that other requests of the same tick can be
         // sent in the same socket write.
@@ -310,7 +310,7 @@ export class EngineConnection {
       this.#options.onConnect?.(this, link.session);
       return link;
     } catch (error) {
-      if (this.#closed) throw new StoreClosedError();
+      if (this.#closed) throw ratchetError('STORE_CLOSED');
       if (!this.#startUpOptions || !refusesOptions(describeError(error))) throw toConnectError(error);
       this.#startUpOptions = false;
       return this.#connect();

@@ -3,7 +3,7 @@
  * because `DETACH … CONCURRENTLY` waits for every reader and would exceed the lock timeout of the engine's connections.
  */
 import pg from 'pg';
-import { StoreClosedError } from '../../../errors/store-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import { cancelStatement, destroySocket, guarded, NO_TRANSACTION_TIMEOUT, plainTypes } from './driver.js';
@@ -62,7 +62,7 @@ export class PatientClient {
       keepAlive: true,
     });
     client.on('error', () => undefined);
-    if (this.#abandoned) throw new StoreClosedError();
+    if (this.#abandoned) throw ratchetError('STORE_CLOSED');
     this.#client = client;
     try {
       const session = await guarded(client, this.#connectMs, this.#open(client));

@@ -4,7 +4,7 @@
  * `data-source-sql-client.ts`.
  */
 import pg from 'pg';
-import { StoreClosedError } from '../../../errors/store-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { isLockTimeout, isReadOnlyFault } from '../../../store/faults/store-fault.js';
@@ -119,7 +119,7 @@ export class PoolSqlClient implements SqlClient {
   }
 
   #opened(): Promise<pg.Pool> {
-    if (this.#closed) return Promise.reject(new StoreClosedError());
+    if (this.#closed) return Promise.reject(ratchetError('STORE_CLOSED'));
     this.#pool ??= this.#create().catch((error: unknown) => {
       this.#pool = undefined;
       throw error;

@@ -6,8 +6,8 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, readlinkSync, realpathSync, rmSync } from 'node:fs';
 import { chown, mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { describeError } from '../../../errors/describe-error.js';
-import { EmbeddedFolderError, EmbeddedVersionError } from '../../../errors/subpath-errors.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { isLive, LOGIN } from './postmaster.js';
 import { type Programs, sharedPathFor, requireOwned } from './programs.js';
@@ -71,7 +71,7 @@ export class DataFolder {
     const installed = await programs.majorVersion();
     const found = await this.#version();
     if (found !== undefined && found !== installed)
-      throw new EmbeddedVersionError(this.path, found, installed);
+      throw ratchetError('EMBEDDED_VERSION', this.path, found, installed);
     if (found !== undefined) return;
     // The data is created in another folder and then renamed, so that a killed process cannot leave a half-initialized
     // data folder.
@@ -85,7 +85,7 @@ export class DataFolder {
         ...['--auth=scram-sha-256', '--encoding=UTF8', '--locale=C'],
       ]);
       if (code !== 0)
-        throw new EmbeddedFolderError(this.path, `could not be set up by initdb: ${output.trim()}`);
+        throw ratchetError('EMBEDDED_FOLDER', this.path, `could not be set up by initdb: ${output.trim()}`);
       await rmdir(this.path).catch(() => undefined);
       await rename(fresh, this.path);
     } catch (error) {
@@ -129,7 +129,8 @@ export class DataFolder {
     }
     const entries = await readdir(this.path).catch(() => []);
     if (entries.length === 0) return undefined;
-    throw new EmbeddedFolderError(
+    throw ratchetError(
+      'EMBEDDED_FOLDER',
       this.path,
       'is not empty and contains no PostgreSQL data. Choose another dataDir.',
     );
@@ -138,7 +139,8 @@ export class DataFolder {
   #unusable(error: unknown): unknown {
     const { code } = describeError(error);
     if (code === 'EMBEDDED_FOLDER' || code === undefined) return error;
-    return new EmbeddedFolderError(
+    return ratchetError(
+      'EMBEDDED_FOLDER',
       this.path,
       `cannot be used (${code}). Fix the folder, or choose another dataDir.`,
       error,

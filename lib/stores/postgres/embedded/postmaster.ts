@@ -10,8 +10,8 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { describeError } from '../../../errors/describe-error.js';
-import { EmbeddedFolderError } from '../../../errors/subpath-errors.js';
 
 /** A server that runs on a data folder. */
 export interface Postmaster {
@@ -49,14 +49,16 @@ export async function findPostmaster(dataDir: string): Promise<Postmaster | unde
       return undefined;
     }
     if (answer === 'stranger') {
-      throw new EmbeddedFolderError(
+      throw ratchetError(
+        'EMBEDDED_FOLDER',
         dataDir,
         `is in use by a PostgreSQL server (pid ${noted.pid}, port ${noted.port}) that Ratchet did not set up. ` +
           'Choose another dataDir.',
       );
     }
     if (performance.now() > giveUpAt) {
-      throw new EmbeddedFolderError(
+      throw ratchetError(
+        'EMBEDDED_FOLDER',
         dataDir,
         `is in use by a PostgreSQL server (pid ${noted.pid}, port ${noted.port}) that does not respond. ` +
           `Stop that server with \`kill -INT ${noted.pid}\`, and start the app again.`,

@@ -124,7 +124,7 @@ function parametersFor(session: PostgresSession, json: string, transaction?: Sto
   return [json, session.offsetMs, transaction ? realTime.monotonicMs() : SENT_AT];
 }
 
-/** @throws TransactionNotActiveError if the transaction has a `mark`, and has already ended. */
+/** @throws `TRANSACTION_NOT_ACTIVE` if the transaction has a `mark`, and has already ended. */
 async function send(
   session: PostgresSession,
   { alone, inside, ifMarked }: Statements,

@@ -2,7 +2,7 @@
  * Implements `ReasonStore` for PostgreSQL, which gathers the facts for `explain` and `diagnose`. The queries use the
  * app's connections, one connection at a time. Queries about jobs and nodes wait at most two seconds for a lock.
  */
-import { SchemaOlderError } from '../../../errors/store-errors.js';
+import { isRatchetError } from '../../../errors/catalogue.js';
 import { readStoppedLimits } from '../../../store/limits/stopped-limits.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import {
@@ -105,7 +105,7 @@ export class PostgresReasonStore extends ReasonStore implements Required<ReasonS
     const found = await new Migrator(this.session, 'check').migrate().then(
       () => SCHEMA_VERSION,
       (error: unknown) => {
-        if (error instanceof SchemaOlderError) return error.found;
+        if (isRatchetError(error, 'SCHEMA_OLDER')) return error.found;
         throw error;
       },
     );

@@ -5,18 +5,12 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
+import { isRatchetError, ratchetError } from '../../../errors/catalogue.js';
 import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/transaction-types.js';
-import { requireMember, UnsupportedLibraryError } from '../../../errors/private-member.js';
+import { requireMember } from '../../../errors/private-member.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import { describeError } from '../../../errors/describe-error.js';
-import {
-  NestedTransactionOpenError,
-  TransactionBrokenError,
-  TransactionCutOffError,
-  TransactionEndedByHandlerError,
-  TransactionOverError,
-} from '../../../errors/execution-errors.js';
 import { Outstanding } from '../../../support/collections/renewed-map.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
@@ -95,7 +89,7 @@ export class DataSourceTransactions implements TransactionSource {
       );
     } catch (error) {
       await discardRunner(runner, error);
-      throw error instanceof UnsupportedLibraryError ? error : toStoreError(error);
+      throw isRatchetError(error, 'UNSUPPORTED_LIBRARY') ? error : toStoreError(error);
     }
   }
 }
@@ -188,7 +182,8 @@ class DataSourceTransaction implements BegunTransaction {
       rollbackTransaction: () => this.#nested('rollbackTransaction()', rollbackTransaction),
       // A handler must not call `release()`. TypeORM also calls it on connected runners when the app closes its
       // DataSource, so the call succeeds once the transaction is ending.
-      release: () => this.#ending ?? Promise.reject(new TransactionEndedByHandlerError(owner, 'release()')),
+      release: () =>
+        this.#ending ?? Promise.reject(ratchetError('TRANSACTION_ENDED_BY_HANDLER', owner, 'release()')),
     });
   }
 
@@ -208,12 +203,13 @@ class DataSourceTransaction implements BegunTransaction {
   async close(): Promise<void> {
     if (this.#is('open')) this.#state = 'closed';
     await Promise.race([this.#waitForStatements(), this.#whenEnding]);
-    if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
+    if (this.#ending) throw this.#reason ?? ratchetError('TRANSACTION_CUT_OFF', this.owner);
     const { isReleased, isTransactionActive, transactionDepth } = this.runner;
     // The handler cannot release the runner, so a released runner means that TypeORM has lost the connection.
-    if (isReleased) throw new TransactionCutOffError(this.owner);
-    if (!isTransactionActive) throw new TransactionEndedByHandlerError(this.owner, 'one of its calls');
-    if (transactionDepth > 1) throw new NestedTransactionOpenError(this.owner);
+    if (isReleased) throw ratchetError('TRANSACTION_CUT_OFF', this.owner);
+    if (!isTransactionActive)
+      throw ratchetError('TRANSACTION_ENDED_BY_HANDLER', this.owner, 'one of its calls');
+    if (transactionDepth > 1) throw ratchetError('NESTED_TRANSACTION_OPEN', this.owner);
   }
 
   async commit(last: () => Promise<boolean>): Promise<CommitEnd> {
@@ -231,7 +227,7 @@ class DataSourceTransaction implements BegunTransaction {
     }
     // If a TypeORM entity subscriber left a nested transaction open, TypeORM has committed only that nested
     // transaction.
-    if (!this.#is('committed')) throw new NestedTransactionOpenError(this.owner);
+    if (!this.#is('committed')) throw ratchetError('NESTED_TRANSACTION_OPEN', this.owner);
     return 'committed';
   }
 
@@ -347,12 +343,12 @@ class DataSourceTransaction implements BegunTransaction {
     await Promise.race([this.#waitForStatements(), this.#whenEnding]);
     if (!(await this.#last())) {
       this.#state = 'refused';
-      throw new TransactionOverError(this.owner, 'COMMIT');
+      throw ratchetError('TRANSACTION_OVER', this.owner, 'COMMIT');
     }
     const client = await this.#client();
     this.#state = 'sent';
     const { command } = await guarded(client, this.guardMs, client.query('COMMIT'));
-    if (command !== 'COMMIT') throw new TransactionBrokenError(this.owner);
+    if (command !== 'COMMIT') throw ratchetError('TRANSACTION_BROKEN', this.owner);
     this.#state = 'committed';
     this.#job?.end(true);
   }
@@ -368,12 +364,12 @@ class DataSourceTransaction implements BegunTransaction {
   #nested(call: string, end: () => Promise<void>): Promise<void> {
     if (!this.#maySend()) return this.#refuse(call);
     if (this.runner.transactionDepth <= 1)
-      return Promise.reject(new TransactionEndedByHandlerError(this.owner, call));
+      return Promise.reject(ratchetError('TRANSACTION_ENDED_BY_HANDLER', this.owner, call));
     return end();
   }
 
   #refuse(what: unknown): Promise<never> {
-    return Promise.reject(this.#reason ?? new TransactionOverError(this.owner, what));
+    return Promise.reject(this.#reason ?? ratchetError('TRANSACTION_OVER', this.owner, what));
   }
 
   #is(state: State): boolean {

@@ -3,11 +3,8 @@
  * database. `callers-transactions.ts` calls this. The transaction belongs to the app, so this file never begins or ends
  * one.
  */
-import {
-  ForeignTransactionError,
-  TransactionNotActiveError,
-  TransactionReleasedError,
-} from '../../../errors/enqueue-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { JoinedTransaction } from './joined-transactions.js';
@@ -42,22 +39,23 @@ export class Enlistment {
    * Returns the transaction that `given` is in at the moment of the call. This method must stay synchronous, because
    * after an `await` the runner could be in another transaction.
    *
-   * @throws TransactionNotActiveError if `given` is not a manager or runner inside a transaction, or if the transaction
+   * @throws `TRANSACTION_NOT_ACTIVE` if `given` is not a manager or runner inside a transaction, or if the transaction
    * has lost its connection.
-   * @throws TransactionReleasedError if the transaction has ended and its runner was released.
-   * @throws ForeignTransactionError if the transaction is not on PostgreSQL.
+   * @throws `TRANSACTION_RELEASED` if the transaction has ended and its runner was released.
+   * @throws `FOREIGN_TRANSACTION` if the transaction is not on PostgreSQL.
    */
   find(given: unknown, job?: NewJob): JoinedTransaction {
     const runner = runnerOf(given);
     if (!runner?.isTransactionActive) {
       throw runner?.isReleased
-        ? new TransactionReleasedError()
+        ? ratchetError('TRANSACTION_RELEASED')
         : new TransactionNotActiveError(describe(given));
     }
     // When a connection is lost, TypeORM releases the runner, but leaves `isTransactionActive` set.
     if (runner.isReleased) throw TransactionNotActiveError.cutOff();
     const source = dataSourceOf(runner);
-    if (source && source.options.type !== 'postgres') throw new ForeignTransactionError(nameOf(source));
+    if (source && source.options.type !== 'postgres')
+      throw ratchetError('FOREIGN_TRANSACTION', nameOf(source));
     return this.options.join(runner, source && this.#isChecked(source) ? job : undefined);
   }
 
@@ -65,11 +63,11 @@ export class Enlistment {
     return runnerOf(given)?.isTransactionActive === true;
   }
 
-  /** @throws ForeignTransactionError if the transaction is on a different database than Ratchet's tables. */
+  /** @throws `FOREIGN_TRANSACTION` if the transaction is on a different database than Ratchet's tables. */
   async requireSameDatabase(transaction: JoinedTransaction): Promise<void> {
     const source = dataSourceOf(transaction.runner);
     if (!source || this.#isChecked(source)) return;
-    if (!(await this.options.reaches(transaction))) throw new ForeignTransactionError(nameOf(source));
+    if (!(await this.options.reaches(transaction))) throw ratchetError('FOREIGN_TRANSACTION', nameOf(source));
     this.#checkedDataSources.add(source);
   }
 

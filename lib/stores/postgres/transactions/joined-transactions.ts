@@ -55,7 +55,7 @@ export class JoinedTransactions implements TransactionBoundaries {
    * @param wasWatched - True if Ratchet has been receiving the runner's transaction events. If false, the cached state
    * may be outdated and is not used.
    * @param job - A job that may be inserted together with a new mark. See {@link JoinedTransaction.resultFor}.
-   * @throws TransactionNotActiveError if the transaction is being rolled back.
+   * @throws `TRANSACTION_NOT_ACTIVE` if the transaction is being rolled back.
    */
   of(runner: QueryRunnerShape, wasWatched: boolean, job?: NewJob): JoinedTransaction {
     if (wasWatched && this.#rollingBack.has(runner)) throw TransactionNotActiveError.ended();
@@ -227,7 +227,7 @@ export class JoinedTransaction implements StoreTransaction {
   /**
    * Waits until `enlist` has tagged the transaction in the database.
    *
-   * @throws TransactionNotActiveError if a rollback has been requested.
+   * @throws `TRANSACTION_NOT_ACTIVE` if a rollback has been requested.
    */
   async requireOpen(): Promise<void> {
     await this.#marked;
