@@ -26,7 +26,6 @@ export class AppModule {
         TypeOrmModule.forRoot({ type: 'postgres', url: databaseUrl, entities: [Order], synchronize: true }),
         TypeOrmModule.forFeature([Order]),
         RatchetModule.forRoot({
-          defaults: '0.4',
           dataSource: 'default',
           schema: ENGINE_SCHEMA,
           coordinator: coordinatorByUrl(),

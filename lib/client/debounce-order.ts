@@ -11,16 +11,9 @@ import type { EngineLogger } from '../support/logging/engine-logger.js';
 /** Each check is a request. So an action on more debounced jobs of one name gets the warning without a check. */
 const MAX_CHECKED_JOBS = 10;
 
-const RISK =
-  'The job is debounced, and other calls for its key can get separate jobs, as calls from SQL do. So an older payload can then run last';
-const FIX =
+export const REORDER_ADVICE =
+  'The job is debounced, and other calls for its key can get separate jobs, as calls from SQL do. So an older payload can then run last. ' +
   'If a newer job runs first, cancel the older job, or enqueue the latest payload again afterwards.';
-
-/** The text for a pause is true with and without the option, because the command line does not know the workers' options. */
-export const REORDER_ADVICE = {
-  reschedule: `${RISK}. ${FIX}`,
-  pause: `${RISK}, unless the workers set cancelSuperseded and the job has no steps. ${FIX}`,
-};
 
 type Move = Extract<ControlAction, { kind: 'reschedule' }> | { readonly kind: 'pause' };
 
@@ -29,12 +22,11 @@ export async function mayReorder(
   reasons: Pick<ReasonStore, 'job'>,
   move: Move,
   id: string,
-  cancelsSuperseded = false,
 ): Promise<boolean> {
   const { job, sharesDebounceKey } = (await reasons.job(id)) ?? {};
   if (!job || sharesDebounceKey === undefined) return false;
-  // A running job can still record its first step.
-  if (move.kind === 'pause') return !cancelsSuperseded || job.hasSteps === true || job.status === 'running';
+  // A paused job gives way to a later job, unless it has steps. A running job can still record its first step.
+  if (move.kind === 'pause') return job.hasSteps === true || job.status === 'running';
   // A job that has run keeps its position, whenever the job is due. A running job has started only since the action.
   if (job.executions > (job.status === 'running' ? 1 : 0)) return false;
   return sharesDebounceKey || move.delayMs > 0 || move.runAt !== undefined;
@@ -45,7 +37,6 @@ export class DebounceOrder {
     private readonly store: Pick<JobRecords, 'count'>,
     private readonly reasons: Pick<ReasonStore, 'job'>,
     private readonly logger: EngineLogger,
-    private readonly cancelsSuperseded: boolean | undefined,
   ) {}
 
   /**
@@ -64,7 +55,7 @@ export class DebounceOrder {
           id,
           jobName: name,
           action: move.kind,
-          advice: REORDER_ADVICE[move.kind],
+          advice: REORDER_ADVICE,
         });
     }
   }
@@ -72,7 +63,7 @@ export class DebounceOrder {
   async #findReordered(move: Move, name: string, ids: readonly string[]): Promise<string | undefined> {
     if ((await this.store.count({ ids, limit: name + DEBOUNCE_SUFFIX })) === 0) return undefined;
     for (const id of ids.slice(0, MAX_CHECKED_JOBS))
-      if (await mayReorder(this.reasons, move, id, this.cancelsSuperseded).catch(() => true)) return id;
+      if (await mayReorder(this.reasons, move, id).catch(() => true)) return id;
     return ids[MAX_CHECKED_JOBS];
   }
 }

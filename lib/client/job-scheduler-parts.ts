@@ -55,6 +55,6 @@ export function controlOf(parts: JobSchedulerParts): JobControl {
   const { store, messages, events, steps, maker, intake, keyFilter, buckets } = parts;
   const onCanceled = (id: string): void => steps?.waker.childEnded(id);
   const logger = events.logger.named('RatchetDebounce');
-  const order = new DebounceOrder(store, parts.reasons, logger, parts.cancelsSuperseded);
+  const order = new DebounceOrder(store, parts.reasons, logger);
   return new JobControl(store, messages, events, onCanceled, maker.route, order, intake, keyFilter, buckets);
 }

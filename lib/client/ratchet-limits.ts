@@ -66,7 +66,7 @@ export interface LimitChangeOptions extends LimitKeyOption {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
    *
-   * @defaultValue none, or with `joinTransactions.actions` the transaction that an enqueue would join
+   * @defaultValue the transaction that an enqueue would join
    */
   transaction?: TransactionOption | undefined;
 }

@@ -181,7 +181,7 @@ export interface HungHandlers {
   readonly count: number;
   /** The names of the jobs whose handlers hang. */
   readonly handlers: readonly string[];
-  /** The names in `handlers` whose jobs the node does not take, because of `limitHungHandlers`. Absent if there are none. */
+  /** The names in `handlers` whose jobs the node does not take, because they hold too many slots. Absent if there are none. */
   readonly stopped?: readonly string[];
   /** The id of the job that has been hanging the longest since its `ctx.signal` was aborted. */
   readonly exampleId: string;
@@ -211,7 +211,7 @@ export interface RatchetSnapshot {
   readonly waitingForDatabaseMs?: number;
   /** True if the module option `readiness.requireDatabase` is false. Absent otherwise. */
   readonly isReadyInOutage?: boolean;
-  /** Why `encryption.keys` cannot unwrap the current data key. Present only with `readiness.requireKey`. */
+  /** Why `encryption.keys` cannot unwrap the current data key. Absent if they can. */
   readonly keyFault?: string;
   /** The module option `worker`. */
   readonly worker: boolean | 'drain';
@@ -233,7 +233,7 @@ export interface RatchetSnapshot {
   readonly blocked?: readonly LaneBlockedEvent[];
   /** The handlers that have ignored a timeout or a cancel for 5 seconds or more. Absent if there are none. */
   readonly hung?: readonly HungHandlers[];
-  /** True if hung handlers have held every slot for `heartbeat.stallLimit`. Present only with `limitHungHandlers`. */
+  /** True if hung handlers have held every slot for `heartbeat.stallLimit`. Absent otherwise. */
   readonly isHung?: boolean;
   /** The running jobs that may hang. Absent if there are none. */
   readonly stuck?: readonly StuckJob[];

@@ -114,7 +114,7 @@ export interface EnqueueKeys {
   /**
    * A key of 1 to 200 characters that makes the enqueue safe to repeat. Until the key expires, another enqueue with the
    * same key returns the first job with `created: false`, even if that job has ended. All job names share one set of keys.
-   * With `strictIdempotencyKeys`, a key of another job name throws `IDEMPOTENCY_KEY_HELD`.
+   * A key of another job name throws `IDEMPOTENCY_KEY_HELD`.
    */
   idempotencyKey?: string | IdempotencyKey | undefined;
 }

@@ -96,7 +96,7 @@ export interface CancelOptions {
    * Makes the cancel part of this transaction, so that both are committed or rolled back together. The job does not
    * start while the transaction is open, and a running handler is aborted only after the commit.
    *
-   * @defaultValue none, or with `joinTransactions.actions` the transaction that an enqueue would join
+   * @defaultValue the transaction that an enqueue would join
    */
   readonly transaction?: TransactionOption | undefined;
 }

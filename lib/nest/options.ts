@@ -21,14 +21,6 @@ import type { Redact } from '../support/logging/redact-secrets.js';
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
 export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
-   * `'0.4'` and `'0.3'` change the defaults of some other options. See docs/configuration.md#safer-defaults.
-   *
-   * `'0.4'` includes every change of `'0.3'`. An option that you set yourself always wins.
-   *
-   * @defaultValue none, so the defaults are those of version 0.2
-   */
-  defaults?: '0.3' | '0.4' | undefined;
-  /**
    * Whether this process runs jobs: `true`, `'drain'` or `false`. Every process can enqueue jobs. See
    * docs/clustering.md#worker-modes.
    *
@@ -96,7 +88,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *
    * A job definition can override this.
    *
-   * @defaultValue `3`, or `12` with `defaults: '0.3'` or later
+   * @defaultValue `12`
    */
   maxRetries?: number | undefined;
   /**
@@ -208,10 +200,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         grace?: Duration | undefined;
         /**
-         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats. `limitHungHandlers` uses
-         * this time too.
+         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats.
          *
-         * A node without heartbeats is considered dead.
+         * A node without heartbeats is considered dead. The liveness check also fails when hung handlers have held every
+         * slot for this long.
          *
          * @defaultValue `'5m'`
          */
@@ -245,14 +237,6 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'25s'`
    */
   drainTimeout?: Duration | undefined;
-  /**
-   * Whether the drain ends before any shutdown hook of your app runs.
-   *
-   * Handlers can then use clients that your app closes in `onModuleDestroy`.
-   *
-   * @defaultValue `false`, or `true` with `defaults: '0.3'` or later, or with `handlerTransactions`
-   */
-  drainFirst?: boolean | undefined;
   /** Sets the conditions under which `RatchetHealthIndicator.isReady` reports this process as ready. */
   readiness?:
     | {
@@ -261,17 +245,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          *
          * With `false`, the node stays ready during an outage of the database, and reports `degraded`.
          *
-         * @defaultValue `true`, or `false` with `defaults: '0.3'` or later
+         * @defaultValue `false`
          */
         requireDatabase?: boolean | undefined;
-        /**
-         * Whether the process is not ready while `encryption.keys` cannot unwrap the current data key.
-         *
-         * A failing KMS never affects readiness.
-         *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
-         */
-        requireKey?: boolean | undefined;
       }
     | undefined;
   /**
@@ -282,15 +258,6 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'60s'`
    */
   permitGrace?: Duration | undefined;
-  /**
-   * Whether a node stops taking the jobs of a name while hung handlers of that name hold half of a lane's slots.
-   *
-   * A handler is hung if it keeps running after a timeout or cancel. With `true`, the liveness check also fails when
-   * hung handlers have held every slot for `heartbeat.stallLimit`.
-   *
-   * @defaultValue `false`, or `true` with `defaults: '0.4'`
-   */
-  limitHungHandlers?: boolean | undefined;
   /**
    * Whether Ratchet drains on SIGTERM and SIGINT if the process has no other listener for them. See
    * docs/lifecycle.md#signals.
@@ -308,46 +275,6 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'24h'`
    */
   idempotencyExpiry?: Duration | undefined;
-  /**
-   * Whether an enqueue throws if a job with another name holds its idempotency key.
-   *
-   * With `false`, the enqueue returns that other job, and logs a warning once.
-   *
-   * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
-   */
-  strictIdempotencyKeys?: boolean | undefined;
-  /**
-   * Whether a debounced job without steps is canceled instead of being retried or resumed, if a later job of its key is
-   * live or has succeeded.
-   *
-   * @defaultValue `false`, or `true` with `defaults: '0.4'`
-   */
-  cancelSuperseded?: boolean | undefined;
-  /**
-   * Whether a job waits up to 24 hours for code that fits its recorded steps, instead of failing with `STEPS_CHANGED`.
-   *
-   * The test kit ignores this option, and fails such a job at once.
-   *
-   * @defaultValue `false`, or `true` with `defaults: '0.4'`
-   */
-  holdChangedSteps?: boolean | undefined;
-  /** Sets which calls join an open transaction that was not passed to them. A call opts out with `transaction: false`. */
-  joinTransactions?:
-    | {
-        /**
-         * Whether `scheduler.enqueue` and signals join the transaction of the handler or step that calls them.
-         *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
-         */
-        handlers?: boolean | undefined;
-        /**
-         * Whether changes to schedules, `limits.set`, `limits.clear` and `cancel` join a transaction as an enqueue does.
-         *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
-         */
-        actions?: boolean | undefined;
-      }
-    | undefined;
   /** Stores new jobs in a second place while the database is unavailable. See docs/spool.md. */
   spool?:
     | {
@@ -498,15 +425,6 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * @defaultValue `'5m'`
          */
         archiveTimeout?: Duration | undefined;
-        /**
-         * Whether retention keeps expired data that is still needed.
-         *
-         * Such data is a failed workflow that owes compensations, a failed job that blocks its ordered key, and results
-         * and signals that an unfinished job can still read.
-         *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
-         */
-        keepNeeded?: boolean | undefined;
       }
     | undefined;
   /** The sizes of Ratchet's database connection pools. */
@@ -610,14 +528,6 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * @defaultValue `'5m'`
          */
         convergence?: Duration | undefined;
-        /**
-         * Whether the module's `maxRetries` applies to scheduled jobs that have no `maxRetries` of their own.
-         *
-         * With `overlap: 'skip'`, these retries end before the next occurrence, except for triggered and catch-up runs.
-         *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
-         */
-        retries?: boolean | undefined;
       }
     | undefined;
   /**

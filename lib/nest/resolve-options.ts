@@ -30,7 +30,7 @@ import type { Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { type RatchetWarningCode, WARNINGS } from '../support/warnings/catalogue.js';
-import { DEFAULTS, type Defaults, type DefaultsVersion, VERSIONED_DEFAULTS } from '../settings/defaults.js';
+import { DEFAULTS } from '../settings/defaults.js';
 import { JobOverrides } from '../settings/job-overrides.js';
 import { readScheduleOverrides, type ScheduleOverrides } from '../schedules/schedule-overrides.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
@@ -75,8 +75,7 @@ export interface ResolvedOptions {
   readonly overrides: { readonly jobs: JobOverrides; readonly schedules: ScheduleOverrides };
   /** True if `@Cron` methods are turned into recurring schedules. */
   readonly adoptCron: boolean;
-  readonly drainFirst: boolean;
-  readonly readiness: { readonly requireDatabase: boolean; readonly requireKey: boolean };
+  readonly readiness: { readonly requireDatabase: boolean };
   readonly transaction: (() => unknown) | undefined;
   readonly handlerTransactions: HandlerTransactionSource | undefined;
 }
@@ -122,17 +121,15 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
 /**
  * Checks the argument of `forRootAsync`.
  *
- * @throws InvalidOptionError if it has no source for the options, or if `defaults`, `handlerTransactions` or
- * `encryption` is in the wrong place.
+ * @throws InvalidOptionError if it has no source for the options, or if `handlerTransactions` or `encryption` is in
+ * the wrong place.
  */
 export function requireFactory(given: unknown): void {
   const options = fieldsOf(given);
   const { useFactory, useClass, useExisting } = options;
   // Ignoring a misplaced or misspelled `encryption` would store values plain without any error.
   const misplaced = Object.keys(options).find(
-    (key) =>
-      options[key] !== undefined &&
-      (['defaults', 'handlerTransactions'].includes(key) || nearest(key, ['encryption'])),
+    (key) => options[key] !== undefined && (key === 'handlerTransactions' || nearest(key, ['encryption'])),
   );
   if (misplaced !== undefined) {
     const problem =
@@ -172,18 +169,16 @@ const readTransaction = accept.callable<() => unknown>('a function that returns 
 const readOnError = accept.callable<JobErrorHook>('a function such as (error, ctx) => report(error)');
 
 function read(reader: OptionSection, hasJobStore: boolean, instance: string): ResolvedOptions {
-  const defaults = readDefaults(reader);
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
   const recurring = reader.section('recurring', (section) => ({
     convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
     timeZone: readTimeZone(section),
-    retries: section.flag('retries', defaults.recurring.retries),
   }));
   const mayLackKeys = reader.peek('encryption') === WITHOUT_KEYS;
   const encryption = mayLackKeys ? undefined : readEncryption(reader);
-  const engine = readEngine(reader, worker, defaults);
+  const engine = readEngine(reader, worker);
   const { archive, ...retention } = reader.section('retention', (section) => ({
-    ...readRetention(section, defaults),
+    ...readRetention(section),
     archive: readArchive(section),
   }));
   const overrides = reader.section('overrides', (section) => ({
@@ -198,7 +193,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
       ...(archive && { archives: true }),
       ...instanceField(instance),
       ...(encryption && { encryption: true }),
-      ...(recurring.retries && { retriesScheduledJobs: true }),
+      retriesScheduledJobs: true,
       recurring: { convergenceMs: recurring.convergenceMs },
     },
     ...(encryption && { encryption }),
@@ -219,11 +214,8 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
       ) ?? DEFAULTS.schema,
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
-    strictIdempotencyKeys: reader.flag('strictIdempotencyKeys', defaults.strictIdempotencyKeys),
-    joinTransactions: reader.section('joinTransactions', (section) => ({
-      handlers: section.flag('handlers', defaults.joinTransactions.handlers),
-      actions: section.flag('actions', defaults.joinTransactions.actions),
-    })),
+    strictIdempotencyKeys: true,
+    joinTransactions: { handlers: true, actions: true },
     intake: reader.section('intake', readIntake),
     ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
@@ -235,10 +227,8 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     silenceWarnings: reader.get('silenceWarnings', readWarningCodes) ?? [],
     recurringTimeZone: recurring.timeZone,
     adoptCron: reader.flag('adoptCron', DEFAULTS.adoptCron),
-    drainFirst: reader.flag('drainFirst', defaults.drainFirst || reader.has('handlerTransactions')),
     readiness: reader.section('readiness', (section) => ({
-      requireDatabase: section.flag('requireDatabase', defaults.readiness.requireDatabase),
-      requireKey: section.flag('requireKey', defaults.readiness.requireKey),
+      requireDatabase: section.flag('requireDatabase', DEFAULTS.readiness.requireDatabase),
     })),
     transaction: reader.get('transaction', readTransaction),
     handlerTransactions: readHandlerTransactions(reader),
@@ -254,12 +244,6 @@ function readWarningCodes(input: Input): RatchetWarningCode[] {
     const hint = near ? `Did you mean '${near}'?` : 'See node_modules/nestjs-ratchet/docs/warnings.md.';
     return input.item(index, code).refuse(`the code of a warning. ${hint}`);
   });
-}
-
-function readDefaults(reader: OptionSection): Defaults {
-  const versions = Object.keys(VERSIONED_DEFAULTS) as DefaultsVersion[];
-  const version = reader.get('defaults', accept.oneOf(versions, `the string '${versions.join("' or '")}'`));
-  return version ? VERSIONED_DEFAULTS[version] : DEFAULTS;
 }
 
 /** Reads the option `store`, or one of the three options that are shorthands for the PostgreSQL store. */
@@ -300,7 +284,6 @@ function describeStoreMistake(value: unknown): string {
 function readEngine(
   reader: OptionSection,
   worker: WorkerSettings['worker'],
-  defaults: Defaults,
 ): Omit<WorkerSettings, 'recurring' | 'retention'> {
   const maxCrashRedeliveries = reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000);
   const concurrency = reader.whole('concurrency', DEFAULTS.concurrency, 1, 10_000);
@@ -308,7 +291,7 @@ function readEngine(
     worker,
     concurrency,
     ...readLanes(reader, concurrency, defaultBufferSize(maxCrashRedeliveries)),
-    maxRetries: reader.whole('maxRetries', defaults.maxRetries, 0, JOB_LIMITS.maxRetries),
+    maxRetries: reader.whole('maxRetries', DEFAULTS.maxRetries, 0, JOB_LIMITS.maxRetries),
     backoff: reader.get('backoff', readBackoff) ?? DEFAULTS.backoff,
     ...reader.get('retry', readRetry),
     timeoutMs: reader.has('timeout') ? reader.duration('timeout', 0, '1ms') : undefined,
@@ -319,9 +302,7 @@ function readEngine(
     maxCrashRedeliveries,
     drainTimeoutMs: reader.duration('drainTimeout', DEFAULTS.drainTimeout, 0, '1d'),
     permitGraceMs: reader.duration('permitGrace', DEFAULTS.permitGrace, 0, '1d'),
-    ...(reader.flag('limitHungHandlers', defaults.limitHungHandlers) && { limitHungHandlers: true }),
-    ...(reader.flag('cancelSuperseded', defaults.cancelSuperseded) && { cancelSuperseded: true }),
-    ...(reader.flag('holdChangedSteps', defaults.holdChangedSteps) && { holdChangedSteps: true }),
+    cancelSuperseded: true,
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
     keepLogs: reader.flag('keepLogs', DEFAULTS.keepLogs),
     context: readContext(reader),
@@ -440,7 +421,7 @@ function readLimits(limits: OptionSection): WorkerSettings['limits'] {
   };
 }
 
-function readRetention(retention: OptionSection, defaults: Defaults): WorkerSettings['retention'] {
+function readRetention(retention: OptionSection): WorkerSettings['retention'] {
   return {
     historyMs: retention.duration('history', DEFAULTS.retention.history, '1h'),
     historyBytes: retention.whole(
@@ -451,7 +432,6 @@ function readRetention(retention: OptionSection, defaults: Defaults): WorkerSett
     ),
     executionsMs: retention.duration('executions', DEFAULTS.retention.executions, '1h'),
     deadLetterMs: retention.duration('deadLetter', DEFAULTS.retention.deadLetter, '1h'),
-    ...(retention.flag('keepNeeded', defaults.retention.keepNeeded) && { keepNeeded: true }),
   };
 }
 

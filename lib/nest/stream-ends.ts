@@ -2,7 +2,7 @@
  * Completes `events$` and every `watch()` Observable when Nest shuts the app down. This happens after the running jobs
  * have been drained, so that subscribers still get the events of those jobs. `onApplicationShutdown` would be too late:
  * Nest closes the HTTP server before that hook, and the server waits for every open `@Sse` response.
- * The server also waits for a request that awaits `result()`, so with `drainFirst` this file ends those waits too.
+ * The server also waits for a request that awaits `result()`, so this file ends those waits too.
  */
 import type { Server } from 'node:http';
 import { setImmediate } from 'node:timers/promises';
@@ -39,11 +39,11 @@ export class StreamEnds implements BeforeApplicationShutdown, OnApplicationShutd
   ) {}
 
   /**
-   * With `drainFirst`, arranges for the waits for results to end after `drainTimeout`. Until then, another node may
+   * Arranges for the waits for results to end after `drainTimeout`. Until then, another node may
    * deliver a result. `RatchetInstancesModule` calls this method when the shutdown begins.
    */
   limitWaits(): void {
-    if (this.options.drainFirst) this.#endWaits().catch(() => undefined);
+    this.#endWaits().catch(() => undefined);
   }
 
   /**

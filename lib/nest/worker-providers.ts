@@ -139,7 +139,6 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
     waker: steps?.waker,
     version: PACKAGE_VERSION,
     groupMembers: services.route.groupMembers,
-    drainsFirst: options.drainFirst,
     resources: resources.filter((resource) => resource !== undefined),
     createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs, events.logger),
     createExecutor: (holdLimit, breakers) =>
@@ -188,9 +187,8 @@ function ratchetMonitor(
     snapshot: () => ({
       ...runtime.snapshot(),
       ...(features?.waiting.length && { waitingFeatures: features.waiting }),
-      ...defined({ encryption: encryption.status(), spool: spool?.status() }),
+      ...defined({ encryption: encryption.status(), spool: spool?.status(), keyFault: keys.localKeyFault }),
       ...(!readiness.requireDatabase && { isReadyInOutage: true }),
-      ...(readiness.requireKey && defined({ keyFault: keys.localKeyFault })),
     }),
     nodes: async () => (await nodes.nodes()).map((node) => nodeInfo(node, graceMs)),
   });

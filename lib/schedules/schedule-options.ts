@@ -88,10 +88,9 @@ export interface ScheduleOptions extends WithRetry {
   /**
    * How often each job is retried.
    *
-   * The default is the `maxRetries` in the job's definition, or else `0`. With the module option `recurring.retries`,
-   * the module's `maxRetries` takes the place of `0`.
+   * With `overlap: 'skip'`, the module's retries end before the next occurrence. See docs/recurring/README.md#retries.
    *
-   * @defaultValue see docs/recurring/README.md#retries
+   * @defaultValue the `maxRetries` in the job's definition, or else that of the module
    */
   maxRetries?: number | undefined;
   /**

@@ -51,12 +51,8 @@ export interface WorkerSettings {
    * cancel.
    */
   readonly permitGraceMs: number;
-  /** The module option `limitHungHandlers`. */
-  readonly limitHungHandlers?: boolean | undefined;
   /** The module option `cancelSuperseded`. */
   readonly cancelSuperseded?: boolean | undefined;
-  /** The module option `holdChangedSteps`. */
-  readonly holdChangedSteps?: boolean | undefined;
   /** The names of the limits that have numbers in the module option `overrides`. */
   readonly overriddenLimits?: readonly string[];
   /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */
@@ -87,8 +83,6 @@ export interface WorkerSettings {
     readonly historyBytes: number;
     readonly executionsMs: number;
     readonly deadLetterMs: number;
-    /** True if retention keeps expired jobs and signals while they are still needed. */
-    readonly keepNeeded?: boolean | undefined;
   };
 }
 

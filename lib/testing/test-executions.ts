@@ -245,7 +245,7 @@ export class TestExecutions {
       ...this.parts,
       breakers: this.#breakers,
       // A test must show changed steps at once, instead of leaving a job that is held.
-      settings: { ...settings, holdChangedSteps: false },
+      failsOnChangedSteps: true,
       handlers: thrown.handlers,
       retryPolicy: thrown.retryPolicy,
       transactions: transactions ?? noTransactions,

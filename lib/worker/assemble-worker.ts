@@ -156,7 +156,7 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
     hungHandlers: executor.hungHandlers,
   });
   if (settings.worker === true) input.handlers.watch(changes);
-  if (settings.limitHungHandlers) executor.hungHandlers.limit(slots, () => changes.updateClaims());
+  executor.hungHandlers.limit(slots, () => changes.updateClaims());
   const node: WorkerNode = new WorkerNode({
     clock,
     events,
@@ -501,14 +501,14 @@ function assembleMaintenance(
   lanes: LaneWatch,
 ): Maintenance {
   const { jobs, nodes } = store;
-  const { historyMs, historyBytes, executionsMs, deadLetterMs, keepNeeded } = settings.retention;
+  const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
   const { convergenceMs } = settings.recurring;
   const retention = {
     historyMs,
     historyBytes,
     executionMs: executionsMs,
     deadLetterMs,
-    ...(keepNeeded && { keepNeeded }),
+    keepNeeded: true,
   };
   const scheduleStore = unlessMissing(schedules);
   const archiver =

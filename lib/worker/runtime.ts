@@ -73,11 +73,6 @@ export interface WorkerParts {
   readonly logs: Pick<LogKeeper, 'flush'>;
   /** Tracks the app's startup. The node claims no jobs until the startup has ended. */
   readonly boot: AppBoot;
-  /**
-   * True if the drain must end before any shutdown hook of the app runs, because handlers use a database client that
-   * the app closes in such a hook.
-   */
-  readonly drainsFirst: boolean;
   /** The resources that are closed at the end of a shutdown, in this order and each with a time limit. */
   readonly resources: readonly Resource[];
   readonly createNode: (logger: EngineLogger) => WorkerNode;
@@ -120,8 +115,8 @@ const NOT_CLOSED_MS = 5_000;
 const LONG_WAIT_FOR_OTHERS_MS = 200;
 
 /**
- * Starts, drains and closes the worker of this process. Nest does this through its lifecycle hooks. Set the
- * module option `drainFirst` if your jobs use clients that other modules close in `onModuleDestroy`.
+ * Starts, drains and closes the worker of this process. Nest does this through its lifecycle hooks. The drain ends
+ * before any shutdown hook of your app runs, so jobs can use clients that your modules close in `onModuleDestroy`.
  *
  * A shutdown has these steps:
  *
@@ -165,12 +160,10 @@ export class RatchetRuntime
   constructor(parts: WorkerParts) {
     this.#parts = parts;
     this.#logger = parts.events.logger.named('RatchetRuntime', parts.clock);
-    if (parts.drainsFirst) {
-      parts.boot.drainFirst(() => {
-        this.onModuleDestroy();
-        return this.drained();
-      });
-    }
+    parts.boot.drainFirst(() => {
+      this.onModuleDestroy();
+      return this.drained();
+    });
   }
 
   /** The current state of the worker. */
@@ -291,8 +284,8 @@ export class RatchetRuntime
       );
       this.#draining = this.#drain(this.#deadline);
     } else if (this.#drainStartedByNest && options.timeout !== undefined) {
-      // Nest has already started the drain, and now one of the app's shutdown hooks calls `drain()`. Apply the timeout
-      // that the app passes.
+      // Nest has already started the drain, and now the app calls `drain()`, for example on a second signal. Apply the
+      // timeout that the app passes.
       this.#deadline?.moveTo(this.#timeoutMs(options.timeout));
     }
     this.#drainStartedByNest = false;

@@ -17,7 +17,6 @@ export async function tellStory(url: string, say: (line: string) => void): Promi
   @Module({
     imports: [
       RatchetModule.forRoot({
-        defaults: '0.4',
         connection: url,
         schema: ENGINE_SCHEMA,
         handlerTransactions: fromDrizzle(db),

@@ -30,7 +30,7 @@ describe('the job that builds an invoice', () => {
   async function enqueue(changes: Partial<Order> = {}): Promise<string> {
     written.clear();
     app = await Test.createTestingModule({
-      imports: [RatchetTestingModule.forRoot({ defaults: '0.4' })],
+      imports: [RatchetTestingModule.forRoot()],
       providers: [
         InvoiceHandler,
         {

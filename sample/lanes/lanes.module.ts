@@ -16,7 +16,6 @@ export class LanesModule {
       module: LanesModule,
       imports: [
         RatchetModule.forRoot({
-          defaults: '0.4',
           connection: databaseUrl,
           schema: LANES_SCHEMA,
           coordinator: coordinatorByUrl(),

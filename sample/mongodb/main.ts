@@ -25,7 +25,7 @@ if (!url?.startsWith('mongodb')) {
     MongooseModule.forFeature([{ name: Customer.name, schema: CustomerSchema }]),
     RatchetModule.forRootAsync({
       inject: [getConnectionToken()],
-      useFactory: (client: Connection) => ({ defaults: '0.4', store: mongoStore({ client, url }) }),
+      useFactory: (client: Connection) => ({ store: mongoStore({ client, url }) }),
     }),
   ],
   providers: [Customers],

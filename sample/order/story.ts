@@ -30,7 +30,7 @@ async function playDays(dataSource: DataSource, say: Say): Promise<void> {
   const tell: Say = (line) => say(`  ${line}`);
   const app = await manualRatchet(
     Test.createTestingModule({
-      imports: [RatchetModule.forRoot({ defaults: '0.4', dataSource, schema: ENGINE_SCHEMA })],
+      imports: [RatchetModule.forRoot({ dataSource, schema: ENGINE_SCHEMA })],
       providers: [Fulfilment, Shop, { provide: SAY, useValue: tell }],
     }),
   ).compile();

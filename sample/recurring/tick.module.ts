@@ -14,7 +14,6 @@ export class TickModule {
       module: TickModule,
       imports: [
         RatchetModule.forRoot({
-          defaults: '0.4',
           connection: databaseUrl,
           schema: TICK_SCHEMA,
           coordinator: coordinatorByUrl(),

@@ -27,7 +27,6 @@ export class SaasModule {
           plugins: [new ClsPluginTransactional({ adapter })],
         }),
         RatchetModule.forRoot({
-          defaults: '0.4',
           dataSource: 'default',
           schema: 'saas_jobs',
           ...fromCls({ tenant: 'tenantId', resolveProxyProviders: [] }), // the proxy providers that jobs need

@@ -19,7 +19,6 @@ export class ShardsModule {
       module: ShardsModule,
       imports: INSTANCES.map((name) =>
         RatchetModule.forRoot({
-          defaults: '0.4',
           name,
           group: 'shards',
           store: mongoStore({ client, url, database: `ratchet_sample_${name}` }),

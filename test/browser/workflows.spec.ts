@@ -24,9 +24,7 @@ const apps = new HandlerApps();
 
 async function boot(handlers: Parameters<HandlerApps['module']>[0]) {
   const imports = [RatchetDashboardModule.forRoot({ path: 'jobs', guard: () => 'ops' })];
-  const app = (await apps.create(
-    apps.module(handlers, { defaults: '0.4' }, { imports }),
-  )) as INestApplication;
+  const app = (await apps.create(apps.module(handlers, {}, { imports }))) as INestApplication;
   await app.listen(0, '127.0.0.1');
   const url = await app.getUrl();
   return { scheduler: app.get(JobScheduler), go: (place: string) => page.goto(`${url}/jobs#/${place}`) };

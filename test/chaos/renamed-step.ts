@@ -33,7 +33,7 @@ export function describeRenamedStep(): void {
     async function deploy(firstStep: string): Promise<void> {
       const { url } = (apps.testStore as unknown as { database: { url: string } }).database;
       // A replay that does not fit occupies its slot for 5 s. With a slot for each workflow, those times overlap.
-      const options = { defaults: '0.4', concurrency: WORKFLOWS / NODE_IDS.length, firstStep };
+      const options = { concurrency: WORKFLOWS / NODE_IDS.length, firstStep };
       for (const nodeId of NODE_IDS) {
         const old = workers.findLast((worker) => worker.nodeId === nodeId);
         old?.kill('SIGTERM');
@@ -48,7 +48,7 @@ export function describeRenamedStep(): void {
     it(
       'hold 100 waiting workflows after a step was renamed, and finish them without an operator after a rollback',
       async () => {
-        const { scheduler } = await apps.boot({}, { defaults: '0.4', worker: false });
+        const { scheduler } = await apps.boot({}, { worker: false });
         const findings = async () =>
           (await scheduler.diagnose()).filter(({ code }) => code === 'steps_changed');
         /** Also ends if a job has failed, so that the next assertion shows the error at once. */

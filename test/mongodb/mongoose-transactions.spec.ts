@@ -134,7 +134,7 @@ describe("Mongoose's transactionAsyncLocalStorage", () => {
   });
 
   it.each([true, false])('lets late work of a handler write only after a commit (%s)', async (commits) => {
-    const { run, add, counts, scheduler, children } = await boot({ transactional: true, defaults: '0.3' });
+    const { run, add, counts, scheduler, children } = await boot({ transactional: true });
     const ended = deferred();
     let late: Promise<unknown> | undefined;
     await run(async () => {

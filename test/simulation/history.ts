@@ -237,8 +237,6 @@ export class History {
   /** From the call of `drain` to its end. */
   readonly drains: (Span & { readonly process: string })[] = [];
   readonly absences: Absence[] = [];
-  /** The processes that have `defaults: '0.4'`, and so the option `limitHungHandlers`. */
-  readonly limitingHung = new Set<string>();
   readonly samples: Sample[] = [];
   readonly endEvents: { readonly jobId: string; readonly status: 'succeeded' | 'failed' }[] = [];
   readonly awaitedResults: AwaitedResult[] = [];

@@ -32,8 +32,6 @@ interface Entry extends Partial<Omit<Workload, 'settings' | 'definitions'>> {
   readonly settings?: Partial<Settings>;
   readonly definitions?: readonly Partial<DefinitionPlan>[];
   readonly reaches?: readonly string[];
-  /** Runs the workload again with `defaults: '0.3'`, and with `'0.4'`. */
-  readonly withAllDefaults?: boolean;
 }
 
 const USUAL_SETTINGS: Settings = {
@@ -59,16 +57,9 @@ export function readSavedWorkloads(): SavedWorkload[] {
 
 /** @param entries - The content of the file. */
 export function savedWorkloadsOf(file: string, entries: object): SavedWorkload[] {
-  return Object.entries(entries as Record<string, Entry>).flatMap(([title, entry]) => {
-    const { reaches = [], withAllDefaults, ...given } = entry;
-    const saved = { file, title, reaches, workload: complete(given) };
-    if (!withAllDefaults) return saved;
-    const again = (version: string, more: Partial<Settings>): SavedWorkload => ({
-      ...saved,
-      title: `${title}, with the defaults of ${version}`,
-      workload: complete({ ...given, settings: { ...given.settings, saferDefaults: 'all', ...more } }),
-    });
-    return [saved, again('0.3', {}), again('0.4', { defaultsVersion: '0.4' })];
+  return Object.entries(entries as Record<string, Entry>).map(([title, entry]) => {
+    const { reaches = [], ...given } = entry;
+    return { file, title, reaches, workload: complete(given) };
   });
 }
 

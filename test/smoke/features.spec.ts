@@ -140,7 +140,7 @@ describe('on PostgreSQL, a job', () => {
       backoff: { type: 'fixed', delay: '1h' },
     });
     const index = (revision: number): unknown => revision > 1 || Promise.reject(new Error('broken'));
-    const { scheduler } = await apps.boot({ index: [Index, index] }, { defaults: '0.4' });
+    const { scheduler } = await apps.boot({ index: [Index, index] });
     const old = await scheduler.enqueue(Index, 1);
     await until(async () => (await scheduler.get(old.id))?.failures === 1);
     await scheduler.pause(old.id);

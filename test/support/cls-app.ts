@@ -17,7 +17,7 @@ export function bootWithCls(
   const plugins = [new ClsPluginTransactional({ adapter: orm.clsAdapter })];
   return apps.boot(
     handlers,
-    { store: undefined, defaults: '0.3', ...orm.options, ...fromCls(), ...options },
+    { store: undefined, ...orm.options, ...fromCls(), ...options },
     { imports: [DatabaseModule, ClsModule.forRoot({ global: true, plugins })], providers },
   );
 }

@@ -183,7 +183,6 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     encryption: undefined,
     archive: undefined,
     boot: new AppBoot(),
-    drainsFirst: false,
     resources: [options.parts?.coordinator ?? coordinator, store],
     // These nodes enqueue straight into the store, keep no log lines and have no transactional handlers.
     intake: { offerTo: () => {}, flush: async () => {}, abandon: () => {} },

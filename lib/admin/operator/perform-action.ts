@@ -425,7 +425,7 @@ async function sideEffectsOf(
   if ((action.kind === 'pause' || action.kind === 'run_now') && services.reasons) {
     const move =
       action.kind === 'pause' ? ({ kind: 'pause' } as const) : ({ kind: 'reschedule', delayMs: 0 } as const);
-    if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE[move.kind]}` };
+    if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE}` };
   }
   if (action.kind === 'move') return { note: await laneNote(services, action) };
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };

@@ -97,8 +97,8 @@ export const enqueue: Command = {
     await refusePadded(call, [given.idempotencyKey, given.orderKey]);
     const { hints, tenantField, ...settings } = settingsOf(name, flags, nodes, resolved);
     const context = tenantField === undefined ? undefined : { ...NO_CONTEXT, tenant: tenantField };
-    // The remaining overrides need the real definition. A key of another job name must not look like a repeated enqueue.
-    const module = { ...configured, context, overrides: undefined, strictIdempotencyKeys: true };
+    // The remaining overrides need the real definition.
+    const module = { ...configured, context, overrides: undefined };
     const app = await session.app({ ...ACTION_APP_OPTIONS, module });
     const options = { ...given, ...settings } as EnqueueNamedOptions<never>;
     const by = { actor: await session.actor(), via: 'cli' } as const;

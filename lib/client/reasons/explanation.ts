@@ -150,8 +150,7 @@ export interface ReasonData extends ObstacleData {
    */
   key_unavailable: Delay & { error: string; since?: Date | undefined };
   /**
-   * The job is held, because its handler does not reach the recorded `step`. The job fails 24 hours after `since`. See the
-   * option `holdChangedSteps`.
+   * The job is held, because its handler does not reach the recorded `step`. The job fails 24 hours after `since`.
    */
   steps_changed: Delay & { step: string; error: string; since?: Date | undefined };
   /** `debounceKey` is set if the job is debounced, so that further calls with this key are merged into it. */
@@ -163,7 +162,7 @@ export interface ReasonData extends ObstacleData {
   limit: Omit<WaitingForLimit, 'reason'> & { cycle?: WaitCycle | undefined };
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
-  /** These nodes take no jobs of this name, because too many of its handlers hang. See the option `limitHungHandlers`. */
+  /** These nodes take no jobs of this name, because too many of its handlers hang. */
   handlers_hung: { name: string; nodes: readonly string[] };
   /**
    * All slots are in use. `hung` is the number of slots held by handlers that still run after a cancel or timeout.

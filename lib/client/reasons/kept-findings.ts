@@ -5,7 +5,6 @@
 import { counted } from '../../errors/wording.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
 import { command } from '../../store/findings/fixes.js';
-import { nodesNamed } from '../../store/findings/words.js';
 import type { Examination, JobsFacts } from '../../store/operations/reason-store.js';
 import { groupBy } from '../../support/collections/group-by.js';
 import type { FindingDraft } from './explanation.js';
@@ -40,20 +39,13 @@ export async function keptFindings(
     deadLetter: ago(Math.min(...periods.map(({ deadLetterMs }) => deadLetterMs))),
     signals: ago(SIGNAL_RETENTION_MS),
   });
-  const others = cluster.nodes.flatMap(({ id, silent, profile }) =>
-    silent || profile?.keepsNeededAfter ? [] : id,
-  );
-  const risk =
-    others.length > 0
-      ? ` Set \`retention.keepNeeded\` on ${nodesNamed(others)} too, or this data may be deleted.`
-      : '';
   const finding = (need: keyof typeof NEEDS, count: number, exampleId = 'ID'): FindingDraft => {
     const [severity, clause, advice] = NEEDS[need];
     return {
       code: 'retention_kept',
-      severity: risk && severity === 'info' ? 'warning' : severity,
+      severity,
       sentence: `Retention keeps at least ${counted(count, need === 'signal' ? 'expired signal' : 'expired job')} ${clause}.`,
-      fix: `Run ${command('explain', exampleId)}. ${advice}${risk}`,
+      fix: `Run ${command('explain', exampleId)}. ${advice}`,
       data: { need, count, exampleId },
     };
   };

@@ -93,7 +93,7 @@ export interface ScheduleChangeOptions<Transaction = AnyTransaction> {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
    *
-   * @defaultValue none, or with `joinTransactions.actions` the transaction that an enqueue would join
+   * @defaultValue the transaction that an enqueue would join
    */
   transaction?: Transaction | undefined;
 }
@@ -114,7 +114,7 @@ export interface TriggerOptions<Transaction = AnyTransaction> {
   /**
    * Makes the run part of this transaction, so that the call sees the transaction's changes to the schedule.
    *
-   * @defaultValue none, even with `joinTransactions.actions`
+   * @defaultValue none, even inside a transaction that an enqueue would join
    */
   transaction?: Transaction | undefined;
 }

@@ -170,7 +170,7 @@ export function Recurring<T extends Transactional | undefined = undefined>(
  * The next due time is stored in the database.
  *
  * Each occurrence is an ordinary job named `<id>#recurring`. The job runs at least once, appears in `scheduler.find`,
- * and is retried if you set `maxRetries` or the module option `recurring.retries`.
+ * and is retried if it fails.
  *
  * A method can have several `@Recurring` decorators and one `@Job`. With `@Job`, the schedule creates jobs of that
  * definition, with the option `payload` as their payload. The rules for providers and overrides are the same as for

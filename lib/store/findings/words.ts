@@ -54,6 +54,6 @@ export function firstLine(text: string): string {
   return escapeControls(failedStepPrefix(redacted) + cut);
 }
 
-/** Says that a node has stopped claiming these job names, because of the option `limitHungHandlers`. */
+/** Says that a node has stopped claiming these job names, because too many of their handlers hang. */
 export const describeStopped = (names: readonly string[]): string =>
   `The node takes no jobs named ${listed(names)} while their hung handlers hold at least half of a lane's slots.`;

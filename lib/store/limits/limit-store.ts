@@ -340,7 +340,7 @@ export abstract class LimitStore {
   /**
    * Maps each of these running debounced jobs to a later job of its key and tenant that is live or has succeeded, if there is
    * one. A success does not count against a call that was merged after that job's enqueue. Must not use the app's pool.
-   * Without this method, the option `cancelSuperseded` has no effect.
+   * Without this method, an outdated job runs again instead of giving way.
    */
   successorsOf?(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
 }

@@ -109,7 +109,7 @@ export interface NodeProfile {
   readonly permitGraceMs?: number;
   /** The module option `priorityBoost`. Absent up to release 0.3.0. */
   readonly priorityBoostMs?: number;
-  /** The node's retention periods. Only set with the option `retention.keepNeeded`. */
+  /** The node's retention periods, after which only needed data is kept. A node of 0.4.0 may lack this field. */
   readonly keepsNeededAfter?: { readonly historyMs: number; readonly deadLetterMs: number };
   readonly slots: number;
   readonly lanes: readonly {

@@ -48,7 +48,7 @@ export interface Examination {
    * @param needsNoKey - Unless this is true, a store without a data key reads no job.
    */
   plainJobs?(needsNoKey: boolean): Promise<readonly JobCount[]>;
-  /** Reads what `retention.keepNeeded` keeps among the jobs that ended, and the signals that were sent, before these times. */
+  /** Reads what is still needed among the jobs that ended, and the signals that were sent, before these times. */
   kept?(before: ExpiryTimes): Promise<KeptFacts>;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Decides which expired jobs `retention.keepNeeded` keeps. The memory store and the MongoDB store call this rule, for
+ * Decides which expired jobs retention keeps, because they are still needed. The memory store and the MongoDB store call this rule, for
  * retention and for `diagnose`. It must match `stores/postgres/history/needed.ts`.
  */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';

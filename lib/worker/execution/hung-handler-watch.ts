@@ -1,7 +1,7 @@
 /**
  * Tracks hung handlers: handlers that keep running after their signal was aborted. `Execution` registers them here.
- * They are logged, and listed in the node's snapshot and stats. With the option `limitHungHandlers`, this file also
- * decides which job names the node stops claiming, and `HandlerChanges` applies that decision.
+ * They are logged, and listed in the node's snapshot and stats. This file also decides which job names the node stops
+ * claiming, and `HandlerChanges` applies that decision.
  */
 import { setImmediate } from 'node:timers';
 import type { AbortKind } from '../../errors/execution-errors.js';
@@ -54,7 +54,7 @@ export class HungHandlerWatch {
   /** A second abort, such as a cancel after a timeout, must not make a handler look as if it had only just begun to hang. */
   readonly #firstAbortsMs = new WeakMap<Aborted['job'], number>();
   readonly #alarm: Alarm;
-  /** Undefined without the option `limitHungHandlers`. */
+  /** Undefined in the test kit, which has no slots. */
   #limit: { readonly slots: SlotCounts; readonly onChange: () => void } | undefined;
   #isChangeDue = false;
 
@@ -65,7 +65,7 @@ export class HungHandlerWatch {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
-  /** Turns on the option `limitHungHandlers`. `onChange` is called when `stoppedNames` may have changed. */
+  /** Sets the slots that hung handlers count against. `onChange` is called when `stoppedNames` may have changed. */
   limit(slots: SlotCounts, onChange: () => void): void {
     this.#limit = { slots, onChange };
   }
@@ -102,7 +102,7 @@ export class HungHandlerWatch {
     });
   }
 
-  /** True if hung handlers have held every slot of these lanes for `forMs`. Always false without `limitHungHandlers`. */
+  /** True if hung handlers have held every slot of these lanes for `forMs`. */
   holdsAllSlots(lanes: readonly { readonly lane: string }[], forMs: number): boolean {
     const slots = this.#limit?.slots;
     const jobs = this.#jobsInSlots(forMs);

@@ -69,7 +69,6 @@ export type ExecutionSettings = Pick<
   | 'context'
   | 'onError'
   | 'retriesScheduledJobs'
-  | 'holdChangedSteps'
 >;
 
 /**
@@ -98,6 +97,8 @@ export interface OutcomeParts {
    * `retryAfter` or a failed trial snooze the job, which could otherwise be repeated for ever.
    */
   readonly outages: boolean | undefined;
+  /** True in the test kit, where a job whose steps have changed fails at once instead of being held. */
+  readonly failsOnChangedSteps?: true;
   readonly lostClaims: Streaks;
   readonly heldWorkflows: Pick<HeldWorkflows, 'add'>;
 }
@@ -277,7 +278,7 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   holdDelayMs(): number | undefined {
-    if (!this.parts.settings.holdChangedSteps || !this.parts.outages) return undefined;
+    if (this.parts.failsOnChangedSteps || !this.parts.outages) return undefined;
     const outageMs = this.#isInOtherOutage ? 0 : (this.job.outageMs ?? 0);
     return verdictOn({ kind: 'changedSteps' }, { ...this.#facts(), outageMs }).delayMs;
   }

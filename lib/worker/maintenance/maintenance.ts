@@ -26,8 +26,8 @@ const HOUR_MS = 60 * MINUTE_MS;
  */
 const SWEEP_LEASE_KEEP_MS = 0.9 * MINUTE_MS;
 /**
- * A node with `retention.keepNeeded` keeps the lease until its next run. Nodes without the option, also those of older
- * releases, would otherwise delete the needed data in between.
+ * A node keeps the lease of retention until its next run. A node of 0.4.0 may not keep expired data that is still
+ * needed, and would otherwise delete that data in between.
  */
 const RETENTION_LEASE_KEEP_MS = 1.5 * HOUR_MS;
 const SWEEPS_PER_ORDER_CHECK = 10;
@@ -78,7 +78,7 @@ export class Maintenance {
       name: 'ratchet:retention',
       // Daily retention would be too rare, because a burst of jobs can exceed `retention.historyBytes` within hours.
       everyMs: HOUR_MS,
-      ...(parts.retention.keepNeeded && { keepMs: RETENTION_LEASE_KEEP_MS }),
+      keepMs: RETENTION_LEASE_KEEP_MS,
       work: (signal) =>
         runAllInOrder(
           () => this.#retain(signal),

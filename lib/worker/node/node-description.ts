@@ -24,7 +24,7 @@ export function describeNode(
   const expiries = handlers.flatMap(({ definition: { name, expiresInMs } }) =>
     expiresInMs === undefined ? [] : [[name, expiresInMs] as const],
   );
-  const { keepNeeded, historyMs, deadLetterMs } = settings.retention;
+  const { historyMs, deadLetterMs } = settings.retention;
   const chunked = handlers.flatMap(({ chunk, definition }) => (chunk ? definition.name : []));
   return {
     version,
@@ -48,7 +48,7 @@ export function describeNode(
       ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
       ...(chunked.length > 0 && { chunked }),
       ...(settings.encryption && { plainNames: plainNamesOf(handlers) }),
-      ...(keepNeeded && { keepsNeededAfter: { historyMs, deadLetterMs } }),
+      keepsNeededAfter: { historyMs, deadLetterMs },
       slots: settings.concurrency,
       lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
     },

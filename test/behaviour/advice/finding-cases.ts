@@ -77,7 +77,7 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
       run: 'explain',
       data: { need: 'undo' },
       async arrange(scene) {
-        const id = await failedUndo(scene, { retention: { deadLetter: '1h', keepNeeded: true } });
+        const id = await failedUndo(scene, { retention: { deadLetter: '1h' } });
         connectionOf(scene.client).jobs.travel(2 * HOUR_MS);
         return { shows: [id, 'have not been undone'] };
       },

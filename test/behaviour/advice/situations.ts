@@ -27,13 +27,10 @@ export const heldWorkflows: AdviceCase[] = ['run-now', 'cancel', 'abandon'].map(
   async arrange(scene) {
     const Approved = defineSignal('approved');
     let isDeployed = false;
-    const { enqueue, scheduler } = await scene.worker(
-      async (_, ctx) => {
-        await (isDeployed ? ctx.sleep(KEY, '1s') : ctx.step(KEY, () => 1));
-        await ctx.waitForSignal('approval', Approved);
-      },
-      { options: { holdChangedSteps: true } },
-    );
+    const { enqueue, scheduler } = await scene.worker(async (_, ctx) => {
+      await (isDeployed ? ctx.sleep(KEY, '1s') : ctx.step(KEY, () => 1));
+      await ctx.waitForSignal('approval', Approved);
+    });
     const id = await scene.reaches('signal', enqueue());
     isDeployed = true;
     await scheduler.signal(Approved, undefined);

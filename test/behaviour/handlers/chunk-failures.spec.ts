@@ -81,7 +81,7 @@ describe('a chunk with one bad row', () => {
   });
 
   it('stays whole without split, and names the option when it fails permanently', async () => {
-    const { scheduler, calls, run } = await boot({ size: 40, wait: '1h' }, rejectBadRow);
+    const { scheduler, calls, run } = await boot({ size: 40, wait: '1h' }, rejectBadRow, { maxRetries: 3 });
     expect(await run(() => scheduler.enqueueMany(Save, rows(40)))).toHaveLength(40);
     expect(sizesOf(calls)).toEqual([40, 40, 40, 40]);
     expect(apps.lines(/split/)).toEqual([expect.stringMatching(/40 jobs.*split: true/)]);

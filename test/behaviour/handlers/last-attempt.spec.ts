@@ -260,7 +260,6 @@ describe('ctx.isLastAttempt on a node', () => {
     const { app } = await apps.boot(
       { report: [Report, (_, ctx) => fail(ctx)] },
       {
-        recurring: { retries: true },
         onError: (_, __, { willRetry }) => void retried.push(willRetry),
       },
     );
@@ -275,10 +274,7 @@ describe('ctx.isLastAttempt on a node', () => {
   });
 
   it('reads no occurrence for a scheduled job that does not ask', async () => {
-    const { app } = await apps.boot(
-      { report: [Report, () => seen.push('ran')] },
-      { recurring: { retries: true } },
-    );
+    const { app } = await apps.boot({ report: [Report, () => seen.push('ran')] });
     await app.get(RecurringScheduler).create({ id: 'due', every: '1s', job: Report });
     const read = jest.spyOn(app.get(ScheduleStore), 'occurrences');
     await until(async () => seen.length > 0);

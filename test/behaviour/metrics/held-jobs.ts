@@ -17,7 +17,7 @@ export async function bootMeasured(apps: HandlerApps) {
       changed: changeStep,
       down: () => Promise.reject(Object.assign(new Error('down'), { retryAfterMs: 3_600_000 })),
     },
-    { defaults: '0.4' },
+    {},
     { imports: [...imports, RatchetHealthModule] },
   );
   return {

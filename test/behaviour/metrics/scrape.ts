@@ -48,7 +48,6 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
       changed: changeStep,
     },
     {
-      holdChangedSteps: true,
       spool: { put: () => Promise.resolve(), after: '10s' },
       encryption: { keys: { first: Buffer.alloc(32, 1) } },
     },

@@ -54,7 +54,6 @@ it('an app with @nestjs/config takes a cron expression, a rate and a timeout fro
       RatchetModule.forRootAsync({
         inject: [ConfigService],
         useFactory: (config: ConfigService) => ({
-          defaults: '0.3',
           store: apps.testStore.store,
           overrides: {
             jobs: {

@@ -6,13 +6,12 @@ import { until } from '../../support/until.js';
 const apps = new HandlerApps();
 const Report = defineJob('report', { backoff: { delay: '1h' } });
 
-describe('recurring.retries', () => {
+describe("the module's retries of scheduled jobs", () => {
   it('lets only a triggered run wait for a retry beyond the next run', async () => {
     const retried = new Map<string | undefined, boolean>();
     const { app } = await apps.boot(
       { report: [Report, () => Promise.reject(new Error('down'))] },
       {
-        recurring: { retries: true },
         onError: (_, ctx, { willRetry }) => void retried.set(ctx.recurrence?.scheduleId, willRetry),
       },
     );
@@ -29,7 +28,7 @@ describe('ctx.lastSucceeded', () => {
   it.each(['keep', 'drop'] as const)(
     'follows only successes, and outlasts them with history: %s',
     async (history) => {
-      const job = defineJob<string>('digest', { history });
+      const job = defineJob<string>('digest', { history, maxRetries: 0 });
       const runs: JobContext[] = [];
       const digest = (action: string, ctx: JobContext): void => {
         const isRedriven = runs.some(({ jobId }) => jobId === ctx.jobId);

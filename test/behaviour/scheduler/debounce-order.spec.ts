@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob } from 'nestjs-ratchet';
+import { defineJob, type JobContext } from 'nestjs-ratchet';
 import { Operator } from '../../../lib/admin/operator/operator.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
@@ -10,12 +10,13 @@ const WARNING = /older payload can then run last/;
 describe('a pause or a new due time of a debounced job', () => {
   const apps = new HandlerApps();
 
-  /** The handler always fails, and the retry waits for an hour. */
+  /** The handler always fails after a step, and the retry waits for an hour. */
   async function boot() {
     const retry = { attempts: 2, backoff: { type: 'fixed', delay: '1h' } } as const;
     const Index = defineJob<Work>('index', { debounce: { key: byKey, period: '1h' }, retry });
     const Sync = defineJob<Work>('sync', { concurrency: { limit: 1, key: byKey } });
-    const fail = () => Promise.reject(new Error('The index is down.'));
+    const fail = (_: Work, ctx: JobContext) =>
+      ctx.step('read', () => 1).then(() => Promise.reject(new Error('The index is down.')));
     const { app, scheduler } = await apps.boot({ index: [Index, fail], sync: [Sync, fail] });
     const producer = await apps.boot({}, { worker: false });
     const enqueue = async (key: string, no: number) => (await scheduler.enqueue(Index, { key, no })).id;
@@ -50,13 +51,15 @@ describe('a pause or a new due time of a debounced job', () => {
     expect(apps.lines(WARNING)).toEqual([expect.stringContaining(id)]);
   });
 
-  it('warns if a job that waits for a retry is paused, but not if that job is postponed', async () => {
-    const { scheduler, enqueue } = await boot();
+  it('warns if a job with steps is paused before its retry, but not if that job is postponed', async () => {
+    const { app, scheduler, enqueue } = await boot();
     const id = await enqueue('a', 1);
     await scheduler.reschedule(id, { delay: 0 });
     await until(async () => (await scheduler.get(id))?.failures === 1);
     await scheduler.reschedule(id, { delay: '2h' });
     expect(apps.lines(WARNING)).toEqual([]);
+    const preview = await app.get(Operator, { strict: false }).preview({ kind: 'pause', id });
+    expect(preview.sentence).toMatch(WARNING);
     await scheduler.pause(id);
     expect(apps.lines(WARNING)).toEqual([expect.stringContaining(`Job ${id} ("index") was paused.`)]);
   });
@@ -68,6 +71,6 @@ describe('a pause or a new due time of a debounced job', () => {
     const operator = app.get(Operator, { strict: false });
     expect((await operator.preview({ kind: 'run_now', id })).sentence).toMatch(WARNING);
     expect((await operator.preview({ kind: 'run_now', id: alone })).sentence).not.toMatch(WARNING);
-    expect((await operator.preview({ kind: 'pause', id: alone })).sentence).toMatch(WARNING);
+    expect((await operator.preview({ kind: 'pause', id: alone })).sentence).not.toMatch(WARNING);
   });
 });

@@ -64,15 +64,17 @@ describe.each([new ListKit(), new StoreKit()])('debounce with $name', (kit) => {
     expect(await runAfter('1m')).toEqual(['a1', 'a3']);
   });
 
-  it('runs the last payload after the retry of an earlier job, and after its permanent failure', async () => {
+  it.each([
+    ['instead of the retry', new Error('not now')],
+    ['after the permanent failure', new UnrecoverableError('never')],
+  ])('runs the last payload %s of an earlier job', async (_, error) => {
     const { stage, tester, call, runAfter } = await boot();
     await call('a', 1);
     await tester.advance('11m');
-    await (await stage.start(tester)).end(fail(new Error('not now')));
+    const running = await stage.start(tester);
     await call('a', 2);
-    await tester.advance('61m');
-    await (await stage.start(tester)).end(fail(new UnrecoverableError('never')));
-    expect(await runAfter('1m')).toEqual(['a1', 'a1', 'a2']);
+    await running.end(fail(error));
+    expect(await runAfter('61m')).toEqual(['a1', 'a2']);
   });
 
   it('merges a call into a paused job, which stays paused', async () => {

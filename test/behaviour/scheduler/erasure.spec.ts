@@ -205,7 +205,7 @@ describe('a job that was enqueued without its definition', () => {
   describe('and whose payload fails the schema', () => {
     const schema = z.object({ tenant: z.string(), user: z.number(), text: z.number() });
     const tags = ({ tenant, user }: z.infer<typeof schema>) => [`tenant:${tenant}`, `user:${user}`];
-    const Strict = defineJob('strict', { schema, tags });
+    const Strict = defineJob('strict', { schema, tags, maxRetries: 0 });
     const INVALID = { ...WORK, user: '7' };
 
     it('is erased from the dead letter with its failure job, also by a process without the handler', async () => {

@@ -34,7 +34,7 @@ const failFinally = (): never => {
   throw new UnrecoverableError('The revision is broken.');
 };
 
-describe('an outdated debounced job with the option cancelSuperseded', () => {
+describe('an outdated debounced job', () => {
   const apps = new HandlerApps();
 
   /** `acts` says what the handler does for a revision. A retry waits for an hour, or until `runNow`. */
@@ -52,12 +52,10 @@ describe('an outdated debounced job with the option cancelSuperseded', () => {
         failures.push(failure);
       }
     }
-    const { app, scheduler } = await apps.boot(
-      { index: [Index, handle] },
-      { cancelSuperseded: true, ...options },
-      { providers: [Failures] },
-    );
-    // This process has neither the option nor the definition, like the command line.
+    const { app, scheduler } = await apps.boot({ index: [Index, handle] }, options, {
+      providers: [Failures],
+    });
+    // This process lacks the definition, like the command line.
     const other = (await apps.boot({}, { ...options, worker: false })).scheduler;
     const untilAtRest = (id: string): Promise<unknown> =>
       until(async () => {
@@ -166,12 +164,11 @@ describe('an outdated debounced job with the option cancelSuperseded', () => {
     await expectSuperseded(old, later);
   });
 
-  it.each<[string, Act, Options]>([
-    ['it has only snoozed', (context) => context.snooze('1h'), {}],
-    ['it has recorded a step', (context) => context.step('read', () => 1).then(fail), {}],
-    ['the option is off', fail, { defaults: '0.4', cancelSuperseded: false }],
-  ])('runs again before its successor if %s', async (_, act, options) => {
-    const { started, enqueue, run, runNow } = await boot({ 1: act }, {}, options);
+  it.each<[string, Act]>([
+    ['it has only snoozed', (context) => context.snooze('1h')],
+    ['it has recorded a step', (context) => context.step('read', () => 1).then(fail)],
+  ])('runs again before its successor if %s', async (_, act) => {
+    const { started, enqueue, run, runNow } = await boot({ 1: act });
     const old = await run(1);
     await enqueue(2);
     await runNow(old);
@@ -309,11 +306,11 @@ describe('an outdated debounced job with the option cancelSuperseded', () => {
     expect(started).toEqual([1, 1]);
   });
 
-  it('causes no warning at its pause, and an operator is told about the option', async () => {
+  it('causes no warning at its pause, nor in the preview of that pause', async () => {
     const { app, scheduler, run } = await boot({ 1: fail });
     const id = await run(1);
     const preview = await app.get(Operator, { strict: false }).preview({ kind: 'pause', id });
-    expect(preview.sentence).toContain('unless the workers set cancelSuperseded');
+    expect(preview.sentence).not.toContain('debounced');
     await scheduler.pause(id);
     expect(apps.lines(/DEBOUNCE_REORDERED/)).toEqual([]);
   });
@@ -328,7 +325,7 @@ describe('an outdated debounced job with the option cancelSuperseded', () => {
         if (started.push(no) === 1) fail();
       }
     }
-    const { scheduler } = await apps.boot({}, { defaults: '0.4', ...more }, { providers: [Jobs] });
+    const { scheduler } = await apps.boot({}, more, { providers: [Jobs] });
     const old = await scheduler.enqueue(Index, { key: 'a', no: 1 });
     await until(async () => (await scheduler.get(old.id))?.failures === 1);
     const later = await scheduler.enqueue(Index, { key: 'a', no: 2 });
@@ -361,7 +358,7 @@ describe.each([new ListKit(), new StoreKit()])('an outdated debounced job with $
         if (no === 1) fail();
       }
     }
-    const { scheduler, tester } = await kit.boot([Jobs], { defaults: '0.4' });
+    const { scheduler, tester } = await kit.boot([Jobs]);
     await scheduler.enqueue(Index, { key: 'a', no: 1 });
     await tester.advance('1s');
     expect(await tester.drain()).toMatchObject([{ outcome: 'retried' }]);

@@ -42,31 +42,28 @@ describe.each([new ListKit(), new StoreKit()])('the holder of a business key, wi
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
-  it.each([false, true])(
-    'does not keep a repeated call of another name from creating its job, if strictIdempotencyKeys is %s',
-    async (strictIdempotencyKeys) => {
-      const { scheduler, tester } = await kit.boot([Jobs], { strictIdempotencyKeys });
-      const logs = captureLogs();
-      const invoice = await scheduler.enqueue(Send, undefined, HOLD);
-      const handles = [
-        await scheduler.enqueue(Ship, undefined, KEYS),
-        await scheduler.enqueue(Ship, undefined, { ...KEYS, idempotencyKey: undefined }),
-        await scheduler.enqueueNamed(Ship.name, undefined, KEYS),
-        ...(await scheduler.enqueueMany(Ship, [ITEM, ITEM])),
-      ];
-      expect(handles.map(fieldsOf)).toEqual(handles.map(() => asHolder(invoice)));
-      await tester.drain({ within: '2h' });
-      await expect(handles[0]!.result()).rejects.toThrow(Send.name);
+  it('does not keep a repeated call of another name from creating its job', async () => {
+    const { scheduler, tester } = await kit.boot([Jobs]);
+    const logs = captureLogs();
+    const invoice = await scheduler.enqueue(Send, undefined, HOLD);
+    const handles = [
+      await scheduler.enqueue(Ship, undefined, KEYS),
+      await scheduler.enqueue(Ship, undefined, { ...KEYS, idempotencyKey: undefined }),
+      await scheduler.enqueueNamed(Ship.name, undefined, KEYS),
+      ...(await scheduler.enqueueMany(Ship, [ITEM, ITEM])),
+    ];
+    expect(handles.map(fieldsOf)).toEqual(handles.map(() => asHolder(invoice)));
+    await tester.drain({ within: '2h' });
+    await expect(handles[0]!.result()).rejects.toThrow(Send.name);
 
-      const order = await scheduler.enqueue(Ship, undefined, KEYS);
-      expect(fieldsOf(order)).toMatchObject({ created: true, name: Ship.name, status: 'pending' });
-      await tester.drain();
-      expect(await order.result()).toBe('shipped');
-      const repeat = { id: order.id, created: false, name: Ship.name, status: 'succeeded' };
-      expect(fieldsOf(await scheduler.enqueue(Ship, undefined, KEYS))).toEqual(repeat);
-      expect(logs.filter(({ line }) => line.includes('IDEMPOTENCY_KEY'))).toEqual([]);
-    },
-  );
+    const order = await scheduler.enqueue(Ship, undefined, KEYS);
+    expect(fieldsOf(order)).toMatchObject({ created: true, name: Ship.name, status: 'pending' });
+    await tester.drain();
+    expect(await order.result()).toBe('shipped');
+    const repeat = { id: order.id, created: false, name: Ship.name, status: 'succeeded' };
+    expect(fieldsOf(await scheduler.enqueue(Ship, undefined, KEYS))).toEqual(repeat);
+    expect(logs.filter(({ line }) => line.includes('IDEMPOTENCY_KEY'))).toEqual([]);
+  });
 
   it('gets the idempotency key of a call with the same name', async () => {
     const { scheduler, tester } = await kit.boot([Jobs]);

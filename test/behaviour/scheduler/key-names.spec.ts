@@ -1,10 +1,9 @@
 /** Tests an idempotency key that is used under two job names. */
-import { randomBytes } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, type JobContext, OnJobFailure } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
-import { captureLogs } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { describeWithTransactions } from '../../support/test-store.js';
@@ -35,7 +34,7 @@ describe.each([new ListKit(), new StoreKit()])('a key of another job name, with 
   afterAll(() => kit.close());
 
   it('rejects only that call, which saves nothing, until the key expires', async () => {
-    const { scheduler, tester } = await kit.boot([Jobs], { strictIdempotencyKeys: true });
+    const { scheduler, tester } = await kit.boot([Jobs]);
     const { id } = await scheduler.enqueue(Send, 'a', KEY);
     await scheduler.cancel(id);
     const parent = await scheduler.enqueue(Parent);
@@ -70,19 +69,6 @@ describe.each([new ListKit(), new StoreKit()])('a key of another job name, with 
     expect((await scheduler.enqueue(Ship, 'a', KEY)).created).toBe(true);
     await expect(scheduler.enqueue(Send, 'a', KEY)).rejects.toMatchObject(HELD);
   });
-
-  it('returns the other job without the option, and warns once', async () => {
-    const { scheduler } = await kit.boot([]);
-    const logs = captureLogs();
-    const { id } = await scheduler.enqueue(Send, 'a', KEY);
-    for (const definition of [Send, Ship, Ship, Index])
-      expect(await scheduler.enqueue(definition, 'a', KEY)).toEqual({ id, created: false });
-    expect((await scheduler.enqueue(Ship, 'a', KEY)).name).toBe(Send.name);
-    expect(logs.map(({ line }) => line).filter((line) => line.includes(HELD.code))).toEqual([
-      expect.stringMatching(/"order.ship:42".*strictIdempotencyKeys/),
-      expect.stringContaining('"index:42"'),
-    ]);
-  });
 });
 
 describe('a spooled job with a key of another job name', () => {
@@ -99,7 +85,6 @@ describe('a spooled job with a key of another job name', () => {
     const { app, scheduler } = await apps.boot(
       { ship: [Ship, (text: string, ctx) => [text.length, ctx.idempotencyKey]] },
       {
-        strictIdempotencyKeys: true,
         spool: { put: async (entry) => entries.push(entry), after: '2s' },
         encryption: { keys: { first: randomBytes(32) } },
       },
@@ -131,6 +116,27 @@ describe('a spooled job with a key of another job name', () => {
     await scheduler.redrive(failed!.id);
     expect(await scheduler.handle(failed!.id).result()).toEqual([5_000, '42']);
   });
+
+  it("is left out with a warning if its entry has keyCheck: 'report', as 0.4.0 could write it", async () => {
+    const entries: string[] = [];
+    const { app, scheduler } = await apps.boot(
+      {},
+      { worker: false, spool: { put: async (entry) => entries.push(entry), after: '2s' } },
+    );
+    await scheduler.enqueue(Send, 'a', KEY);
+    jest
+      .spyOn(connectionOf(app).jobs, 'insert')
+      .mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+    await scheduler.enqueue(Ship, 'a', KEY);
+    const entry = JSON.parse(entries[0]!) as { body: string };
+    const body = entry.body.replace('"keyCheck":"strict"', '"keyCheck":"report"');
+    const checksum = createHash('sha256').update(body).digest('base64url');
+    await scheduler.restore(JSON.stringify({ ...entry, body, checksum }));
+    expect(await scheduler.count({ name: Ship })).toBe(0);
+    expect(apps.lines(/IDEMPOTENCY_KEY_SHARED/)).toEqual([
+      expect.stringMatching(/not restored.*"order.ship:42"/),
+    ]);
+  });
 });
 
 describeWithTransactions('a key of another job name in a transaction', () => {
@@ -138,7 +144,7 @@ describeWithTransactions('a key of another job name in a transaction', () => {
 
   it('leaves the transaction usable', async () => {
     const data = await apps.testStore.appData();
-    const { scheduler } = await apps.boot({}, { worker: false, strictIdempotencyKeys: true });
+    const { scheduler } = await apps.boot({}, { worker: false });
     await scheduler.cancel((await scheduler.enqueue(Send, 'a', KEY)).id);
     const open = await data.begin();
     const inside = { transaction: open.handle };

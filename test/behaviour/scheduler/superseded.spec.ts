@@ -144,11 +144,15 @@ describe('a redrive of failed debounced jobs', () => {
     expect(indexed).toEqual(['a2', 'a1']);
   });
 
-  it('leaves out a job that was paused while the later job succeeded, and failed afterwards', async () => {
+  it('leaves out a job with steps that was paused while the later job succeeded, and failed afterwards', async () => {
     const retry = { attempts: 2, backoff: { type: 'fixed', delay: '1h' } } as const;
-    const { scheduler, enqueue, run, untilEnded } = await boot({ retry, history: 'drop' }, (label) => {
-      if (label === 'a1') throw new Error('The index is down.');
-    });
+    const { scheduler, enqueue, run, untilEnded } = await boot(
+      { retry, history: 'drop' },
+      async (label, ctx) => {
+        await ctx.step('read', () => 1);
+        if (label === 'a1') throw new Error('The index is down.');
+      },
+    );
     const old = await enqueue('a', 1);
     await until(async () => (await scheduler.get(old))?.failures === 1);
     await scheduler.pause(old);
@@ -161,6 +165,8 @@ describe('a redrive of failed debounced jobs', () => {
 
   it('leaves out a job that was paused before its first run, while the later job succeeded', async () => {
     const { app, scheduler, broken, enqueue, untilEnded } = await boot();
+    // A node of 0.4.0 may run such a job, instead of letting it give way.
+    jest.spyOn(connectionOf(app).limits!, 'successorsOf').mockResolvedValue(new Map());
     const producer = await apps.boot({}, { worker: false });
     await app.get(RatchetBuckets).pauseLane('default');
     const old = await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a' });

@@ -1,4 +1,4 @@
-/** Tests the option `holdChangedSteps`. A replay needs 5 s to notice a renamed step, and no time to notice a changed kind. */
+/** Tests workflows whose steps a deploy has changed. A replay needs 5 s to notice a renamed step, and no time to notice a changed kind. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
@@ -54,7 +54,7 @@ async function boot({ policy, options }: { policy?: JobPolicy; options?: Options
 
   const { app, scheduler } = await apps.boot(
     { flow: [Flow, (_, ctx: JobContext) => handler(ctx, did)] },
-    { defaults: '0.4', ...options },
+    options,
     { providers: [Failures] },
   );
   const { jobs } = connectionOf(app);
@@ -228,17 +228,12 @@ describe('a held workflow', () => {
   });
 });
 
-it("changed steps fail a job at once with defaults: '0.3'", async () => {
-  const { hold } = await boot({ options: { defaults: '0.3' } });
-  await expect((await hold(OTHER_KIND)).result()).rejects.toThrow('STEPS_CHANGED');
-});
-
 describe('in the test kit', () => {
   const kit = new ListKit();
   useKit(kit);
 
-  it("changed steps fail a job at once with defaults: '0.4'", async () => {
-    const { tester, scheduler, id, deploy } = await startInKit(kit, GOOD, { settings: { defaults: '0.4' } });
+  it('changed steps fail a job at once', async () => {
+    const { tester, scheduler, id, deploy } = await startInKit(kit, GOOD);
     await tester.drain();
     deploy(OTHER_KIND);
     await scheduler.signal(Answered, { by: 'ada' }, { key: id });

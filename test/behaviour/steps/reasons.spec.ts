@@ -1,9 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { diagnose } from '../../../lib/client/reasons/examiner.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
+import { until } from '../../support/until.js';
 import { startInKit, useKit } from './flows.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
@@ -64,7 +65,7 @@ describe('the finding undo_owed', () => {
 
   it('counts the failed jobs whose undo has not run or has failed, until they are redriven or discarded', async () => {
     let handler: (ctx: JobContext) => unknown;
-    const { scheduler, start } = await bootFlow(apps, (ctx) => handler(ctx));
+    const { app, scheduler, start } = await bootFlow(apps, (ctx) => handler(ctx));
     const owed = async () => (await scheduler.diagnose()).filter(({ code }) => code === 'undo_owed');
     const failAfter = async (work: (ctx: JobContext) => Promise<unknown>) => {
       handler = (ctx) => work(ctx).then(fail);
@@ -86,6 +87,10 @@ describe('the finding undo_owed', () => {
     await hasLeft(scheduler, changed);
     handler = (ctx) => ctx.step('renamed', () => 1);
     await scheduler.signal(Answered, { by: 'Ann' }, { key: '7' });
+    await until(async () => (await scheduler.explain(changed.id)).reason === 'steps_changed', 20_000);
+    // A held job fails after a day.
+    connectionOf(app).jobs.travel(25 * 3_600_000);
+    await scheduler.reschedule(changed.id, { delay: 0 });
     expect(await failureOf(scheduler, changed)).toContain('STEPS_CHANGED');
     expect(await owed()).toMatchObject([
       { severity: 'critical', data: { name: 'flow', count: 2, exampleId: changed.id } },

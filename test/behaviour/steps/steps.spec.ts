@@ -6,6 +6,7 @@ import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { HAS_TRANSACTIONS, itWithTransactions } from '../../support/test-store.js';
 import { sleep } from '../../support/time.js';
+import { until } from '../../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
@@ -353,15 +354,15 @@ describe('a deploy', () => {
     return { ...after, job: after.scheduler.handle(id) };
   }
 
-  it('that removes a recorded step fails the job before any new step runs', async () => {
+  it('that removes a recorded step holds the job before any new step runs', async () => {
     const { job, scheduler, done } = await deployed(async (ctx, did) => {
       await ctx.step('a', () => 1);
       await ctx.step('new', () => did('new'));
     });
-    expect(await failureOf(scheduler, job)).toMatch(
-      /STEPS_CHANGED: Jobs.flow no longer reaches the recorded step "b".*ctx.changed/,
-    );
-    expect(await failureOf(scheduler, job)).toMatch(/If ctx.step\("new"\) is new, put it inside.*restore/);
+    await until(async () => (await scheduler.explain(job.id)).reason === 'steps_changed', 20_000);
+    const { error } = (await scheduler.executions(job.id)).at(-1)!;
+    expect(error).toMatch(/STEPS_CHANGED: Jobs.flow no longer reaches the recorded step "b".*ctx.changed/);
+    expect(error).toMatch(/If ctx.step\("new"\) is new, put it inside.*restore/);
     expect(done).toEqual([]);
   });
 

@@ -154,7 +154,7 @@ describe('the advice for tenants', () => {
         }
       }
       const options = fromCls({ tenant: 'tenantId', transactionHost: false, resolveProxyProviders: false });
-      const imports = [RatchetTestingModule.forRoot({ defaults: '0.4', ...options })];
+      const imports = [RatchetTestingModule.forRoot(options)];
       const app = await Test.createTestingModule({ imports, providers: [Jobs] }).compile();
       try {
         for (let no = 0; no < 3; no++) await app.get(JobScheduler).forTenant('a').enqueue(Wait);

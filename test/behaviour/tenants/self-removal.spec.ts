@@ -273,7 +273,7 @@ describe('the recipe for closing an account', () => {
       await ctx.sleep('sleep', '1h');
     };
     const providers = [AccountClosing, { provide: Accounts, useValue: accounts }];
-    const app = await boot({ flow: [Flow, flow] }, { defaults: '0.3' }, { providers });
+    const app = await boot({ flow: [Flow, flow] }, {}, { providers });
     const order = await acme().enqueue(Flow, '', { idempotencyKey: 'order of acme' });
     await waiting(order.id);
     const request = () => storage.run({ tenantId: 'acme' }, () => app.get(AccountClosing).request());

@@ -33,7 +33,7 @@ describeWithTransactions('a transactional job with fromCls', () => {
     const plugins = [new ClsPluginTransactional({ adapter: orm.clsAdapter })];
     const { scheduler } = await apps.boot(
       { work: [Work, (_, ctx) => handler(ctx), transactional ? { transactional } : undefined] },
-      { store: undefined, defaults: '0.3', ...orm.options, ...fromCls({ tenant: 'tenantId' }) },
+      { store: undefined, ...orm.options, ...fromCls({ tenant: 'tenantId' }) },
       { imports: [DatabaseModule, ClsModule.forRoot({ global: true, plugins })] },
     );
     const alerts = async () =>

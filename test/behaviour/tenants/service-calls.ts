@@ -127,7 +127,7 @@ export async function expectJobsToMatchRequests(
       whole: [Whole, caller, { transactional: true }],
       stepped: [Stepped, inStep],
     },
-    { store: undefined, defaults: '0.3', ...orm.options, ...fromCls({ tenant: 'tenantId' }) },
+    { store: undefined, ...orm.options, ...fromCls({ tenant: 'tenantId' }) },
     { imports: [DatabaseModule, ClsModule.forRoot({ global: true, plugins })] },
   );
 

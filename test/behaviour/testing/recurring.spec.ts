@@ -138,13 +138,13 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'the job of a schedule is not retried by default',
+    name: 'the job of a schedule is retried by default',
     async shows({ tester, script }) {
       script.act = () => {
         throw new Error('no');
       };
       await tester.fire('hourly');
-      expect(await tester.runNext()).toMatchObject({ outcome: 'failed' });
+      expect(await tester.runNext()).toMatchObject({ outcome: 'retried' });
     },
   },
   {
@@ -237,7 +237,10 @@ const behaviours: readonly Behaviour[] = [
         payload: { list: 'seven' },
         tags: ['tenants'],
       });
-      expect(made).toMatchObject({ origin: 'api', job: { name: 'list.send', lane: 'mail', maxRetries: 0 } });
+      expect(made).toMatchObject({
+        origin: 'api',
+        job: { name: 'list.send', lane: 'mail', maxRetries: undefined },
+      });
       await tester.advance('2h');
       expect(outcomes(await tester.drain())).toEqual(['list.send succeeded']);
       await recurring.update('tenant:7', { every: '3h', payload: { list: 'eight' } });

@@ -1,4 +1,4 @@
-/** The module option `joinTransactions`: which transaction a call uses when none was passed. */
+/** Tests which transaction a call uses when none was passed. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { expect, it } from '@jest/globals';
 import {
@@ -44,7 +44,7 @@ class Orders {
   }
 }
 
-async function boot(options: Options) {
+async function boot(options: Options = {}) {
   const orm = await apps.testStore.appOrm();
   const { app, scheduler } = await apps.boot(
     { wait: (_, ctx) => ctx.waitForSignal('paid', Paid), export: [Export, () => undefined] },
@@ -64,7 +64,7 @@ async function boot(options: Options) {
 
 describeWithTransactions.each(['handler', 'step'])('a call in a transactional %s', (kind) => {
   it('is saved only by the commit, unless it opts out or is deferred', async () => {
-    const { scheduler, run, mails } = await boot({ defaults: '0.3' });
+    const { scheduler, run, mails } = await boot();
     const waiting = await scheduler.enqueueNamed('wait');
     const send = (text: string) =>
       Promise.all([
@@ -91,7 +91,7 @@ describeWithTransactions.each(['handler', 'step'])('a call in a transactional %s
   });
 
   it('stands alone after the commit, and rejects after a rollback or abort', async () => {
-    const { scheduler, run, mails } = await boot({ defaults: '0.3' });
+    const { scheduler, run, mails } = await boot();
     let late!: Promise<unknown>;
     const sendLate = (text: string): void => {
       late = new Promise(setImmediate).then(() => scheduler.enqueue(Mail, text)).catch(String);
@@ -116,7 +116,7 @@ describeWithTransactions.each(['handler', 'step'])('a call in a transactional %s
   });
 
   it('cannot be awaited to its result, or be buffered', async () => {
-    const { scheduler, run } = await boot({ defaults: '0.3' });
+    const { scheduler, run } = await boot();
     const earlier = await scheduler.enqueue(Mail, 'a');
     await run(kind, () => scheduler.signal(Paid, 'a').then(() => earlier.result({ timeout: 1 })));
     expect(apps.lines(/signal arrives only after the commit/)).toHaveLength(1);
@@ -133,30 +133,26 @@ describeWithTransactions.each(['handler', 'step'])('a call in a transactional %s
   });
 });
 
-describeWithTransactions('a transactional handler without joinTransactions', () => {
-  it('keeps its enqueues after a rollback, and gets each warning once', async () => {
-    const { scheduler, run, mails } = await boot({ transaction: () => undefined });
-    await run('handler', async (ctx) => {
-      await scheduler.enqueue(Mail, 'a');
-      if (ctx.execution === 3) throw new Error('out of stock');
-      ctx.snooze(1);
+describeWithTransactions(
+  'a transactional handler whose transaction the option transaction does not find',
+  () => {
+    it('loses its enqueues in a rollback, and gets the warning once', async () => {
+      const { scheduler, run, mails } = await boot({ transaction: () => undefined });
+      await run('handler', async (ctx) => {
+        await scheduler.enqueue(Mail, 'a');
+        if (ctx.execution === 3) throw new Error('out of stock');
+        ctx.snooze(1);
+      });
+      expect(await mails()).toEqual([]);
+      expect(apps.lines(SEPARATELY)).toEqual([]);
+      expect(apps.lines(/your services do not see/)).toHaveLength(1);
     });
-    expect(await mails()).toHaveLength(3);
-    expect(apps.lines(SEPARATELY)).toEqual([expect.stringContaining('{ handlers: true }')]);
-    expect(apps.lines(/your services do not see/)).toHaveLength(1);
-  });
-});
+  },
+);
 
 describeWithTransactions('actions in a transaction that rolls back', () => {
-  it.each([
-    ['ambient', true],
-    ['handler', true],
-    ['ambient', false],
-  ])('in the %s transaction are undone if joinTransactions.actions is set: %s', async (kind, actions) => {
-    const { app, orm, scheduler, run } = await boot({
-      joinTransactions: { handlers: true, actions },
-      transaction: () => current.getStore() as never,
-    });
+  it.each(['ambient', 'handler'])('in the %s transaction are undone', async (kind) => {
+    const { app, orm, scheduler, run } = await boot({ transaction: () => current.getStore() as never });
     const [limits, recurring] = [app.get(RatchetLimits), app.get(RecurringScheduler)];
     const job = await scheduler.enqueue(Mail, 'a');
     const act = async (): Promise<void> => {
@@ -173,18 +169,20 @@ describeWithTransactions('actions in a transaction that rolls back', () => {
     const ending = kind === 'handler' ? run(kind, act) : orm.transaction((tx) => current.run(tx, act));
     expect(await ending.catch(String)).toMatch('out of stock');
     const { concurrency, heldUntil } = await limits.get(Export);
-    expect([(await recurring.get('daily'))?.id, concurrency, (await scheduler.get(job.id))?.status]).toEqual(
-      actions ? [undefined, 1, 'pending'] : ['daily', 2, 'canceled'],
-    );
+    expect([(await recurring.get('daily'))?.id, concurrency, (await scheduler.get(job.id))?.status]).toEqual([
+      undefined,
+      1,
+      'pending',
+    ]);
     expect(heldUntil).toBeDefined();
-    expect(apps.lines(/\{ actions: true \}/)).toHaveLength(actions ? 0 : 3);
+    expect(apps.lines(SEPARATELY)).toHaveLength(3);
     expect(apps.lines(/cannot join a transaction|cancel by id or/)).toHaveLength(3);
   });
 });
 
 describeWithTransactions('a cancel of pending jobs in a transaction', () => {
   it('warns if it misses a job that is newer than its snapshot', async () => {
-    const { orm, scheduler } = await boot({});
+    const { orm, scheduler } = await boot();
     await orm.transaction(async (given) => {
       const transaction = given as AnyTransaction;
       await scheduler.cancel({ businessKey: 'none' }, { transaction });
@@ -197,7 +195,7 @@ describeWithTransactions('a cancel of pending jobs in a transaction', () => {
   });
 
   it('reports the waiting jobs that it leaves out', async () => {
-    const { orm, scheduler } = await boot({});
+    const { orm, scheduler } = await boot();
     const job = await scheduler.enqueueNamed('wait');
     await until(async () => (await scheduler.get(job.id))?.status === 'waiting');
     await orm.transaction(async (transaction) => {

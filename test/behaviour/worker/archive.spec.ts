@@ -118,19 +118,11 @@ describe('the option retention.archive', () => {
     const [id = ''] = await endedJobs(store, { daysAgo: 9, idempotencyKey });
     const signals: AbortSignal[] = [];
     const archive: ArchiveJobs = (_, { signal }) => new Promise(() => signals.push(signal));
-    const { app } = await apps.boot({}, { retention: { archive } });
-    await until(() => signals.length > 0);
-    const other = { id: 'other', epoch: '1' };
-    await store.nodes.registerNode({
-      ...other,
-      host: 'h',
-      pid: 1,
-      version: '1',
-      lanes: [],
-      handlers: [],
-      features: ['archive'],
-    });
-    await until(() => store.locks.tryLock('ratchet:retention', 1, other));
+    const app = await apps.create(apps.module({}, { retention: { archive } }));
+    const retain = jest.spyOn(connectionOf(app).jobs, 'retain');
+    await app.init();
+    await until(() => signals.length > 0 && retain.mock.results.length > 0);
+    await retain.mock.results[0]!.value;
     await app.close();
     expect(signals[0]?.aborted).toBe(true);
     expect(await store.jobs.retain(AGES)).toMatchObject({ idempotencyKeysDeleted: 0 });

@@ -49,15 +49,11 @@ async function passedOver(scheduler: JobScheduler, id: string, failures: number)
   expect(await scheduler.get(id)).toMatchObject({ failures, endedAt: undefined });
 }
 
-describe('with limitHungHandlers', () => {
+describe('hung handlers', () => {
   afterEach(fix);
   const apps = new HandlerApps();
   const boot = (options: Options = {}, handlers: Parameters<HandlerApps['boot']>[0] = {}, more = {}) =>
-    apps.boot(
-      { hang: [Hang, hang], other: () => 1, ...handlers },
-      { defaults: '0.4', ...NO_POLLS, ...options },
-      more,
-    );
+    apps.boot({ hang: [Hang, hang], other: () => 1, ...handlers }, { ...NO_POLLS, ...options }, more);
   const failed = (scheduler: JobScheduler, count: number) =>
     until(async () => (await scheduler.count({ status: 'failed' })) === count);
   const stopped = (scheduler: JobScheduler, id: string) =>
@@ -81,14 +77,6 @@ describe('with limitHungHandlers', () => {
 
     fix();
     await job.result();
-  });
-
-  it('turned off, the retries take every slot and the node stays live', async () => {
-    const heartbeat = { stallLimit: '1s' } as const;
-    const { app, scheduler } = await boot({ limitHungHandlers: false, concurrency: 4, heartbeat });
-    await scheduler.enqueue(Hang, undefined);
-    await until(() => snapshotOf(app).hung?.[0]?.count === 4);
-    expect([whyNotLive(snapshotOf(app)), apps.lines(/takes no jobs/)]).toEqual([undefined, []]);
   });
 
   it('a name that is spread over lanes stops at half of the slots of the node', async () => {
@@ -309,7 +297,7 @@ describe('with limitHungHandlers', () => {
   });
 });
 
-describe('with limitHungHandlers and transactions', () => {
+describe('hung handlers with transactions', () => {
   afterEach(fix);
   const apps = new TransactionalApps();
 
@@ -323,7 +311,7 @@ describe('with limitHungHandlers and transactions', () => {
       @Job('other')
       other() {}
     }
-    const { scheduler } = await apps.boot(Jobs, { options: { defaults: '0.4', concurrency: 4 } });
+    const { scheduler } = await apps.boot(Jobs, { options: { concurrency: 4 } });
     const job = await scheduler.enqueue(Hang, undefined);
     await passedOver(scheduler, job.id, 2);
     fix();

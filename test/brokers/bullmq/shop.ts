@@ -107,7 +107,7 @@ export async function bootOnRatchet(
     }
   }
 
-  const imports = [RatchetModule.forRoot({ defaults: '0.3', backoff: { type: 'none' }, ...options })];
+  const imports = [RatchetModule.forRoot({ backoff: { type: 'none' }, ...options })];
   const app = await Test.createTestingModule({ imports, providers: [Jobs] }).compile();
   app.useLogger(false);
   return app.init();

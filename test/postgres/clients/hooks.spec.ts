@@ -76,7 +76,7 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
               }),
           ],
         },
-        { store: undefined, defaults: '0.3', context, ...options },
+        { store: undefined, context, ...options },
       );
       cleanups.push(() => app.close());
       return {

@@ -461,7 +461,7 @@ describe('the SQL function enqueue', () => {
   });
 
   it('warns of an idempotency key of another job name, unless an old node has taken the key since', async () => {
-    const { scheduler } = await apps.boot({}, { worker: false, strictIdempotencyKeys: true });
+    const { scheduler } = await apps.boot({}, { worker: false });
     const client = await apps.database.connect();
     const warnings: unknown[] = [];
     client.on('notice', ({ message }) => warnings.push(message));

@@ -30,7 +30,7 @@ describe('the metrics that the alerts use', () => {
 
   it('count the names that hung handlers have stopped, and return to 0', async () => {
     const STOPPED = 'lane_stopped_names{lane="default"}';
-    const options = { concurrency: 2, limitHungHandlers: true };
+    const options = { concurrency: 2 };
     const { app } = await scene.worker({ hang: scene.hang }, options, measured());
     const canceled = await scene.enqueue('hang');
     await scene.hanging(1);

@@ -109,16 +109,16 @@ export const DATA_RULES: Rules = {
       if (!ending || facts.wasDropped(job)) continue;
       const isExpired = ending.status !== 'failed' && ending.atMs < retentionMs - RETENTION_MS - 60_000;
       if (!remains && !isExpired) yield problem('The job was deleted too early.', job);
-      const { retention, saferDefaults } = facts.workload.settings;
-      const readableMs = saferDefaults ? readableUntilMs(facts, job) : -Infinity;
-      if (!remains && saferDefaults === 'all' && readableMs > lastCleanupMs)
+      const { retention } = facts.workload.settings;
+      const readableMs = readableUntilMs(facts, job);
+      if (!remains && readableMs > lastCleanupMs)
         yield problem('The job was deleted while its parent could read it.', job);
       if (
         remains &&
         isExpired &&
         retention === 'delete' &&
         !mayBeInterrupted &&
-        Math.max(readableMs, saferDefaults ? batchEndMs(facts, job) : -Infinity) < firstCleanupMs - 1_000
+        Math.max(readableMs, batchEndMs(facts, job)) < firstCleanupMs - 1_000
       )
         yield problem('The job was not deleted.', job);
       if (

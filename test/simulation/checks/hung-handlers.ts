@@ -1,4 +1,4 @@
-/** Checks the option `limitHungHandlers`, and tells the other rules when that option excuses a node from taking a job. */
+/** Checks the limit on hung handlers, and tells the other rules when that limit excuses a node from taking a job. */
 import { type Call, overlaps, type Span } from '../history.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
@@ -29,7 +29,8 @@ export const HUNG_HANDLER_RULES: Rules = {
 
 /** True if hung handlers may have kept the node, or any node, from taking the job at some moment of the given time. */
 export function mayBeStopped(facts: Facts, job: Job, fromMs: number, toMs: number, node?: string): boolean {
-  return [...facts.history.limitingHung].some((process) => {
+  const processes = new Set(facts.history.calls.flatMap(({ abort, process }) => (abort ? process : [])));
+  return [...processes].some((process) => {
     const hung = hangsOf(facts, job, process).filter((hang) => overlaps(hang, fromMs, toMs));
     const own = hung[0]?.node;
     if (own === undefined || (node ?? own) !== own) return false;
@@ -49,8 +50,7 @@ interface Hang extends Span {
 
 /** Lists the times in which an aborted handler of the job's name held a slot. A chunk hangs once all its jobs are aborted. */
 function hangsOf(facts: Facts, { name }: Job, process: string): Hang[] {
-  const { calls, limitingHung } = facts.history;
-  if (!limitingHung.has(process)) return [];
+  const { calls } = facts.history;
   return calls.flatMap((call, index) => {
     if (
       !call.abort ||

@@ -116,8 +116,8 @@ function claimHistoryOf(facts: Facts, job: Job): ClaimHistory {
 
 /** A node that cannot load a job's data key, or search for its successor, snoozes the job without calling its handler. */
 function mayHaveLackedAnswer(facts: Facts, job: Job, { endedMs, node = '' }: RecordedExecution): boolean {
-  const { isEncrypted, defaultsVersion } = facts.workload.settings;
-  const asks = isEncrypted === true || (defaultsVersion === '0.4' && job.definition.debounce !== undefined);
+  const { isEncrypted } = facts.workload.settings;
+  const asks = isEncrypted === true || job.definition.debounce !== undefined;
   return asks && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
 }
 

@@ -5,7 +5,6 @@ import { isUndoFailure } from './endings.js';
 import { AFTERMATH_MS, type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 import { busySpanOf } from './permits.js';
-import { givesWay } from './successors.js';
 
 type Enqueue = Request<EnqueueEvent>;
 
@@ -25,23 +24,18 @@ export const KEY_RULES: Rules = {
     }
   },
 
-  *'an idempotency key of another job name is rejected, or else named in a warning'(facts) {
-    const { saferDefaults } = facts.workload.settings;
-    const hasWarned = facts.history.logs.some(({ line }) => line.includes('strictIdempotencyKeys'));
+  *'an idempotency key of another job name is rejected'(facts) {
     const keyed = facts.requests('enqueue').filter(({ action }) => action.idempotencyKey);
     for (const request of keyed) {
       const { action, jobId, errorCode } = request;
       const { idempotencyKey: key, definition } = action;
-      const otherNames = keyed.flatMap(({ action: other }) =>
-        other.idempotencyKey === key && other.definition !== definition ? other.definition : [],
+      const hasOtherName = keyed.some(
+        ({ action: other }) => other.idempotencyKey === key && other.definition !== definition,
       );
       const job = facts.job(jobId);
-      if (job && job.name !== definition && !mayHaveGotHolder(facts, request, job)) {
-        // An idempotency key leads only to a job of the name under which the key was taken.
-        if (!otherNames.includes(job.name) || saferDefaults === 'all' || !hasWarned)
-          yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
-      }
-      if (errorCode === 'IDEMPOTENCY_KEY_HELD' && !(saferDefaults && otherNames.length > 0))
+      if (job && job.name !== definition && !mayHaveGotHolder(facts, request, job))
+        yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
+      if (errorCode === 'IDEMPOTENCY_KEY_HELD' && !hasOtherName)
         yield problem(`Job ${action.job.label} was rejected for the key ${key}.`);
     }
   },
@@ -223,10 +217,7 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       // A redrive by id runs an old payload on purpose. Another rule checks a redrive by filter.
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'redrive').length > 0) continue;
       // A resumed job does not give way to a job that has failed or was canceled.
-      const wasResumed =
-        facts.workload.settings.defaultsVersion &&
-        !olderJob!.definition.parts &&
-        facts.requestsOn(olderJob!, 'pause').length > 0;
+      const wasResumed = !olderJob!.definition.parts && facts.requestsOn(olderJob!, 'pause').length > 0;
       if (
         wasResumed &&
         newerJob!.endings.some(
@@ -240,8 +231,8 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
 }
 
 /**
- * True if an operator has paused or rescheduled one of the jobs, and was warned. A fault can prevent the warning. With
- * `cancelSuperseded`, a pause is no excuse, unless the job has steps.
+ * True if an operator has paused or rescheduled one of the jobs, and was warned. A fault can prevent the warning. A
+ * pause is no excuse, unless the job has steps.
  */
 function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
   const wasWarned = ({ name }: Job, { toMs }: Request): boolean =>
@@ -250,11 +241,7 @@ function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
     );
   return jobs.some((job) =>
     facts
-      .requestsOn(
-        job,
-        'reschedule',
-        ...(givesWay(facts) && !job.definition.parts ? [] : (['pause'] as const)),
-      )
+      .requestsOn(job, 'reschedule', ...(job.definition.parts ? (['pause'] as const) : []))
       .some(
         (request) =>
           facts.faults(request.fromMs - AFTERMATH_MS, request.toMs).length > 0 || wasWarned(job, request),

@@ -1,4 +1,4 @@
-/** Checks the option `cancelSuperseded`, with which an outdated debounced job gives way to a later job of its key. */
+/** Checks that an outdated debounced job gives way to a later job of its key. */
 import { type Call } from '../history.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
@@ -6,7 +6,6 @@ export const SUCCESSOR_RULES: Rules = {
   *'the successor of a debounced job waits for at most one backoff, and a resumed job gives way to it'(
     facts,
   ) {
-    if (!givesWay(facts)) return;
     for (const [call, job] of facts.calls) {
       if (!job.definition.debounce || job.definition.parts || !isBack(facts, job, call)) continue;
       // The search for a successor comes after the claim, and before the call.
@@ -31,8 +30,7 @@ export const SUCCESSOR_RULES: Rules = {
       const hadSetback = ending.executions.some(({ outcome }) =>
         ['retried', 'crashed', 'snoozed'].includes(outcome),
       );
-      if (facts.workload.settings.defaultsVersion !== '0.4' || ending.steps.length > 0)
-        yield problem('The job must not give way.', job);
+      if (ending.steps.length > 0) yield problem('The job must not give way.', job);
       else if (!hadSetback && facts.requestsOn(job, 'pause').length === 0)
         yield problem('The job had neither failed nor been paused.', job);
       else if (!later || later === job || !sharesKey(facts, job, later))
@@ -46,11 +44,6 @@ export const SUCCESSOR_RULES: Rules = {
     }
   },
 };
-
-/** True if every node has the option. */
-export function givesWay({ workload: { settings } }: Facts): boolean {
-  return settings.saferDefaults === 'all' && settings.defaultsVersion === '0.4';
-}
 
 /** Returns the id of the job that a debounced job has given way to. */
 export function successorIdOf({ definition, endings }: Job): string | undefined {

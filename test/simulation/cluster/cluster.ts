@@ -250,12 +250,9 @@ export class Cluster {
     // With an odd seed, a node keeps its id through a restart and recovers its own jobs. Otherwise the other nodes must notice.
     const nodeId = workload.seed % 2 === 1 ? id : process.name;
     const options = { store, nodeId, clock: { useValue: process }, worker: plan !== undefined };
-    const { saferDefaults, defaultsVersion: defaults = '0.3', registersLate } = workload.settings;
-    const isDeployed = id === 'n1' || machine.boots > 1;
-    const isSafer = saferDefaults === 'all' || (saferDefaults === 'rolling' && isDeployed);
-    if (isSafer && defaults === '0.4') world.history.limitingHung.add(process.name);
+    const { registersLate } = workload.settings;
     const app = await this.#createApp(
-      { ...options, ...(isSafer && { defaults }), ...(plan && this.#workerOptions(plan)) },
+      { ...options, ...(plan && this.#workerOptions(plan)) },
       plan && handlersOf(world, process, registersLate ? [] : workload.definitions),
       process,
     );

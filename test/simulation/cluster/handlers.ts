@@ -236,11 +236,10 @@ class Handler {
    * A bad deploy renames only a part that the job has recorded. A job that recorded the new name would not fit after the
    * rollback, and would be held for a day. A redrive may delete records, so a job that has ended is spared.
    */
-  #renamedPart({ jobId, node, process }: Call): Part | undefined {
+  #renamedPart({ jobId, node }: Call): Part | undefined {
     const { history, badDeploys } = this.world;
     const { calls, endings } = history.jobs.get(jobId)!;
-    const isDeployed =
-      [...badDeploys].some((each) => each.node === node) && history.limitingHung.has(process);
+    const isDeployed = [...badDeploys].some((each) => each.node === node);
     if (!isDeployed || endings.length > 0) return undefined;
     const passed = calls.flatMap(({ marks }) => marks).filter(({ kind }) => kind === 'passed');
     return this.plan.parts?.findLast(

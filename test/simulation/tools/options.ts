@@ -17,7 +17,7 @@ export interface Options {
   readonly keepsGoing: boolean;
 }
 
-const FIELDS = 'seed durationMs settings nodes limits definitions events reaches withAllDefaults'.split(' ');
+const FIELDS = 'seed durationMs settings nodes limits definitions events reaches'.split(' ');
 const EVENT_KINDS: Record<Event['kind'], true> = {
   ...{
     enqueue: true,

@@ -3,18 +3,7 @@ import { NOTICE, type Workload } from './workload.js';
 
 /** These fields may be missing, whatever else the workload has. */
 const OPTIONAL_FIELDS = [
-  ...[
-    'defaultsVersion',
-    'saferDefaults',
-    'hasTenants',
-    'isEncrypted',
-    'retention',
-    'serveLanes',
-    'rate',
-    'breaker',
-    'timeoutMs',
-    'expiresInMs',
-  ],
+  ...['hasTenants', 'isEncrypted', 'retention', 'serveLanes', 'rate', 'breaker', 'timeoutMs', 'expiresInMs'],
   ...[
     'debounce',
     'chunk',

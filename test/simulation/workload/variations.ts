@@ -38,9 +38,7 @@ const NOTICE_PLAN: DefinitionPlan = {
 };
 
 export function varyWorkload(workload: Workload, choose: Random): Workload {
-  const saferDefaults = choose.one([undefined, undefined, 'all', 'all', 'rolling'] as const);
-  // This choice has its own random numbers, so that no other choice changes.
-  const hasNewest = saferDefaults && new Random(Math.imul(workload.seed, 0xc2b2ae35)).chance(0.6);
+  const usesScheduler = choose.chance(0.4);
   const sendsNotices = choose.chance(0.3);
   const sharesKeys = choose.chance(0.5);
   const varyStep = (step: StepPart): StepPart =>
@@ -55,15 +53,10 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
   const definitions = workload.definitions.map((definition) => ({
     ...definition,
     ...(definition.parts && { parts: definition.parts.flatMap(varyPart) }),
-    ...(definition.isTransactional && saferDefaults === 'all' && { usesScheduler: true }),
+    ...(definition.isTransactional && usesScheduler && { usesScheduler }),
   }));
   const varied = {
     ...workload,
-    settings: {
-      ...workload.settings,
-      ...(saferDefaults && { saferDefaults }),
-      ...(hasNewest && { defaultsVersion: '0.4' as const }),
-    },
     definitions: [...definitions, NOTICE_PLAN],
     events: workload.events.map((event) =>
       sharesKeys && event.kind === 'enqueue' && event.idempotencyKey
@@ -151,7 +144,7 @@ function varyFailures(workload: Workload): Workload {
 /** Lets some jobs ignore their timeout in several attempts. It has its own random numbers, so that no other choice changes. */
 function addHangs(workload: Workload): Workload {
   const choose = new Random(Math.imul(workload.seed, 0x27d4eb2f));
-  if (workload.settings.defaultsVersion !== '0.4' || !choose.chance(0.6)) return workload;
+  if (!choose.chance(0.6)) return workload;
   let left = 4;
   const events = workload.events.map((event): Event => {
     if (!('job' in event) || event.job.trouble) return event;
@@ -219,7 +212,7 @@ function addClosings(workload: Workload): Workload {
  */
 function addRepairs(workload: Workload): Workload {
   const choose = new Random(Math.imul(workload.seed, 0x7feb352d));
-  const { durationMs, definitions, nodes, settings } = workload;
+  const { durationMs, definitions, nodes } = workload;
   const partsOf = (name: string): readonly Part[] =>
     definitions.find((each) => each.name === name)?.parts ?? [];
   const events = workload.events.flatMap((event): Event[] => {
@@ -235,7 +228,7 @@ function addRepairs(workload: Workload): Workload {
       { kind: 'redrive', isByFilter: choose.chance(0.4), sparesChildren: true, atMs },
     ];
   });
-  for (let left = settings.defaultsVersion === '0.4' ? choose.one([0, 1, 2]) : 0; left > 0; left--) {
+  for (let left = choose.one([0, 1, 2]); left > 0; left--) {
     const node = choose.one(['all', ...nodes.map(({ id }) => id)]);
     const forMs = choose.one([3_000, 20_000, 80_000]);
     events.push({ kind: 'badDeploy', node, atMs: choose.integer(0, durationMs), forMs });

@@ -33,10 +33,6 @@ export interface Settings {
   readonly maxCrashRedeliveries: number;
   /** The longest time that a request or its reply usually travels. */
   readonly latencyMs: number;
-  /** Says which processes have the option `defaults`. With `rolling`, the first node has it, and each other node after a restart. */
-  readonly saferDefaults?: 'all' | 'rolling';
-  /** The table of those processes. Without this field, they have `'0.3'`. */
-  readonly defaultsVersion?: '0.4';
   readonly hasTenants?: boolean;
   /** Sets the module option `context.tenant`. With `perTenant`, the signal and most definitions are separate for each tenant. */
   readonly tenancy?: 'sharedKeys' | 'perTenant';
@@ -239,7 +235,7 @@ export type Fault =
       readonly definition: string;
       readonly forMs: number;
     }
-  /** Until the rollback, a node with `defaults: '0.4'` has another name for the last part that each workflow has passed. */
+  /** Until the rollback, the node has another name for the last part that each workflow has passed. */
   | { readonly kind: 'badDeploy'; readonly node: string; readonly forMs: number }
   | { readonly kind: 'kill' | 'drain' | 'freeze' | 'cutOff'; readonly node: string; readonly forMs: number }
   | {

@@ -5,18 +5,17 @@ import { describe, expect, it } from '@jest/globals';
 import { DEFAULTS } from '../../../lib/settings/defaults.js';
 import { alertTables } from '../../support/tables/alerts.js';
 import { commandTables } from '../../support/tables/commands.js';
-import { changedDefaults, flatten, saferDefaultsTable } from '../../support/tables/defaults.js';
 import { errorTables } from '../../support/tables/errors.js';
 import { eventTables } from '../../support/tables/events.js';
 import { FEATURE_PAGES, featureTable } from '../../support/tables/feature-options.js';
-import { checkTables, type Tables, withTables } from '../../support/tables/markdown.js';
+import { checkTables, code, type Tables, withTables } from '../../support/tables/markdown.js';
 import { metricTables } from '../../support/tables/metrics.js';
 import { optionTables, readOptions } from '../../support/tables/options.js';
 import { defaultValueOf, readSource, ROOT } from '../../support/tables/sources.js';
 import { warningTables } from '../../support/tables/warnings.js';
 
 const PAGES: Record<string, () => Tables> = {
-  'docs/configuration.md': () => ({ ...optionTables(), 'safer-defaults': saferDefaultsTable() }),
+  'docs/configuration.md': optionTables,
   'docs/errors.md': errorTables,
   'docs/warnings.md': warningTables,
   'docs/jobs/events.md': eventTables,
@@ -93,12 +92,16 @@ describe('the default values in the doc comments of the options', () => {
       `\`${pool.client}\`, or \`${pool.clientWithoutWorker}\` with \`worker: false\``,
     );
   });
-
-  it('name exactly the values that the option defaults changes, and the first table with each value', () => {
-    const named = [...documented].flatMap(([path, text]) => {
-      const [, value, version] = /(\S+) with `defaults: '(.+?)'`/.exec(text) ?? [];
-      return value ? [[path, { value, version }] as const] : [];
-    });
-    expect(new Map(named)).toEqual(changedDefaults());
-  });
 });
+
+/** Lists the path of each value, with the value as a doc comment writes it. */
+function flatten(values: object, prefix = ''): [path: string, value: string][] {
+  return Object.entries(values).flatMap(
+    ([key, value]: [string, object | string | number | boolean]): [string, string][] => {
+      if (typeof value === 'object') return flatten(value, `${prefix}${key}.`);
+      const text =
+        typeof value === 'number' ? value.toLocaleString('en').replaceAll(',', '_') : String(value);
+      return [[prefix + key, code(typeof value === 'string' ? `'${text}'` : text)]];
+    },
+  );
+}

@@ -28,7 +28,7 @@ class SmsJobs {
 
 it('sends two a minute', async () => {
   const app = await Test.createTestingModule({
-    imports: [RatchetTestingModule.forRoot({ defaults: '0.4' })],
+    imports: [RatchetTestingModule.forRoot()],
     providers: [SmsJobs],
   }).compile();
   const tester = RatchetTester.of(app);
@@ -56,7 +56,7 @@ class ExpenseJobs {
 
 it('pays when it is approved in time', async () => {
   const app = await Test.createTestingModule({
-    imports: [RatchetTestingModule.forRoot({ defaults: '0.4' })],
+    imports: [RatchetTestingModule.forRoot()],
     providers: [ExpenseJobs],
   }).compile();
   const tester = RatchetTester.of(app);
@@ -85,7 +85,7 @@ class OrderJobs {
 it('sends no invoice if the update fails', async () => {
   const mockTransaction = { query: () => Promise.reject(new Error('deadlock')) };
   const app = await Test.createTestingModule({
-    imports: [RatchetTestingModule.forRoot({ defaults: '0.4', mockTransaction })],
+    imports: [RatchetTestingModule.forRoot({ mockTransaction })],
     providers: [OrderJobs],
   }).compile();
   await app.get(JobScheduler).enqueue(MarkPaid, '7');
@@ -105,7 +105,7 @@ class BrokenMailer {
 
 it('retries once, then gives up', async () => {
   const app = await Test.createTestingModule({
-    imports: [RatchetTestingModule.forRoot({ defaults: '0.4' })],
+    imports: [RatchetTestingModule.forRoot()],
     providers: [BrokenMailer],
   }).compile();
   await app.get(JobScheduler).enqueue(SendInvoice, { orderId: '7' }, { maxRetries: 1 });

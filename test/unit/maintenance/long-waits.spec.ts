@@ -24,22 +24,18 @@ it('a node warns once about a waiting workflow that blocks its key, but not with
   ]);
 });
 
-it('a needed job survives beside a node without keepNeeded, and is a finding until it is discarded', async () => {
+it('a needed job survives its retention period, and is a finding until it is discarded', async () => {
   const Held = defineJob<null>('held', { concurrency: { limit: 1, onFailure: 'hold' } });
   const { scheduler } = await apps.boot(
     { held: [Held, () => Promise.reject(new UnrecoverableError('no'))] },
-    { retention: { deadLetter: '1h', keepNeeded: true } },
+    { retention: { deadLetter: '1h' } },
   );
   const kept = async () => (await scheduler.diagnose()).filter(({ code }) => code === 'retention_kept');
   const { id } = await scheduler.enqueue(Held, null);
   await passMinutes(59);
   expect(await kept()).toEqual([]);
   await passMinutes(70);
-  await apps.boot({ other: () => {} }, { nodeId: 'lacking', retention: { deadLetter: '1h' } });
-  await passMinutes(1);
-  expect(await kept()).toMatchObject([
-    { fix: expect.stringContaining('on node "lacking"'), data: { need: 'order', count: 1, exampleId: id } },
-  ]);
+  expect(await kept()).toMatchObject([{ data: { need: 'order', count: 1, exampleId: id } }]);
   await scheduler.discard(id);
   expect(await kept()).toEqual([]);
 });

@@ -74,16 +74,13 @@ describe('the shutdown of an app', () => {
     expect(apps.lines(/Released the unfinished jobs|Aborted the handlers/)).toEqual([]);
   });
 
-  it('uses the shorter timeout of a drain that a later shutdown hook requests', async () => {
-    const hurry = hook('beforeApplicationShutdown', (_, runtime) => runtime.drain({ timeout: 0 }));
-    const { app, scheduler } = await apps.boot(
-      { work: never },
-      { drainTimeout: '1h' },
-      { providers: [hurry] },
-    );
+  it('uses the shorter timeout of a drain that is requested after the shutdown has begun', async () => {
+    const { app, scheduler } = await apps.boot({ work: never }, { drainTimeout: '1h' });
     await scheduler.enqueueNamed('work', {});
     await until(async () => app.get(RatchetRuntime).running === 1);
-    await app.close();
+    const closing = app.close();
+    await until(async () => app.get(RatchetRuntime).state === 'draining');
+    await Promise.all([app.get(RatchetRuntime).drain({ timeout: 0 }), closing]);
     expect(await storedJobs()).toMatchObject([{ status: 'pending' }]);
   });
 

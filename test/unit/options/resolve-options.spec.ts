@@ -93,7 +93,9 @@ describe('resolveOptions', () => {
         worker: true,
         concurrency: 10,
         lanes: new Map(),
-        maxRetries: 3,
+        maxRetries: 12,
+        retriesScheduledJobs: true,
+        cancelSuperseded: true,
         backoff: { type: 'exponential', delayMs: 1_000, maxDelayMs: 3_600_000, jitter: 0.2 },
         priorityBoostMs: 900_000,
         poll: {
@@ -139,10 +141,9 @@ describe('resolveOptions', () => {
       redact: redactSecrets,
       silenceWarnings: [],
       adoptCron: false,
-      strictIdempotencyKeys: false,
-      joinTransactions: { handlers: false, actions: false },
-      drainFirst: false,
-      readiness: { requireDatabase: true, requireKey: false },
+      strictIdempotencyKeys: true,
+      joinTransactions: { handlers: true, actions: true },
+      readiness: { requireDatabase: false },
       transaction: undefined,
     });
   });

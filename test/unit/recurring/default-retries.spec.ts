@@ -24,7 +24,7 @@ jest.setTimeout(900_000);
 
 const apps = new HandlerApps();
 /** A run that always fails is attempted after 0, 25 and 50 seconds, before the next minute begins. */
-const SETTINGS = { defaults: '0.3', backoff: { type: 'fixed', delay: '25s', jitter: 0 } } as const;
+const SETTINGS = { backoff: { type: 'fixed', delay: '25s', jitter: 0 } } as const;
 const fail = (): never => {
   throw new Error('down');
 };
@@ -62,7 +62,7 @@ async function boot(
   };
 }
 
-describe('recurring.retries', () => {
+describe("the module's retries of scheduled jobs", () => {
   it.each<[string, Schedule, (ctx: JobContext) => unknown, number]>([
     ['throws', {}, fail, 2],
     ['times out', { timeout: '1s' }, () => sleep(2_000), 2],
@@ -77,14 +77,13 @@ describe('recurring.retries', () => {
     expect(apps.lines(/not retried.*"report"/)).toHaveLength(2);
   });
 
-  it.each<[Schedule, Options, number]>([
-    [{ overlap: 'allow' }, {}, 13],
-    [{ overlap: 'queue' }, {}, 13],
-    [{ maxRetries: 5 }, {}, 6],
-    [{ maxRetries: 0 }, {}, 1],
-    [{}, { defaults: undefined }, 1],
-  ])('a schedule with %j in a module with %j makes %i attempts', async (schedule, options, count) => {
-    const { attempts, explained } = await boot(schedule, options);
+  it.each<[Schedule, number]>([
+    [{ overlap: 'allow' }, 13],
+    [{ overlap: 'queue' }, 13],
+    [{ maxRetries: 5 }, 6],
+    [{ maxRetries: 0 }, 1],
+  ])('a schedule with %j makes %i attempts', async (schedule, count) => {
+    const { attempts, explained } = await boot(schedule);
     await sleep(400_000);
     expect(attempts()).toHaveLength(count);
     expect(await explained()).not.toContain('would have skipped');

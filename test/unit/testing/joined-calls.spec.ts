@@ -1,4 +1,4 @@
-/** Tests the option `joinTransactions` with the mock transactions of the test kit. */
+/** Tests which calls join the mock transactions of the test kit. */
 import { expect, it } from '@jest/globals';
 import { Test } from '@nestjs/testing';
 import { defineJob, getJobSchedulerToken, Job, type JobContext, JobScheduler } from 'nestjs-ratchet';
@@ -29,8 +29,8 @@ it('a retried compensation enqueues once, but each time on another instance, whi
   }
   const app = await Test.createTestingModule({
     imports: [
-      RatchetTestingModule.forRoot({ defaults: '0.3', mockTransaction: {} }),
-      RatchetTestingModule.forRoot({ defaults: '0.3', name: 'billing' }),
+      RatchetTestingModule.forRoot({ mockTransaction: {} }),
+      RatchetTestingModule.forRoot({ name: 'billing' }),
     ],
     providers: [Orders],
   }).compile();

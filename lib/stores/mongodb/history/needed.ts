@@ -1,4 +1,4 @@
-/** Reads what `retention.keepNeeded` keeps, for retention and for `diagnose`. */
+/** Reads which expired data is still needed, for retention and for `diagnose`. */
 import { type ExpiryTimes, type KeptFacts, MAX_COUNTED } from '../../../store/operations/reason-store.js';
 import { canStillRun, needOf } from '../../../store/rules/needed.js';
 import { findByIds } from '../commands.js';

@@ -1,5 +1,5 @@
 /**
- * Contains the SQL that says what `retention.keepNeeded` keeps, for retention and for `diagnose`. It must match
+ * Contains the SQL that says which expired data is still needed, for retention and for `diagnose`. It must match
  * `store/rules/needed.ts`. A job without a parent and without steps needs no lookup.
  */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';

@@ -86,7 +86,7 @@ describe.each<[string, Kit]>([
           lane: 'mail',
           priority: 'high',
           payload: { list: 'x' },
-          maxRetries: 0,
+          maxRetries: undefined,
           backoff: undefined,
           timeoutMs: undefined,
         },

@@ -1,4 +1,4 @@
-/** Waits for results while an app with `drainFirst` closes. */
+/** Waits for results while an app closes. */
 import { Agent, get, type Server } from 'node:http';
 import { type AddressInfo } from 'node:net';
 import { describe, expect, it } from '@jest/globals';
@@ -18,7 +18,7 @@ const ABANDONED = { code: 'RESULT_ABANDONED' };
 async function boot(handlers: Parameters<HandlerApps['boot']>[0] = {}, options: Options = {}) {
   let hook = (): unknown => undefined;
   const providers = [{ provide: 'hook', useValue: { beforeApplicationShutdown: () => hook() } }];
-  const all = { drainFirst: true, drainTimeout: DRAIN_MS, ...options };
+  const all = { drainTimeout: DRAIN_MS, ...options };
   const { app, scheduler } = await apps.boot(handlers, all, { providers });
   async function closeWith(work: () => Promise<unknown>): Promise<void> {
     hook = work;
@@ -93,12 +93,6 @@ describe('result() while the app closes', () => {
     await closeWith(() => Promise.resolve());
     expect(await other.scheduler.get(id)).toMatchObject({ status: 'pending' });
   });
-
-  it('keeps waiting after drainTimeout without drainFirst', async () => {
-    const { scheduler, closeWith } = await boot({}, { drainFirst: false });
-    const job = await scheduler.enqueue(Report, 'a');
-    await closeWith(() => expect(job.result({ timeout: 2 * DRAIN_MS })).rejects.toThrow('RESULT_TIMEOUT'));
-  });
 });
 
 describe('a request that awaits a result', () => {
@@ -122,11 +116,7 @@ describe('a request that awaits a result', () => {
     }
     @Module({ controllers: [Reports] })
     class ReportsModule {}
-    const module = apps.module(
-      {},
-      { drainFirst: true, drainTimeout: DRAIN_MS },
-      { imports: [ReportsModule] },
-    );
+    const module = apps.module({}, { drainTimeout: DRAIN_MS }, { imports: [ReportsModule] });
     const app = (await apps.create(module)) as INestApplication;
     const server = (await app.listen(0, '127.0.0.1')) as Server;
     server.keepAliveTimeout = 72_000;

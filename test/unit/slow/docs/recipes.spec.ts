@@ -84,7 +84,7 @@ function give(given: object): void {
 
 async function bootTester(providers: Provider[], context?: JobContextOptions) {
   const app = await apps.boot({
-    imports: [RatchetTestingModule.forRoot({ defaults: '0.4', context })],
+    imports: [RatchetTestingModule.forRoot({ context })],
     providers,
   });
   return { app, scheduler: app.get(JobScheduler), tester: RatchetTester.of(app) };
@@ -271,7 +271,7 @@ describe('the recipe for a run at boot', () => {
       const store = memoryStore();
       for (const nodeId of ['a', 'b', 'c'])
         await apps.boot({
-          imports: [RatchetModule.forRoot({ defaults: '0.4', store, nodeId })],
+          imports: [RatchetModule.forRoot({ store, nodeId })],
           providers: [RateJobs],
         });
       await until(() => counts.started > 0);
