@@ -367,7 +367,7 @@ export abstract class JobContext<out P = unknown> {
   /**
    * Returns one of this job's limits, so that you can put it on hold. The job's own limit is named after the job.
    *
-   * @throws LimitNotFoundError if the job has no such limit.
+   * @throws `LIMIT_NOT_FOUND` if the job has no such limit.
    *
    * @example
    * if (response.status === 429) await ctx.limit('stripe').hold('30s');
@@ -377,7 +377,7 @@ export abstract class JobContext<out P = unknown> {
    * Enqueues a child job, which records this job as its parent. The child is created only if this execution still owns
    * the job. In contrast, `JobScheduler.enqueue` creates an independent job, even inside a handler.
    *
-   * @throws ClaimLostError if this execution no longer owns the job.
+   * @throws `CLAIM_LOST` if this execution no longer owns the job.
    */
   abstract enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
@@ -395,7 +395,7 @@ export abstract class JobContext<out P = unknown> {
    * @param name - The name of the step, 1 to 200 characters. The name must be unique within the job.
    * @returns The result after a round trip through JSON, even in the first execution.
    * @throws StepFailedError if the step failed and has no retries left.
-   * @throws InvalidStepError if an argument is invalid, or the result cannot be recorded.
+   * @throws `INVALID_STEP` if an argument is invalid, or the result cannot be recorded.
    *
    * @example
    * const charge = await ctx.step('charge', ({ idempotencyKey }) => payments.charge(order, idempotencyKey), {
@@ -478,7 +478,7 @@ export abstract class JobContext<out P = unknown> {
    * or a long retry delay, when `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up
    * to 5 s. An error in a cleanup is logged, and does not change the outcome of the job.
    *
-   * @throws InvalidStepError if `cleanup` is not a function.
+   * @throws `INVALID_STEP` if `cleanup` is not a function.
    *
    * @example
    * const release = await mutex.acquire();

@@ -114,8 +114,8 @@ export class RatchetHandlers {
    *
    * @param job - The result of `defineJob`, or a name. A name defines a job of this instance.
    * @param options - The options of `@Job`. With a name, they include the options of `defineJob`.
-   * @throws InvalidJobDefinitionError if the name or an option is invalid.
-   * @throws DuplicateHandlerError if the job already has a handler in this process.
+   * @throws `INVALID_JOB_DEFINITION` if the name or an option is invalid.
+   * @throws `DUPLICATE_HANDLER` if the job already has a handler in this process.
    */
   register<Payload = unknown, Job extends JobDefinition | string = string, Size = unknown>(
     job: Job,
@@ -145,8 +145,8 @@ export class RatchetHandlers {
    * `unregister` of the result.
    *
    * @param job - The result of `defineJob`, or a name. A name stands for the definition of its handler in this process.
-   * @throws InvalidJobDefinitionError if the name or the policy is invalid.
-   * @throws DuplicateHandlerError if the job already has a failure handler in this process.
+   * @throws `INVALID_JOB_DEFINITION` if the name or the policy is invalid.
+   * @throws `DUPLICATE_HANDLER` if the job already has a failure handler in this process.
    */
   async registerFailureHandler<Payload = unknown, Job extends JobDefinition | string = string>(
     job: Job,
@@ -174,7 +174,7 @@ export class RatchetHandlers {
    * The call does not wait if it comes from a job whose own handler is unregistered.
    *
    * @returns False if the job had no handler.
-   * @throws InvalidOptionError if a `@Recurring` schedule or Ratchet itself needs the handler.
+   * @throws `INVALID_OPTION` if a `@Recurring` schedule or Ratchet itself needs the handler.
    */
   async unregister(job: JobDefinition | string): Promise<boolean> {
     return this.#registry.removeNamed(this.#nameOf('RatchetHandlers.unregister', job));

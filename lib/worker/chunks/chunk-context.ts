@@ -7,7 +7,7 @@
 import { setMaxListeners } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
 import type { LoggerService } from '@nestjs/common';
-import { StepsUnsupportedError } from '../../errors/step-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { ChunkContext } from '../../jobs/chunks.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { JobContext } from '../../jobs/job-definition.js';
@@ -23,7 +23,6 @@ import { guardListeners } from '../execution/guarded-signal.js';
 import { JobLogger } from '../execution/job-logger.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { readCleanup } from '../steps/step-arguments.js';
-import { NeedsChunkItemError } from './errors.js';
 
 /** `jobId` and the counters are those of the first job, so that a log line leads to one job of the chunk. */
 export class WholeChunkContext extends JobContext implements ChunkContext {
@@ -152,23 +151,23 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   }
 
   override progress(): never {
-    throw new NeedsChunkItemError(this.name, 'progress');
+    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'progress');
   }
 
   override snooze(): never {
-    throw new NeedsChunkItemError(this.name, 'snooze');
+    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'snooze');
   }
 
   override cancel(): never {
-    throw new NeedsChunkItemError(this.name, 'cancel');
+    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'cancel');
   }
 
   override limit(): never {
-    throw new NeedsChunkItemError(this.name, 'limit');
+    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'limit');
   }
 
   override enqueue(): Promise<never> {
-    return Promise.reject(new NeedsChunkItemError(this.name, 'enqueue'));
+    return Promise.reject(ratchetError('NEEDS_CHUNK_ITEM', this.name, 'enqueue'));
   }
 
   override step(): Promise<never> {
@@ -205,7 +204,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
 }
 
 function noSteps(method: string): Error {
-  return new StepsUnsupportedError(`ctx.${method}`, 'cannot run in a handler with the option chunk.');
+  return ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, 'cannot run in a handler with the option chunk.');
 }
 
 /**
