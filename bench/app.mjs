@@ -3,6 +3,7 @@ import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { defineJob, Job, JobScheduler, RatchetModule } from '../dist/index.js';
+import { postgresStore } from '../dist/stores/postgres/index.js';
 
 export const Noop = defineJob('bench.noop');
 
@@ -27,4 +28,13 @@ export async function startApp(url, { beside = [], jobs = [Noop], ...options } =
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   return { app, scheduler: app.get(JobScheduler), close: () => app.close() };
+}
+
+/** Works like `startApp`, and also returns the part `jobs` of the app's store, whose methods a benchmark can time. */
+export async function startAppWithJobs(url, options, onRun) {
+  let connection;
+  const inner = postgresStore({ connection: url });
+  const store = { connect: async (context) => (connection = await inner.connect(context)) };
+  const started = await startApp(url, { ...options, connection: undefined, store }, onRun);
+  return { ...started, jobs: connection.jobs };
 }

@@ -4,16 +4,14 @@
  */
 import pg from 'pg';
 import { fillAgedDatabase, readNumberFlags } from './aged-database.mjs';
-import { startApp } from './app.mjs';
+import { startAppWithJobs } from './app.mjs';
 import { cpuMicros, localPostmaster } from './peers/server-cpu.mjs';
 import { freshDatabase, startServer } from './server.mjs';
-import { JobStore } from '../dist/index.js';
 
 const { live } = readNumberFlags({ live: 500_000 }).flags;
 const server = await startServer();
 const { url } = await freshDatabase(server.url, 'bench_move');
-const { app, scheduler, close } = await startApp(url, { worker: false });
-const store = app.get(JobStore);
+const { jobs: store, scheduler, close } = await startAppWithJobs(url, { worker: false });
 const control = store.control.bind(store);
 const backup = new pg.Client({ connectionString: url });
 try {

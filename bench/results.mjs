@@ -2,15 +2,13 @@
  * `npm run bench -- --results`: 10 000 handles awaited at once, by the process that runs the jobs and by one that does not.
  * How many statements the waiting takes, how long they are, and what it adds to the run.
  */
-import { JobStore } from '../dist/index.js';
-import { Noop, startApp } from './app.mjs';
+import { Noop, startAppWithJobs } from './app.mjs';
 
 const JOBS = 10_000;
 const now = () => performance.now();
 
 /** Counts the questions of an app from now on. */
-function countQuestions(app) {
-  const store = app.get(JobStore, { strict: false });
+function countQuestions(store) {
   const original = store.ended.bind(store);
   const questions = [];
   store.ended = async (ids, everywhere) => {
@@ -32,9 +30,9 @@ async function scene(url, title, { apart, awaited }) {
   let done = 0;
   let finish;
   const ran = new Promise((resolve) => (finish = resolve));
-  const worker = await startApp(url, { concurrency: 100 }, () => ++done === JOBS && finish());
-  const desk = apart ? await startApp(url, { worker: false }) : worker;
-  const questions = countQuestions(desk.app);
+  const worker = await startAppWithJobs(url, { concurrency: 100 }, () => ++done === JOBS && finish());
+  const desk = apart ? await startAppWithJobs(url, { worker: false }) : worker;
+  const questions = countQuestions(desk.jobs);
   const began = now();
   const cpu = process.cpuUsage();
   const items = Array.from({ length: JOBS }, (_, n) => ({ payload: { n } }));
@@ -58,8 +56,8 @@ async function scene(url, title, { apart, awaited }) {
 
 /** Nothing ends: what the waiting alone costs. */
 async function idle(url) {
-  const desk = await startApp(url, { worker: false });
-  const questions = countQuestions(desk.app);
+  const desk = await startAppWithJobs(url, { worker: false });
+  const questions = countQuestions(desk.jobs);
   const items = Array.from({ length: JOBS }, (_, n) => ({ payload: { n } }));
   const handles = await desk.scheduler.enqueueMany(Noop, items, { delay: '1h' });
   const cpu = process.cpuUsage();

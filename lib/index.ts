@@ -336,7 +336,6 @@ export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluste
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
 export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
 export { LockStore } from './store/locks/lock-store.js';
-export { BucketStore } from './store/buckets/bucket-store.js';
 export type {
   ExecutionView,
   StepWait,
@@ -345,9 +344,8 @@ export type {
   WaitingForLimit,
 } from './store/jobs/job-control.js';
 export type { JobLogLevel, JobLogLine } from './store/jobs/job-logs.js';
-export { JobStore } from './store/job-store.js';
+export { RatchetStore } from './store/ratchet-store.js';
 export type { BucketKind, BucketStatus } from './store/nodes/membership.js';
-export { ScheduleStore } from './store/schedules/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/faults/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
@@ -576,10 +574,6 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type FailoverWatcher,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type LateOutcome,
 } from './store/queue/job-queue.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedTransaction,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobStoreFeatures,
-} from './store/job-store.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type FencedLeases,
 } from './store/locks/lock-store.js';

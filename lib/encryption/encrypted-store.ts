@@ -8,13 +8,14 @@
  */
 import type { ArchiveStore } from '../store/upkeep/archive-store.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
-import { unlessMissing } from '../store/missing-part.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
+import { withMembers } from '../support/with-members.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
+import { encryptedSchedules } from './encrypted-schedules.js';
 import {
   readEnded,
   readExecution,
@@ -33,15 +34,15 @@ import { type StoreWrappers, wrapStore } from './wrap-store.js';
 type Readers = StoreWrappers<'client reads'>;
 
 export function encryptedStore(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
-  const readable = forReading(store, parts.cipher);
+  const schedules = store.schedules && encryptedSchedules(store.schedules, parts);
+  const readable = forReading(withMembers(store, { schedules }), parts.cipher);
   if (parts.optionCheck) return parts.optionCheck.guardStore(readable);
   const writable = parts.guardsWrites ? forWriting(readable, parts.cipher) : readable;
   return parts.cipher.keys.isConfigured ? forWorker(writable, parts) : writable;
 }
 
 function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
-  const { jobs, steps, reasons, archive } = store;
-  const statistics = unlessMissing(store.statistics);
+  const { jobs, steps, reasons, archive, statistics } = store;
   return wrapStore<'client reads'>(store, {
     jobs: readableJobs(jobs, cipher),
     steps: steps && readableSteps(steps, cipher),

@@ -10,7 +10,7 @@ import type { STORE_TREATMENTS, Treatment } from './store-treatments.js';
 type Table = typeof STORE_TREATMENTS;
 export type Wrapped = Exclude<Treatment, 'has no values'>;
 
-/** The schedules are left out, because an app can replace that part. The engine gets them from `encryptedSchedules`. */
+/** The schedules are left out, because `encryptedSchedules` wraps all their methods at once. */
 export type StoreWrappers<Which extends Wrapped> = Wrappers<Omit<StoreConnection, 'schedules'>, Table, Which>;
 export type ScheduleWrappers<Which extends Wrapped> = Wrappers<ScheduleStore, Table['schedules'], Which>;
 export type WithinWrappers<Which extends Wrapped> = Wrappers<

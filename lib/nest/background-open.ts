@@ -7,7 +7,6 @@ import { missingOptionError } from '../encryption/option-check.js';
 import { describeError } from '../errors/describe-error.js';
 import { StoreClosedError } from '../errors/store-errors.js';
 import type { FencedLeases } from '../store/locks/lock-store.js';
-import { unlessMissing } from '../store/missing-part.js';
 import type { Examination } from '../store/operations/reason-store.js';
 import { isOutage, StoreError } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
@@ -44,11 +43,9 @@ type KeysWithoutPromise<Part> = Part extends object
 
 /**
  * In a guarded part, every method that returns a promise rejects until the store is open. Any other member does not
- * compile until it is listed here. `open` and `close` are listed because a part can be a whole `JobStore`.
+ * compile until it is listed here.
  */
 const EXCEPTIONS: Partial<Record<PropertyKey, Exception>> = {
-  open: 'opens or closes',
-  close: 'opens or closes',
   features: 'sends no request',
   isInProcess: 'sends no request',
   supportsExtendedSchedules: 'sends no request',
@@ -57,10 +54,9 @@ const EXCEPTIONS: Partial<Record<PropertyKey, Exception>> = {
   noteCommitted: 'sends no request',
   examination: 'is a part',
   fencedLeases: 'returns a part',
-} satisfies Record<KeysWithoutPromise<GuardedPart> | 'open' | 'close', Exception>;
+} satisfies Record<KeysWithoutPromise<GuardedPart>, Exception>;
 
 export class BackgroundOpen {
-  readonly #guarded = new WeakSet<StoreConnection>();
   readonly #retry = new Alarm(realTime, { background: true });
   readonly #keepAlive = new Alarm(realTime);
   readonly #opened = new Waiters();
@@ -89,14 +85,8 @@ export class BackgroundOpen {
 
   /** Returns a connection whose requests fail until the store is open. Its `open` does not wait for an outage to end. */
   guard(store: StoreConnection): StoreConnection {
-    if (this.#guarded.has(store)) return store;
-    // Several parts can be one object, and `jobStoreOf` depends on that identity.
-    const parts = new Map<unknown, unknown>();
-    const guard = <Part extends object | undefined>(part: Part): Part => {
-      if (!parts.has(part)) parts.set(part, this.#guardPart(part));
-      return parts.get(part) as Part;
-    };
-    const guarded = withTreatments(store, {
+    const guard = <Part extends object | undefined>(part: Part) => this.#guardPart(part) as Part;
+    return withTreatments(store, {
       name: 'sends no request',
       databaseName: 'sends no request',
       jobs: guard(store.jobs),
@@ -135,8 +125,6 @@ export class BackgroundOpen {
         return store.close();
       },
     } satisfies Treatments<StoreConnection, Unguarded>);
-    this.#guarded.add(guarded);
-    return guarded;
   }
 
   #guardTransactions(transactions: Transactions): Transactions {
@@ -158,7 +146,7 @@ export class BackgroundOpen {
   }
 
   #guardPart<Part extends object>(part: Part | undefined): Part | undefined {
-    if (!part || !unlessMissing(part)) return part;
+    if (!part) return part;
     // A `Proxy` may not replace the members of a frozen target.
     return new Proxy(Object.isFrozen(part) ? (Object.create(part) as Part) : part, {
       get: (_, key): unknown => {

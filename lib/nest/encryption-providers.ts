@@ -1,10 +1,9 @@
 /**
  * Lists the providers that put encryption between the engine and the store. `engineProviders` includes this list. The
- * ports that an app injects, such as `JobStore`, lie below the encryption, and so see the values as they are stored.
+ * `RatchetStore` lies below the encryption, so a wrapper of the app sees the values as they are stored.
  */
 import type { Provider } from '@nestjs/common';
 import { Cipher, type EncryptedStoreParts } from '../encryption/cipher.js';
-import { encryptedSchedules } from '../encryption/encrypted-schedules.js';
 import { encryptedStore } from '../encryption/encrypted-store.js';
 import { KeyRing } from '../encryption/key-ring.js';
 import { EncryptionOptionCheck } from '../encryption/option-check.js';
@@ -12,20 +11,12 @@ import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
 import type { DataKeyStore } from '../store/data-keys/data-key-store.js';
-import { unlessMissing } from '../store/missing-part.js';
-import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { realTime } from '../support/timing/clock.js';
 import { InstanceDirectory } from './instances/instance-directory.js';
 import { PlainInstanceCheck } from './instances/plain-instance.js';
-import {
-  ENCRYPTED_SCHEDULES,
-  ENCRYPTED_STORE,
-  factoryProvider,
-  OPEN_STORE,
-  RESOLVED_OPTIONS,
-} from './ports.js';
+import { ENCRYPTED_STORE, factoryProvider, OPEN_STORE, RESOLVED_OPTIONS } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 const NO_DATA_KEYS: DataKeyStore = {
@@ -49,14 +40,6 @@ export function encryptionProviders(): Provider[] {
       (store: StoreConnection, ...rest: Parameters<typeof partsOf>) => {
         const parts = partsOf(...rest);
         return parts ? encryptedStore(store, parts) : store;
-      },
-    ),
-    factoryProvider(
-      ENCRYPTED_SCHEDULES,
-      [ScheduleStore, KeyRing, EncryptionOptionCheck, HandlerRegistry, RESOLVED_OPTIONS],
-      (store: ScheduleStore, ...rest: Parameters<typeof partsOf>) => {
-        const parts = partsOf(...rest);
-        return parts && unlessMissing(store) ? encryptedSchedules(store, parts) : store;
       },
     ),
     factoryProvider(

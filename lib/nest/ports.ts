@@ -18,11 +18,10 @@ import { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { StartupCoordinator } from '../cluster/startup-coordinator.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
+import { hasMethods } from '../support/input/shapes.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
-import { BucketStore } from '../store/buckets/bucket-store.js';
-import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
-import { ScheduleStore } from '../store/schedules/schedule-store.js';
+import { RatchetStore } from '../store/ratchet-store.js';
 import { Clock } from '../support/timing/clock.js';
 import { DEFAULT_INSTANCE, type InstanceIdentity, readInstanceName } from '../jobs/instance-route.js';
 
@@ -50,12 +49,6 @@ export interface RatchetPorts {
    */
   coordinator?: PortOverride<ClusterCoordinator> | undefined;
   /**
-   * A `JobStore`, which stores the jobs.
-   *
-   * @defaultValue the store's
-   */
-  jobStore?: PortOverride<JobStore> | undefined;
-  /**
    * A `LockStore`, which stores leases (locks that expire).
    *
    * Leases are for tasks that one node performs for the whole cluster.
@@ -63,22 +56,6 @@ export interface RatchetPorts {
    * @defaultValue the store's
    */
   lockStore?: PortOverride<LockStore> | undefined;
-  /**
-   * A `ScheduleStore`, which stores the recurring schedules.
-   *
-   * The jobs that a schedule creates must be visible to the `jobStore`.
-   *
-   * @defaultValue the store's
-   */
-  scheduleStore?: PortOverride<ScheduleStore> | undefined;
-  /**
-   * A `BucketStore`, which `RatchetBuckets` uses.
-   *
-   * The store lists, pauses and drains buckets, lanes and nodes. This store must use the same data as the `jobStore`.
-   *
-   * @defaultValue the store's
-   */
-  bucketStore?: PortOverride<BucketStore> | undefined;
   /**
    * A `StartupCoordinator`, which lets one replica run a startup action for all replicas.
    *
@@ -171,37 +148,40 @@ export const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key
   imports: [],
   extraProviders: [],
   coordinator: undefined,
-  jobStore: undefined,
   lockStore: undefined,
-  scheduleStore: undefined,
-  bucketStore: undefined,
   startupCoordinator: undefined,
   nodeIdentity: undefined,
   retryPolicy: undefined,
   clock: undefined,
 };
 
-/** Maps the option name of each replaceable part (port), such as `jobStore`, to its injection token. */
+/**
+ * The app's replacements for all ports. `store` is not one of the extras, because its value is usually a ready `Store`,
+ * which the factory of `forRootAsync` may return. It is set here only if its value is a provider.
+ */
+export interface Replacements extends RatchetPorts {
+  store?: PortOverride<RatchetStore> | undefined;
+}
+
+/** Maps the option name of each replaceable part (port), such as `lockStore`, to its injection token. */
 export const PORT_TOKENS = {
+  store: RatchetStore,
   coordinator: ClusterCoordinator,
-  jobStore: JobStore,
   lockStore: LockStore,
-  scheduleStore: ScheduleStore,
-  bucketStore: BucketStore,
   startupCoordinator: StartupCoordinator,
   nodeIdentity: NodeIdentityProvider,
   retryPolicy: RetryPolicy,
   clock: Clock,
-} as const satisfies Record<keyof RatchetPorts, unknown>;
+} as const satisfies Record<keyof Replacements, unknown>;
 
-export type PortOf<K extends keyof RatchetPorts> = InstanceType<(typeof PORT_TOKENS)[K] & Type>;
+export type PortOf<K extends keyof Replacements> = InstanceType<(typeof PORT_TOKENS)[K] & Type>;
 
 /**
  * Returns the provider for a replaceable part (a port): the app's replacement if there is one, and otherwise
  * `fallback`.
  */
-export function portProvider<K extends keyof RatchetPorts>(
-  ports: RatchetPorts,
+export function portProvider<K extends keyof Replacements>(
+  ports: Replacements,
   port: K,
   fallback: Omit<FactoryProvider<PortOf<K>>, 'provide'>,
 ): Provider {
@@ -237,7 +217,7 @@ export function readExtras(extras: RatchetExtrasInput): InstanceIdentity & { rea
   return OptionSection.collect({ ...extras }, (options) => {
     const isGlobal = options.flag('isGlobal', true);
     for (const key of ['imports', 'extraProviders']) options.get(key, accept.when(Array.isArray, 'an array'));
-    for (const port of Object.keys(PORT_TOKENS))
+    for (const port of Object.keys(PORT_TOKENS).filter((key) => key in EXTRAS))
       options.get(port, accept.when(isProvider, ALLOWED_PORT_VALUES));
     const name = options.get('name', readInstanceName) ?? DEFAULT_INSTANCE;
     const group = options.get('group', readInstanceName);
@@ -248,6 +228,11 @@ export function readExtras(extras: RatchetExtrasInput): InstanceIdentity & { rea
       );
     return { isGlobal, name, group };
   });
+}
+
+/** True if the value of the option `store` is a provider. A function such as `memoryStore` is not a class of a store. */
+export function isStoreProvider(value: unknown): value is PortOverride<RatchetStore> {
+  return typeof value === 'function' ? hasMethods(value.prototype, 'connect') : isProvider(value);
 }
 
 function isProvider(value: unknown): value is PortOverride<unknown> {
@@ -281,26 +266,20 @@ export const RESOLVED_OPTIONS = Symbol('ratchet: resolved options');
 
 export const STORE_CONTEXT = Symbol('ratchet: store context');
 
-/** The token of the `StoreConnection` exactly as the store returned it. */
-export const CONNECTION = Symbol('ratchet: store connection');
-
 /**
- * The token of the `StoreConnection` that includes the app's custom `JobStore`, if there is one. The token is a string,
- * because Nest cannot print a symbol when it reports a dependency cycle.
+ * The token of the connection to the `RatchetStore`, which may not be open yet. The token is a string, because Nest
+ * cannot print a symbol when it reports a dependency cycle.
  */
-export const STORE = 'ratchet: store';
+export const CONNECTION = 'ratchet: store connection';
 
 /**
- * The token of the `STORE` connection after it is opened and migrated. A provider that injects this token can use the
+ * The token of the `CONNECTION` after it is opened and migrated. A provider that injects this token can use the
  * store in any lifecycle hook.
  */
 export const OPEN_STORE = Symbol('ratchet: open store');
 
 /** The token of the `OPEN_STORE` connection with encryption around it. The engine's services use this connection. */
 export const ENCRYPTED_STORE = Symbol('ratchet: encrypted store');
-
-/** The token of the `ScheduleStore` port with encryption around it. */
-export const ENCRYPTED_SCHEDULES = Symbol('ratchet: encrypted schedules');
 
 export const NODE_ID = Symbol('ratchet: node id');
 

@@ -65,11 +65,10 @@ import {
   OPEN_STORE,
   portProvider,
   RATCHET_OPTIONS,
-  type RatchetPorts,
+  type Replacements,
   RESOLVED_OPTIONS,
 } from './ports.js';
 import { encryptionProviders } from './encryption-providers.js';
-import { acceptsLimits } from './job-store-adapter.js';
 import { providerWithServices, type Services } from './services.js';
 import { spoolProviders } from './spool-providers.js';
 import { storeProviders } from './store-providers.js';
@@ -88,14 +87,14 @@ import { KeyFilter, withScopedKeys } from '../client/key-filter.js';
  *
  * @param core - The class of the core module. The boot fails if another module provides one of Ratchet's tokens.
  */
-export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] {
+export function engineProviders(ports: Replacements, core: unknown): Provider[] {
   return [
     factoryProvider(
       RESOLVED_OPTIONS,
       [RATCHET_OPTIONS, ModulesContainer, InstanceRoute, EngineEvents],
       (raw: RatchetOptions, modules, { name }, { logger }) => {
         guardModuleGraph(modules, core);
-        const options = namingInstance(name, () => resolveOptions(raw, Boolean(ports.jobStore), name));
+        const options = namingInstance(name, () => resolveOptions(raw, Boolean(ports.store), name));
         logger.silence(options.silenceWarnings);
         return options;
       },
@@ -121,7 +120,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
  * Returns the providers of the replaceable parts (ports) that do not come from the store, such as the clock. Each
  * provider is the app's replacement, or else Ratchet's default.
  */
-function portProviders(ports: RatchetPorts): Provider[] {
+function portProviders(ports: Replacements): Provider[] {
   return [
     portProvider(ports, 'clock', { useFactory: () => new SystemClock() }),
     portProvider(ports, 'retryPolicy', { useFactory: () => new DefaultRetryPolicy() }),
@@ -299,7 +298,7 @@ function enqueueProviders(): Provider[] {
           strictIdempotencyKeys: options.strictIdempotencyKeys,
           handlers,
           overrides: options.overrides.jobs,
-          refusesLimits: !acceptsLimits(store),
+          refusesLimits: !store.limits,
           context: supportedContext(options.engine.context, store.jobs),
           features: features ?? undefined,
         }),

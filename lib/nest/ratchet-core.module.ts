@@ -24,7 +24,13 @@ import { INSTANCE_IDENTITY, InstanceDirectory } from './instances/instance-direc
 import { getRatchetToken, renameProviders, tokenOf } from './instances/instance-tokens.js';
 import { RatchetInstancesModule } from './instances/instances.module.js';
 import { drainsInProgress, JointShutdown } from './instances/joint-shutdown.js';
-import { factoryProvider, PORT_TOKENS, RATCHET_OPTIONS, type RatchetExtras } from './ports.js';
+import {
+  factoryProvider,
+  PORT_TOKENS,
+  RATCHET_OPTIONS,
+  type RatchetExtras,
+  type Replacements,
+} from './ports.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { engineProviders } from './providers.js';
 
@@ -59,7 +65,7 @@ export class RatchetCoreModule {
   static make(
     identity: InstanceIdentity,
     options: readonly Provider[],
-    extras: RatchetExtras,
+    extras: RatchetExtras & Replacements,
     imports: NonNullable<ModuleMetadata['imports']>,
   ): DynamicModule {
     noteConfiguredName(identity.name);

@@ -9,14 +9,12 @@ import {
   Module,
 } from '@nestjs/common';
 import type { AnyTransaction, DefaultAmbient } from '../jobs/transaction-types.js';
-import type { RatchetSettings } from './options.js';
 import type { RatchetOptions, RatchetOptionsInput } from './root-options.js';
 import { readingOptions, requireFactory, requireOptions } from './resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';
-import type { JobStore } from '../store/job-store.js';
 import {
   EXTRAS,
-  type PortOverride,
+  isStoreProvider,
   RATCHET_OPTIONS,
   type RatchetExtras,
   type RatchetExtrasInput,
@@ -30,11 +28,14 @@ import { RatchetCoreModule } from './ratchet-core.module.js';
  * module shuts down according to its position in the module graph. So the database stays open while jobs finish,
  * regardless of the import order.
  */
-function shellOverCore(definition: DynamicModule, given: RatchetExtrasInput): DynamicModule {
+function shellOverCore(
+  definition: DynamicModule,
+  given: RatchetExtrasInput & { store?: unknown },
+): DynamicModule {
   refuseSecondCopy();
   // With forRootAsync, Nest has already put `imports` into the definition, because the options factory needs them too.
   const { isGlobal, ...identity } = readExtras({ ...given, imports: definition.imports ?? given.imports });
-  const extras = { ...given, isGlobal };
+  const extras = { ...given, isGlobal, store: isStoreProvider(given.store) ? given.store : undefined };
   const core = RatchetCoreModule.make(identity, definition.providers ?? [], extras, [
     ...(definition.imports ?? []),
     ...(extras.imports ?? []),
@@ -67,17 +68,6 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
   'createRatchetOptions'
 > &
   RatchetExtras;
-
-/**
- * Requires and detects the option `jobStore`. Without the option, `Seen` keeps its default. With the option, the
- * compiler infers a type that breaks the constraint of `Seen`, and uses the constraint, even in a generic function.
- */
-type DetectJobStore<Seen extends string> = [Seen] extends [string]
-  ? { jobStore: PortOverride<JobStore> }
-  : { jobStore: Seen } | { jobStore: Record<Seen, unknown> };
-
-/** Hides an overload from calls without `jobStore`, in the same way as `NotForCalls`. */
-type OnlyWithJobStore<Seen> = 'yes' extends Seen ? [] : [Seen] extends [never] ? [] : [never];
 
 /**
  * Hides an overload from calls, so that the compiler reports a typo once and not for each overload. In a call, `Use` has
@@ -113,11 +103,6 @@ export class RatchetModule extends ConfigurableModuleClass {
    */
   static override forRoot(
     options: RatchetOptionsInput<AnyTransaction | null> & RatchetExtrasInput,
-  ): DynamicModule;
-  /** Configures Ratchet with a custom `jobStore`. Such an app does not need a database option. */
-  static override forRoot<Seen extends 'no' | 'yes' = 'no'>(
-    options: RatchetSettings<AnyTransaction> & RatchetExtras & DetectJobStore<Seen>,
-    ...none: OnlyWithJobStore<Seen>
   ): DynamicModule;
   /** No call uses this overload. It comes last, so that `Parameters<>` gives the exact option types, without strings. */
   static override forRoot<Use = never>(

@@ -37,14 +37,14 @@ import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type ArchiveSettings, readArchive } from './archive-option.js';
 import { refuseGenerator } from './await-work.js';
 import type { RatchetOptionsInput } from './root-options.js';
-import { EXTRAS } from './ports.js';
+import { EXTRAS, isStoreProvider } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
 import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {
   readonly engine: WorkerSettings;
-  /** The store, or `undefined` if the app has a custom `jobStore` and no database. */
+  /** The store, or `undefined` if the option `store` is a provider, whose value Nest creates later. */
   readonly store: Store | undefined;
   /** The option `nodeId`, or `undefined` if the node should generate an id. */
   readonly nodeId: string | undefined;
@@ -83,19 +83,19 @@ export interface ResolvedOptions {
 /**
  * Validates the options and fills in the defaults, for both `forRoot` and `forRootAsync`.
  *
- * @param hasJobStore - True if the app has a custom `jobStore`, and therefore needs no database.
+ * @param providesStore - True if the option `store` is a provider that the module has registered.
  * @param instance - The name of the instance that the options are for.
  * @throws InvalidOptionError with every problem that was found.
  */
 export function resolveOptions(
   raw: RatchetOptionsInput,
-  hasJobStore = false,
+  providesStore = false,
   instance = DEFAULT_INSTANCE,
 ): ResolvedOptions {
   requireOptions(raw);
   return readingOptions(() =>
     OptionSection.collect(raw, (reader) => {
-      const resolved = read(reader, hasJobStore, instance);
+      const resolved = read(reader, providesStore, instance);
       reader.refuseUnasked((key) =>
         Object.hasOwn(EXTRAS, key)
           ? 'cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
@@ -121,15 +121,17 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
 /**
  * Checks the argument of `forRootAsync`.
  *
- * @throws InvalidOptionError if it has no source for the options, or if `handlerTransactions` or `encryption` is in
- * the wrong place.
+ * @throws InvalidOptionError if it has no source for the options, or if `store`, `handlerTransactions` or `encryption`
+ * is in the wrong place.
  */
 export function requireFactory(given: unknown): void {
   const options = fieldsOf(given);
   const { useFactory, useClass, useExisting } = options;
   // Ignoring a misplaced or misspelled `encryption` would store values plain without any error.
   const misplaced = Object.keys(options).find(
-    (key) => options[key] !== undefined && (key === 'handlerTransactions' || nearest(key, ['encryption'])),
+    (key) =>
+      options[key] !== undefined &&
+      (['store', 'handlerTransactions'].includes(key) || nearest(key, ['encryption'])),
   );
   if (misplaced !== undefined) {
     const problem =
@@ -168,7 +170,7 @@ const readRedact = accept.callable<Redact>('a function that returns a value with
 const readTransaction = accept.callable<() => unknown>('a function that returns the current transaction');
 const readOnError = accept.callable<JobErrorHook>('a function such as (error, ctx) => report(error)');
 
-function read(reader: OptionSection, hasJobStore: boolean, instance: string): ResolvedOptions {
+function read(reader: OptionSection, providesStore: boolean, instance: string): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
   const recurring = reader.section('recurring', (section) => ({
     convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
@@ -200,7 +202,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     ...(archive && { archive }),
     ...(mayLackKeys && { mayLackKeys }),
     overrides,
-    store: readStore(reader, hasJobStore, instance),
+    store: readStore(reader, providesStore, instance),
     nodeId: reader.text(
       'nodeId',
       (value) => value.length <= 64 && /\S/u.test(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value),
@@ -247,17 +249,12 @@ function readWarningCodes(input: Input): RatchetWarningCode[] {
 }
 
 /** Reads the option `store`, or one of the three options that are shorthands for the PostgreSQL store. */
-function readStore(reader: OptionSection, hasJobStore: boolean, instance: string): Store | undefined {
+function readStore(reader: OptionSection, providesStore: boolean, instance: string): Store | undefined {
   const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
-  if (!reader.has('store')) {
-    // `handlerTransactions` needs a database even with a custom `jobStore`, because Ratchet uses a second connection to
-    // the database of those transactions.
-    const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
-    if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
-    return new PostgresStore(readDatabase(reader, instanceField(instance).instance));
-  }
+  if (!reader.has('store')) return new PostgresStore(readDatabase(reader, instanceField(instance).instance));
   if (shorthands.length > 0)
     reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);
+  if (providesStore) return undefined;
   const store = reader.peek('store');
   // The value is not shown, because it may be a URL with a password.
   if (!isStore(store))
@@ -274,10 +271,11 @@ function isStore(value: unknown): boolean {
 }
 
 function describeStoreMistake(value: unknown): string {
+  if (isStoreProvider(value))
+    return 'it is a class or a provider, which only forRoot takes. Return the store itself from the factory.';
   if (typeof value === 'function') return 'it is a function. Call it, and pass its result.';
   if (hasMethods(value, 'then')) return 'it is a promise. Await it in the factory of forRootAsync.';
   if (typeof value === 'string') return 'it is a string. Pass a URL as the option connection.';
-  if (hasMethods(value, 'exchange')) return 'it is a JobStore. Pass it as the option jobStore.';
   return 'it is not. See node_modules/nestjs-ratchet/docs/writing-a-store.md.';
 }
 

@@ -4,20 +4,22 @@ import type { Store } from '../store/store.js';
 import type { PostgresStoreOptions } from '../stores/postgres/options.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import type { RatchetSettings } from './options.js';
+import type { PortOverride } from './ports.js';
 
 /**
  * The options that choose where jobs are stored. Set exactly one of `dataSource`, `connection`, `database` and `store`.
  * The first three are shorthands for the PostgreSQL store.
  */
 export type RatchetDatabase =
-  | (PostgresStoreOptions & { store?: Store | undefined })
+  | (PostgresStoreOptions & { store?: Store | PortOverride<Store> | undefined })
   | {
       /**
        * The store that keeps the jobs, such as `memoryStore()`. See docs/stores.md.
        *
-       * Each store has its own entry, such as `nestjs-ratchet/memory` or `nestjs-ratchet/postgres`.
+       * Each store has its own entry, such as `nestjs-ratchet/memory` or `nestjs-ratchet/postgres`. `forRoot` also
+       * takes a class or a provider of a store, which replaces the provider `RatchetStore`.
        */
-      store: Store;
+      store: Store | PortOverride<Store>;
       dataSource?: undefined;
       connection?: undefined;
       database?: undefined;

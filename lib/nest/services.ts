@@ -32,7 +32,7 @@ import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { ReasonStore } from '../store/operations/reason-store.js';
 import { StatisticsStore } from '../store/operations/statistics-store.js';
-import type { ScheduleStore } from '../store/schedules/schedule-store.js';
+import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
@@ -41,14 +41,7 @@ import { AppBoot } from '../worker/node/app-boot.js';
 import type { WorkerParts } from '../worker/runtime.js';
 import { BackgroundOpen } from './background-open.js';
 import { PlainInstanceCheck } from './instances/plain-instance.js';
-import {
-  ENCRYPTED_SCHEDULES,
-  ENCRYPTED_STORE,
-  NODE_ID,
-  RESOLVED_OPTIONS,
-  type Token,
-  WORKER_PARTS,
-} from './ports.js';
+import { ENCRYPTED_STORE, NODE_ID, RESOLVED_OPTIONS, type Token, WORKER_PARTS } from './ports.js';
 import { SpareLink } from './spare-link.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
@@ -61,7 +54,7 @@ const TOKENS = {
   /** The service is `null` unless the store may open after the boot, as with `onDatabaseDown: 'continue'`. */
   background: BackgroundOpen as Token<BackgroundOpen | null>,
   locks: LockStore,
-  schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,
+  schedules: ScheduleStore as Token<ScheduleStore>,
   keys: KeyRing,
   encryption: RatchetEncryption,
   plainInstance: PlainInstanceCheck,

@@ -1,6 +1,6 @@
 /**
  * Lists the providers that connect to the app's store and open it. These providers also offer the parts of the store
- * under the tokens that apps can inject or replace (the ports). `engineProviders` includes this list.
+ * under their own tokens. `engineProviders` includes this list.
  */
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
@@ -13,15 +13,15 @@ import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
 import { NoCoordinator } from '../store/nodes/cluster-coordinator.js';
-import { JobStore } from '../store/job-store.js';
 import { declaredLimits, LimitStore } from '../store/limits/limit-store.js';
-import { missingPart, requirePart } from '../store/missing-part.js';
+import { missingPart } from '../store/missing-part.js';
+import { RatchetStore } from '../store/ratchet-store.js';
 import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StoreConnection, StoreContext } from '../store/store.js';
+import { hasMethods } from '../support/input/shapes.js';
 import { Clock } from '../support/timing/clock.js';
 import { BackgroundOpen } from './background-open.js';
-import { jobStoreOf, withJobStore } from './job-store-adapter.js';
 import {
   CONNECTION,
   factoryProvider,
@@ -29,9 +29,8 @@ import {
   OPEN_STORE,
   type PortOf,
   portProvider,
-  type RatchetPorts,
+  type Replacements,
   RESOLVED_OPTIONS,
-  STORE,
   STORE_CONTEXT,
 } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
@@ -42,19 +41,19 @@ import { InstanceDirectory } from './instances/instance-directory.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
-export function storeProviders(ports: RatchetPorts): Provider[] {
+export function storeProviders(ports: Replacements): Provider[] {
   /**
    * Returns the provider of a port, which is a part of Ratchet that the app can replace. The port's default comes from
    * the store. The provider does not wait for the store to open, because a custom provider of the app may inject this
    * port.
    *
-   * The provider also injects `JobStore`, because Nest reports only direct dependency cycles. Without that injection, a
-   * custom `jobStore` that injects this port would hang the boot without an error.
+   * The provider also injects `RatchetStore`, because Nest reports only direct dependency cycles. Without that injection, a
+   * custom store that injects this port would hang the boot without an error.
    */
-  const fromStore = <Port extends keyof RatchetPorts>(
+  const fromStore = <Port extends keyof Replacements>(
     port: Port,
     useFactory: (store: StoreConnection) => PortOf<Port>,
-  ) => portProvider(ports, port, { inject: [STORE, JobStore], useFactory });
+  ) => portProvider(ports, port, { inject: [CONNECTION, RatchetStore], useFactory });
   return [
     factoryProvider(
       STORE_CONTEXT,
@@ -70,23 +69,28 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
       storeContext,
     ),
     factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS, InstanceDirectory, EngineEvents], backgroundOpen),
+    portProvider(ports, 'store', {
+      inject: [RESOLVED_OPTIONS],
+      // The options lack a store only if the app has replaced this provider.
+      useFactory: ({ store }: ResolvedOptions) => store as RatchetStore,
+    }),
     factoryProvider(
       CONNECTION,
-      [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT, InstanceDirectory],
-      guarded(connect),
+      [RatchetStore, RESOLVED_OPTIONS, STORE_CONTEXT, InstanceDirectory, BackgroundOpen],
+      connect,
     ),
-    portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
-    factoryProvider(STORE, [BackgroundOpen, CONNECTION, JobStore, STORE_CONTEXT], guarded(withJobStore)),
-    factoryProvider(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
-    fromStore('lockStore', requireLocks),
+    factoryProvider(OPEN_STORE, [CONNECTION, RESOLVED_OPTIONS], open),
+    fromStore('lockStore', (store) => store.locks),
     fromStore('coordinator', (store) => store.coordinator?.() ?? new NoCoordinator()),
-    fromStore(
-      'scheduleStore',
-      (store) => store.schedules ?? missing(ScheduleStore, store, 'RecurringScheduler', 'schedules'),
+    providerWithServices(
+      ScheduleStore,
+      ['store'],
+      ({ store }) => store.schedules ?? missing(ScheduleStore, store, 'RecurringScheduler', 'schedules'),
     ),
-    fromStore(
-      'bucketStore',
-      (store) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets'),
+    providerWithServices(
+      BucketStore,
+      ['store'],
+      ({ store }) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets'),
     ),
     providerWithServices(
       StatisticsStore,
@@ -110,14 +114,6 @@ function backgroundOpen(
   return checksLate || options.startup.onDatabaseDown === 'continue'
     ? new BackgroundOpen(options, logger.named('RatchetStore'))
     : null;
-}
-
-/** Wraps the factory of a connection, so that `BackgroundOpen` guards the connection if the app has one. */
-function guarded<Given extends unknown[]>(factory: (...given: Given) => Promise<StoreConnection | null>) {
-  return async (background: BackgroundOpen | null, ...given: Given): Promise<StoreConnection | null> => {
-    const store = await factory(...given);
-    return store && background ? background.guard(store) : store;
-  };
 }
 
 export function missingLimits(): LimitStore {
@@ -144,7 +140,7 @@ function storeContext(
     startup: { ...startup, onDatabaseDown: startup.onDatabaseDown === 'wait' ? 'wait' : 'fail' },
     handlerTransactions,
     graceMs: engine.heartbeat.graceMs,
-    // The clock is looked up on each use instead of being injected. A custom clock may inject `JobStore`, which would
+    // The clock is looked up on each use instead of being injected. A custom clock may inject `LockStore`, which would
     // create a cycle.
     clock: { now: () => moduleRef.get<Clock>(clockToken).now() },
     modules,
@@ -154,24 +150,30 @@ function storeContext(
   };
 }
 
-/**
- * Connects to the store, and checks that it has all required parts. Returns `null` if the app has a custom `jobStore`
- * and no database.
- */
+/** Connects to the store, and checks that it has all required parts. */
 async function connect(
+  store: RatchetStore,
   options: ResolvedOptions,
   context: StoreContext,
   directory: InstanceDirectory,
-): Promise<StoreConnection | null> {
-  const { store } = options;
-  if (!store) return null;
+  background: BackgroundOpen | null,
+): Promise<StoreConnection> {
+  if (!hasMethods(store, 'connect')) {
+    const problem =
+      'must provide a Store, such as memoryStore(), but the value of the provider RatchetStore has no method connect. ' +
+      'See node_modules/nestjs-ratchet/docs/stores.md.';
+    throw withInstanceName(new InvalidOptionError([{ option: 'store', problem }]), options.engine.instance);
+  }
   const connecting = async (): Promise<Partial<StoreConnection> | undefined> => await store.connect(context);
   const connection = await connecting().catch((error: unknown) => {
     throw withInstanceName(error, options.engine.instance);
   });
   const lacking: string[] = REQUIRED_PARTS.filter((part) => !connection?.[part]);
   if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
-  if (lacking.length === 0) return exclusiveStore(connection as StoreConnection, options, directory);
+  if (lacking.length === 0) {
+    const exclusive = exclusiveStore(connection as StoreConnection, options, directory);
+    return background?.guard(exclusive) ?? exclusive;
+  }
   await connection?.disconnect?.();
   const problem =
     `returned an incomplete connection. The result of connect() must also have ${lacking.join(', ')}. ` +
@@ -209,12 +211,6 @@ function requireSupport(store: StoreConnection, options: ResolvedOptions): void 
   if (options.encryption && !store.dataKeys) refuse('encryption', 'data keys');
   if (options.archive && !store.archive) refuse('retention.archive', 'support for archiving');
   if (options.spool && !store.jobs.restore) refuse('spool', 'receipts for the spool');
-}
-
-/** Returns the lock store. Ratchet cannot run without locks, so a missing lock store fails the boot. */
-function requireLocks({ locks }: StoreConnection): StoreConnection['locks'] {
-  requirePart(locks);
-  return locks;
 }
 
 function missing<Part extends object>(

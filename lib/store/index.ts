@@ -89,7 +89,6 @@ export type { DataKeyStore, StoredDataKey } from './data-keys/data-key-store.js'
 export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './jobs/job-logs.js';
 export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './queue/job-queue.js';
 export type { JobRecords } from './jobs/job-records.js';
-export type { EndedTransaction, JobStoreFeatures } from './job-store.js';
 export {
   type AdmissionAnswer,
   type AdmissionRequest,

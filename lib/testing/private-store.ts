@@ -22,7 +22,7 @@ import type { Inserted, NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { ScheduleRow, ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StepStore, StepWrite } from '../store/steps/step-store.js';
-import type { StoreConnection } from '../store/store.js';
+import type { Store, StoreConnection } from '../store/store.js';
 import type { Clock } from '../support/timing/clock.js';
 import { type Treatments, withMembers, withTreatments } from '../support/with-members.js';
 import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
@@ -33,16 +33,24 @@ import { bareKey } from '../jobs/job-rules.js';
 import { tenantInText } from '../jobs/job-extras.js';
 
 type WrappedPart = 'limits' | 'schedules' | 'steps' | 'statistics';
+type MemoryConnection = StoreConnection & { [Part in WrappedPart]: NonNullable<StoreConnection[Part]> };
 
 /**
- * Wraps the connection to the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
+ * Wraps the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
  * are written on the first call that needs them. The connection is never closed, so that a test can still read jobs
  * after `app.close()`.
  *
  * The memory store's own reply is right for a unit test, so a part or method needs no entry here unless it is an exception.
  */
-export function privateConnection(
-  store: StoreConnection & { [Part in WrappedPart]: NonNullable<StoreConnection[Part]> },
+export function privateStore(store: Store, handlers: HandlerRegistry, events: EngineEvents): Store {
+  return {
+    connect: async (context) =>
+      privateConnection((await store.connect(context)) as MemoryConnection, handlers, events),
+  };
+}
+
+function privateConnection(
+  store: MemoryConnection,
   handlers: HandlerRegistry,
   events: EngineEvents,
 ): StoreConnection {
@@ -63,7 +71,7 @@ export function privateConnection(
         declare().then(() => cancelInMock(jobs, query, mock as MockTransaction | undefined)),
     }),
     // The tester sends no heartbeats and counts no executions, so `nodes` and `series` would return misleading data.
-    nodes: withMembers(nodes, { nodes: refuse('JobStore.nodes') }),
+    nodes: withMembers(nodes, { nodes: refuse('RatchetMonitor.nodes') }),
     statistics: withMembers(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
     limits: after(
       declare,

@@ -22,13 +22,11 @@ import { guardModuleGraph } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
 import type { RatchetSettings } from '../nest/options.js';
 import {
-  CONNECTION,
   factoryProvider,
   PORT_TOKENS,
   type RatchetExtras,
   readExtras,
   RESOLVED_OPTIONS,
-  STORE,
   WORKER_PARTS,
 } from '../nest/ports.js';
 import {
@@ -45,10 +43,10 @@ import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js
 import { providerWithServices, type Services } from '../nest/services.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
 import type { Settlement } from '../store/queue/exchange.js';
-import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
+import { RatchetStore } from '../store/ratchet-store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, isDate, isPlainObject } from '../support/input/reader.js';
@@ -60,7 +58,7 @@ import type { JobSource } from './job-source.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { type MockTransactionOption, MockTransactions, readMockTransaction } from './mock-transactions.js';
-import { ImmediateIntake, privateConnection } from './private-store.js';
+import { ImmediateIntake, privateStore } from './private-store.js';
 import { RatchetTester } from './ratchet-tester.js';
 import { readScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
@@ -174,7 +172,6 @@ const DATABASE_OPTIONS: readonly string[] = [
   'dataSource',
   'connection',
   'database',
-  'store',
   'transaction',
   ...Object.keys(PORT_TOKENS).filter((port) => port !== 'retryPolicy'),
 ];
@@ -247,8 +244,12 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     ),
     factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
-    ...[JobStore, LockStore, BucketStore].map(needsDatabase),
-    factoryProvider(STORE, [CONNECTION, HandlerRegistry, EngineEvents], privateConnection),
+    ...[LockStore, BucketStore].map(needsDatabase),
+    factoryProvider(
+      RatchetStore,
+      [RESOLVED_OPTIONS, HandlerRegistry, EngineEvents],
+      ({ store }: ResolvedOptions, handlers, events) => privateStore(store as MemoryStore, handlers, events),
+    ),
     providerWithServices(
       Intake,
       [...INTAKE_SERVICES, 'clock'],

@@ -20,7 +20,6 @@ import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worke
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { postgresScheduleStore } from '../../lib/stores/postgres/schedules/postgres-schedule-store.js';
-import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
@@ -263,7 +262,11 @@ export async function createPostgresNode(
   url: string,
   options: EngineNodeOptions = {},
 ): Promise<
-  EngineNode & { readonly store: JobStore; readonly real: PostgresJobStore; readonly faults: FaultyStore }
+  EngineNode & {
+    readonly store: PostgresJobStore;
+    readonly real: PostgresJobStore;
+    readonly faults: FaultyStore;
+  }
 > {
   const real = createStore(url);
   await real.open();
@@ -277,7 +280,7 @@ export async function createPostgresNode(
     open: () => real.open(),
     close: () => real.close(),
   });
-  const store = faults.store.jobs as JobStore;
+  const store = faults.store.jobs as PostgresJobStore;
   const connection = { ...faults.store, ...workerSupportOf(store, testLogger()) };
   return { ...createEngineNode(connection, options), store, real, faults };
 }

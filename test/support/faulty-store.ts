@@ -2,12 +2,14 @@
 import { type ExchangeRequest, type Settlement } from '../../lib/store/queue/exchange.js';
 import { type JobQueue } from '../../lib/store/queue/job-queue.js';
 import { type JobRecords } from '../../lib/store/jobs/job-records.js';
-import { type JobStore } from '../../lib/store/job-store.js';
 import { type NodeRegistry } from '../../lib/store/nodes/node-registry.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/faults/store-fault.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 
-type Method = Exclude<keyof JobRecords | keyof JobQueue | keyof NodeRegistry | keyof JobStore, 'features'>;
+type Method = Exclude<
+  keyof JobRecords | keyof JobQueue | keyof NodeRegistry | 'ensurePartitions',
+  'features'
+>;
 
 /** These methods send no request, and return no promise. */
 const LOCAL_METHODS: readonly string[] = ['travel', 'watchFailovers'];

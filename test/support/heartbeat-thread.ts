@@ -15,7 +15,9 @@ export function leaveOutHeartbeatThread(specPath: string): void {
   // The import waits until the spec file has been loaded, because that file may mock the driver.
   beforeAll(async () => {
     const { patchJobStores } = await import('./patch-job-store.js');
-    restore = patchJobStores((store) => Reflect.set(store, 'beatProgram', undefined));
+    restore = patchJobStores((_, connection) =>
+      Reflect.set(connection, 'heartbeatThread', async () => undefined),
+    );
   });
   afterAll(() => restore());
 }

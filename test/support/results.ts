@@ -5,22 +5,22 @@ import {
   ResultWaiter,
   type ResultWaiterParts,
 } from '../../lib/client/results/result-waiter.js';
-import { type JobStore } from '../../lib/store/job-store.js';
 import { testSettings } from './engine-node.js';
 import { missingPart } from '../../lib/store/missing-part.js';
 import { ReasonStore } from '../../lib/store/operations/reason-store.js';
+import { type JobRecords } from '../../lib/store/jobs/job-records.js';
 
 /** As the module would make it, on a clock that passes. Where nobody watches, the store needs `ended` only. */
 export function resultWaiter(
   parts: Pick<ResultWaiterParts, 'messages'> &
-    Partial<Omit<ResultWaiterParts, 'store'>> & { store: Pick<JobStore, 'ended'> },
+    Partial<Omit<ResultWaiterParts, 'store'>> & { store: Pick<JobRecords, 'ended'> },
 ): ResultWaiter {
   return new ResultWaiter({
     clock: new SystemClock(),
     events: new EngineEvents(),
     settings: testSettings,
     ...parts,
-    store: parts.store as JobStore,
+    store: parts.store as JobRecords,
   });
 }
 

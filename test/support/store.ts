@@ -8,11 +8,11 @@ import {
 } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type BucketRef, type NodeRef } from '../../lib/store/nodes/membership.js';
 import { type ExchangeRequest } from '../../lib/store/queue/exchange.js';
-import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreTransaction } from '../../lib/store/transactions/sql-transaction.js';
 import { newId } from '../../lib/support/randomness.js';
 import { testLogger } from './test-logger.js';
+import { type NodeRegistry } from '../../lib/store/nodes/node-registry.js';
 
 /** A PostgreSQL job store on a test database, as the module would build one. Not opened. */
 export function createStore(url: string, options: Partial<PostgresJobStoreOptions> = {}): PostgresJobStore {
@@ -33,7 +33,7 @@ export function createStore(url: string, options: Partial<PostgresJobStoreOption
 let nodes = 0;
 
 export async function registerTestNode(
-  store: Pick<JobStore, 'registerNode'>,
+  store: Pick<NodeRegistry, 'registerNode'>,
   id = `node-${String((nodes += 1))}`,
 ): Promise<NodeRef> {
   return store.registerNode({ id, host: 'test', pid: 1, version: '0', lanes: [], handlers: [] });

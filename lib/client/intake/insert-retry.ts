@@ -78,7 +78,7 @@ export class InsertRetry {
   ) {}
 
   /**
-   * Inserts all of the jobs or none, like `JobStore.insert`. Rejects with the store's last error, or with an error of
+   * Inserts all of the jobs or none, like `JobRecords.insert`. Rejects with the store's last error, or with an error of
    * kind `unknown` if an attempt may have committed.
    *
    * @param lost - Pass this if you have already tried to insert these jobs and got no reply. It holds the error of that

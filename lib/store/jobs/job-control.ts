@@ -1,6 +1,5 @@
 /**
- * Declares the queries, actions and results of `JobRecords`, which `client/` uses to read and change jobs. `JobStore`
- * uses the same types.
+ * Declares the queries, actions and results of `JobRecords`, which `client/` uses to read and change jobs.
  */
 import type { BatchProgress } from '../../jobs/batches.js';
 import type { ShownAttributes } from '../../jobs/job-attributes.js';
@@ -231,7 +230,7 @@ export interface TimeRange {
   readonly until?: Date;
 }
 
-/** Selects one page of {@link JobStore.find}, which returns the newest ids first. */
+/** Selects one page of `JobRecords.find`, which returns the newest ids first. */
 export interface PageRequest {
   /** The maximum number of jobs to return. */
   readonly limit: number;
@@ -279,7 +278,7 @@ export function isMoved(job: Pick<JobView, 'lane' | 'priority'>, { lane, priorit
   return job.lane === (lane ?? job.lane) && job.priority === (priority ?? job.priority);
 }
 
-/** The cursor of a bulk action. The engine passes it from one call of {@link JobStore.control} to the next. */
+/** The cursor of a bulk action. The engine passes it from one call of `JobRecords.control` to the next. */
 export interface ControlPlace {
   /** The id of the last job that was scanned. */
   readonly after: string;
@@ -318,7 +317,7 @@ export interface ControlledJob {
   readonly undoing?: true;
 }
 
-/** The result of one call of {@link JobStore.control}. */
+/** The result of one call of `JobRecords.control`. */
 export interface ControlStep {
   /** The number of jobs in this call that matched the query and had a status to which the action applies. */
   readonly matched: number;

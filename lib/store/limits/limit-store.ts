@@ -237,7 +237,7 @@ export type LimitChange =
 
 /**
  * Enforces cluster-wide limits, and lists and changes them. Every method may reject with a `StoreError`. All times use
- * the database's clock, plus the offset set by `JobStore.travel`.
+ * the database's clock, plus the offset set by `JobRecords.travel`.
  */
 export abstract class LimitStore {
   /**

@@ -27,7 +27,7 @@ export const MOST_WAITING = 1_000;
  * The store alone prevents duplicate jobs. {@link ScheduleStore.fire} writes the occurrences, their jobs and the next
  * due time in one transaction, and only if the schedule's due time is still the one that the caller read. In addition,
  * an occurrence is unique by schedule and time. The caller computes the due times. The current time always comes from
- * the store's clock, plus the offset set by `JobStore.travel`.
+ * the store's clock, plus the offset set by `JobRecords.travel`.
  *
  * The job of an occurrence gets the schedule's business key, unless the schedule has `overlap: 'allow'`. While an
  * unrelated job holds that key, new and waiting occurrences are skipped. An occurrence with `ifBusy: 'run'` runs

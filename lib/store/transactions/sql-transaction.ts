@@ -10,13 +10,12 @@
 export interface StoreTransaction {
   /**
    * A unique string that identifies this transaction or savepoint. It is set if the app can end the transaction without
-   * Ratchet noticing. The store must then write only if the connection is still inside that same transaction. See
-   * {@link JobStore.enlist}.
+   * Ratchet noticing. The store must then write only if the connection is still inside that same transaction.
    */
   readonly mark?: string;
   /**
    * True if Ratchet began the transaction for a handler or step. The store's statements then keep using the database
-   * role that was active at {@link JobStore.enlist}.
+   * role that was active when the store joined the transaction.
    */
   readonly isForHandler?: boolean;
   /**

@@ -6,7 +6,6 @@
  * write must check for that string, so that nothing is written after a commit or rollback.
  */
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
-import type { EndedTransaction } from '../../store/job-store.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { NOTE_ROLE, READ_ROLE } from './handler-role.js';
 import { StoreError } from '../../store/faults/store-fault.js';
@@ -271,3 +270,8 @@ select (t.id + max((l.transactionid::text::bigint - t.id) & 4294967295))::text a
   from pg_locks l, (select pg_current_xact_id_if_assigned()::text::bigint as id) t
  where l.pid = pg_backend_pid() and l.locktype = 'transactionid' and l.mode = 'ExclusiveLock' and ${isInside('$1')}
  group by t.id`;
+
+export interface EndedTransaction {
+  readonly id: string;
+  readonly committed: boolean;
+}

@@ -16,7 +16,7 @@ export class PostgresStore implements Store {
 
 let loading: Promise<typeof Implementation> | undefined;
 
-export function loadPostgresStore(): Promise<typeof Implementation> {
+function loadPostgresStore(): Promise<typeof Implementation> {
   // The `webpackMode` comment makes webpack and rspack keep the imported code in the bundle's main file.
   return (loading ??= import(/* webpackMode: "eager" */ './postgres-store.js'));
 }

@@ -28,7 +28,7 @@ import type { PostgresSession } from './session.js';
 import { progressOfBatches } from './steps/batches.js';
 import { isProduction } from '../../support/input/environment.js';
 
-/** `retain` also reports the partitions that it has dropped, as `JobStore` requires. */
+/** `retain` also reports the partitions that it has dropped. */
 export type PostgresJobRecords = Required<Omit<JobRecords<StoreTransaction>, 'retain'>> &
   Pick<Retention, 'retain'>;
 

@@ -1,10 +1,9 @@
 /** Connects to PostgreSQL, and creates all parts of the store. lazy-store.ts loads this file on demand. */
-import type { JobStore } from '../../store/job-store.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import type { StoreConnection, StoreContext } from '../../store/store.js';
 import { toStoreError } from './connections/classify-fault.js';
 import type { DatabaseChoice } from './database-choice.js';
-import { type DatabaseLink, openDatabase } from './database.js';
+import { openDatabase } from './database.js';
 import { partitionRepair, PartitionUpkeep } from './history/partition-upkeep.js';
 import { PostgresArchive } from './history/postgres-archive.js';
 import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';
@@ -15,7 +14,7 @@ import { Migrator } from './migrations/migrator.js';
 import { PostgresActionLog } from './history/postgres-action-log.js';
 import { PostgresDataKeys } from './postgres-data-keys.js';
 import { PostgresBucketStore } from './cluster/postgres-bucket-store.js';
-import { originalOf, type PostgresJobStore, postgresJobStore } from './postgres-job-store.js';
+import { type PostgresJobStore, postgresJobStore } from './postgres-job-store.js';
 import { postgresLimitStore } from './limits/postgres-limit-store.js';
 import { PostgresLockStore } from './cluster/postgres-lock-store.js';
 import { postgresScheduleStore } from './schedules/postgres-schedule-store.js';
@@ -29,19 +28,16 @@ import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
 import { healthToEvents } from '../../cluster/coordinators/connection-health.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
-export { CallersTransactions };
-
 /**
  * The number of connections that a worker keeps open: one for claims, one for heartbeats, and the service connection
  * for all work that may have to wait.
  */
 const WORKER_CONNECTIONS = 3;
 
-export interface PostgresConnection extends StoreConnection<StoreTransaction> {
-  readonly link: DatabaseLink;
-}
-
-export async function connect(database: DatabaseChoice, context: StoreContext): Promise<PostgresConnection> {
+export async function connect(
+  database: DatabaseChoice,
+  context: StoreContext,
+): Promise<StoreConnection<StoreTransaction>> {
   const link = await openDatabase(database, context);
   const jobStore = postgresJobStore({
     schema: context.schema,
@@ -55,26 +51,14 @@ export async function connect(database: DatabaseChoice, context: StoreContext): 
   });
   return {
     ...partsOf(jobStore, context),
-    link,
     transactions: new CallersTransactions(jobStore, context.events.logger, link, context.handlerTransactions),
     disconnect: () => link.close(),
   };
 }
 
-/**
- * Returns the stores that belong with a `PostgresJobStore`, such as the lock and schedule stores. Returns `undefined`
- * for any other `JobStore`. This is needed when an app reuses the `JobStore` of another app.
- */
-export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConnection | undefined {
-  return originalOf(jobStore) ? partsOf(jobStore as PostgresJobStore, context) : undefined;
-}
-
-/**
- * Returns the partition maintenance and the heartbeat thread for a `JobStore`. A custom `JobStore` only gets a
- * heartbeat thread if it forwards `beatProgram` to a `PostgresJobStore`.
- */
+/** Returns the partition maintenance and the heartbeat thread. */
 export function workerSupportOf(
-  jobStore: JobStore & Partial<Pick<PostgresJobStore, 'beatProgram'>>,
+  jobStore: Pick<PostgresJobStore, 'ensurePartitions' | 'beatProgram'>,
   logger: EngineLogger,
 ): Pick<StoreConnection, 'upkeep' | 'repairFor' | 'heartbeatThread'> {
   const reason =
@@ -82,7 +66,7 @@ export function workerSupportOf(
   return {
     upkeep: (clock, lines) => new PartitionUpkeep(jobStore, clock, logger.writingTo(lines)),
     repairFor: (error) => partitionRepair(jobStore, error),
-    heartbeatThread: async () => jobStore.beatProgram && ((await jobStore.beatProgram()) ?? { reason }),
+    heartbeatThread: async () => (await jobStore.beatProgram()) ?? { reason },
   };
 }
 

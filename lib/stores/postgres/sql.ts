@@ -116,7 +116,7 @@ export function quoteLiteral(value: string): string {
 }
 
 /**
- * Returns the SQL for the store's current time: the database's clock plus the offset from `JobStore.travel`.
+ * Returns the SQL for the store's current time: the database's clock plus the offset from `JobRecords.travel`.
  * `parameter` is the placeholder for that offset in milliseconds. `now()` is avoided, because it returns the start time
  * of the transaction, and a caller's transaction may be long.
  */

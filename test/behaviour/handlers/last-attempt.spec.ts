@@ -12,14 +12,13 @@ import {
   Recurring,
   RecurringScheduler,
   RetryPolicy,
-  ScheduleStore,
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { createJobContext } from 'nestjs-ratchet/testing';
 import { chance } from '../../../lib/support/randomness.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { MAX_READ_MS } from '../../../lib/worker/execution/retry-deadline.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { type Settings } from '../../support/testing/app.js';
 import { until } from '../../support/until.js';
@@ -276,7 +275,7 @@ describe('ctx.isLastAttempt on a node', () => {
   it('reads no occurrence for a scheduled job that does not ask', async () => {
     const { app } = await apps.boot({ report: [Report, () => seen.push('ran')] });
     await app.get(RecurringScheduler).create({ id: 'due', every: '1s', job: Report });
-    const read = jest.spyOn(app.get(ScheduleStore), 'occurrences');
+    const read = jest.spyOn(connectionOf(app).schedules!, 'occurrences');
     await until(async () => seen.length > 0);
     expect(read).not.toHaveBeenCalled();
   });

@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, JobStore, RatchetEvents, UnrecoverableError } from 'nestjs-ratchet';
+import { defineJob, RatchetEvents, UnrecoverableError } from 'nestjs-ratchet';
 import { DEFAULT_BACKOFF } from '../../../lib/jobs/backoff.js';
 import { MAX_OUTAGE_MS, outageDelayMs, outageOf } from '../../../lib/jobs/outage.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 
 const NOW_MS = Date.parse('2030-01-01T00:00:00Z');
 const down = (facts: object): Error => Object.assign(new Error('try later'), facts);
@@ -74,7 +74,7 @@ describe('a job whose service is down', () => {
     const handle = await scheduler.enqueue(Call, undefined, { delay: '1h' });
     let hours = 0;
     app.get(RatchetEvents).on('job.snoozed', async () => {
-      app.get(JobStore).travel((hours += 20) * 3_600_000);
+      connectionOf(app).jobs.travel((hours += 20) * 3_600_000);
       await scheduler.reschedule(handle.id, { delay: 0 });
     });
     await scheduler.reschedule(handle.id, { delay: 0 });

@@ -1,14 +1,7 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import {
-  defineJob,
-  defineLimit,
-  type JobDefinition,
-  type JobFilter,
-  JobStore,
-  RatchetLimits,
-} from 'nestjs-ratchet';
+import { defineJob, defineLimit, type JobDefinition, type JobFilter, RatchetLimits } from 'nestjs-ratchet';
 import { requireSupported } from '../../../lib/client/job-arguments.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { byKey, Witness, type Work, work } from './support.js';
@@ -39,7 +32,7 @@ async function boot(worker = true) {
   return {
     scheduler,
     limits,
-    store: app.get(JobStore),
+    store: connectionOf(app).jobs,
     enqueue: async (job: JobDefinition<Work>, key: string, count: number) =>
       (await scheduler.enqueueMany(job, work(key, count))).map(({ id }) => id),
     waitingFor: async (id = '') => (await scheduler.get(id))?.waitingFor,

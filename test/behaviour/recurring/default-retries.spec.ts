@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, type JobContext, Recurring, RecurringScheduler, ScheduleStore } from 'nestjs-ratchet';
+import { defineJob, type JobContext, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 
@@ -37,7 +37,7 @@ describe('ctx.lastSucceeded', () => {
         if (action === 'fail' && !isRedriven) throw new Error('down');
       };
       const { app, scheduler } = await apps.boot({ digest: [job, digest] });
-      const [recurring, store] = [app.get(RecurringScheduler), app.get(ScheduleStore)];
+      const [recurring, store] = [app.get(RecurringScheduler), connectionOf(app).schedules!];
       const create = () =>
         recurring.create({ id: 'digest', every: '30d', overlap: 'queue', job, payload: 'ok' });
       const ended = (count: number) =>
@@ -79,7 +79,7 @@ describe('a schedule that another service has removed', () => {
     };
     await (await boot(0)).close();
     const { app: other } = await apps.boot({});
-    const store = other.get(ScheduleStore);
+    const store = connectionOf(other).schedules!;
     await until(async () => (await store.sweep(0)).length > 0);
     await other.close();
     await (await boot(3.5)).close();

@@ -2,15 +2,7 @@ import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import type { INestApplicationContext as App, Type } from '@nestjs/common';
 import { Cron } from '@nestjs/schedule';
 import { Test } from '@nestjs/testing';
-import {
-  defineJob,
-  Job,
-  JobScheduler,
-  RatchetBuckets,
-  Recurring,
-  RecurringScheduler,
-  ScheduleStore,
-} from 'nestjs-ratchet';
+import { defineJob, Job, JobScheduler, RatchetBuckets, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { uuidv7 } from 'uuidv7';
 import type { ScheduleOverride } from '../../../lib/schedules/schedule-overrides.js';
@@ -55,7 +47,8 @@ async function boot(
   const all = { nodeId, overrides: { schedules: { digest } }, ...options };
   return (await apps.boot({}, all, { providers: [jobs] })).app;
 }
-const stored = async (app: App, id = 'digest') => (await app.get(ScheduleStore).byIds([id])).schedules[0]!;
+const stored = async (app: App, id = 'digest') =>
+  (await connectionOf(app).schedules!.byIds([id])).schedules[0]!;
 const disputes = async (app: App) =>
   (await app.get(JobScheduler).diagnose())
     .filter(({ code }) => code === 'schedule_disputed')
@@ -75,7 +68,7 @@ const addOldNode = (app: App) =>
 
 /** Makes the schedule overdue without waking a node, and returns the due time. */
 async function makeDue(app: App, agoMs: number): Promise<Date> {
-  const store = app.get(ScheduleStore);
+  const store = connectionOf(app).schedules!;
   const spec = await stored(app);
   const nextAt = new Date((await store.now()).getTime() - agoMs);
   const anchor = new Date(nextAt.getTime() - HOUR_MS);
@@ -263,7 +256,7 @@ describe('a schedule that no live node enables', () => {
   it('counts as left out neither a run that fired during the switch-off, nor a triggered run', async () => {
     const due = await outage();
     const client = await boot('other', {}, CatchingUp, { worker: false });
-    const store = client.get(ScheduleStore);
+    const store = connectionOf(client).schedules!;
     const row = await stored(client);
     const { id, revision, anchor } = row;
     const advanceTo = new Date(due.getTime() + HOUR_MS);
@@ -311,7 +304,7 @@ describe('nodes that disagree about a schedule', () => {
     expect(await disputes(off)).toEqual([]);
     await boot('c', YEARLY);
     expect((await stored(off)).nextAt!.getTime()).toBeGreaterThan(
-      (await off.get(ScheduleStore).now()).getTime(),
+      (await connectionOf(off).schedules!.now()).getTime(),
     );
   });
 

@@ -16,13 +16,13 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { planFiring, FiringPlanner } from '../../../lib/schedules/occurrence-planner.js';
 import { annotatedWrite } from '../../../lib/schedules/schedule-registration.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
-import { ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { Apps } from '../../support/module/app.js';
 import { until } from '../../support/until.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { type AppUnderTest, ListKit } from '../../support/testing/app.js';
 import { nowMs, useVirtualTime } from '../../support/time.js';
 import { scheduleSpec } from './schedule-fixture.js';
+import { connectionOf } from '../../support/handler-app.js';
 
 const HOUR_MS = 3_600_000;
 const Ping = defineJob('dates.ping');
@@ -145,7 +145,7 @@ describe.each([new ListKit(), new StoreKit()])('schedules in $name', (kit) => {
   });
 
   it('a decorator with a past `until` boots as ended, has the tags of its @Job, and can be triggered', async () => {
-    const row = (await world.app.get(ScheduleStore, { strict: false }).byIds(['past'])).schedules[0]!;
+    const row = (await connectionOf(world.app).schedules!.byIds(['past'])).schedules[0]!;
     expect(await recurring.get('past')).toMatchObject({ ended: true, tags: ['tenant:own', 'given'] });
     await world.tester.register();
     expect((await recurring.get('past'))?.updatedAt).toEqual(row.updatedAt);

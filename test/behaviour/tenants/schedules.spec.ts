@@ -10,8 +10,8 @@ import {
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import { removeTenantSchedules } from '../../../lib/client/schedules/tenant-schedules.js';
-import { ENCRYPTED_SCHEDULES } from '../../../lib/nest/ports.js';
-import type { ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
+import { ENCRYPTED_STORE } from '../../../lib/nest/ports.js';
+import type { StoreConnection } from '../../../lib/store/store.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
@@ -209,7 +209,7 @@ describe('the schedule of a tenant', () => {
     expect((await recurring.list({ tenant, after: 'old' })).schedules).toMatchObject([{ id: 'saved' }]);
     expect((await old.recurring.list({ tenant })).schedules).toMatchObject([{ id: 'saved' }]);
 
-    const store = app.get<ScheduleStore>(ENCRYPTED_SCHEDULES);
+    const store = app.get<StoreConnection>(ENCRYPTED_STORE).schedules!;
     expect(await removeTenantSchedules(store, tenant, 'org')).toBe(2);
     expect(await store.list({ limit: 9, removed: true })).toMatchObject([
       { id: 'digest' },

@@ -8,7 +8,6 @@ import {
   defineJob,
   type EnqueueNamedOptions,
   type JobContext,
-  JobStore,
   NoCoordinator,
   RatchetBuckets,
   RatchetEvents,
@@ -287,9 +286,9 @@ describe('a job is not inserted as already claimed', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
-  it('when the store does not implement insertClaimed, and the job still runs', async () => {
-    const { app, scheduler, offers } = await idleApp();
-    offers.mockImplementation(JobStore.prototype.insertClaimed.bind(app.get(JobStore)));
+  it('when insertClaimed takes no job, and the job still runs', async () => {
+    const { scheduler, offers } = await idleApp();
+    offers.mockImplementation(async () => []);
     expect(await (await scheduler.enqueue(Work, 1)).result()).toBe(1);
   });
 });

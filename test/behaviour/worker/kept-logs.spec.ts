@@ -4,7 +4,6 @@ import {
   Job,
   JobContext,
   JobScheduler,
-  JobStore,
   RatchetModule,
   type RatchetModuleOptions,
   RatchetRuntime,
@@ -21,6 +20,7 @@ import { captureLogs, deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
+import { type JobRecords } from '../../../lib/store/jobs/job-records.js';
 
 const Work = defineJob('work', { keepLogs: true, maxRetries: 0 });
 
@@ -102,7 +102,7 @@ describe('LogKeeper', () => {
   const open = (id: string) => keeper.open({ id, claimSeq: '1', executions: 1 }, Work);
   afterEach(() => keeper.close());
 
-  function keepIn(beforeWrite: JobStore['appendLogs']) {
+  function keepIn(beforeWrite: JobRecords['appendLogs']) {
     const written: StoredLogLine[] = [];
     const printed = captureLogs();
     keeper = new LogKeeper({
@@ -159,12 +159,12 @@ describe('LogKeeper', () => {
     expect(warnings()).toEqual([expect.stringContaining('closed before')]);
   });
 
-  it('warns once when a custom store does not support logs', async () => {
-    const { warnings } = keepIn((...given) => JobStore.prototype.appendLogs(...given));
+  it('warns once when the store rejects every log line', async () => {
+    const { warnings } = keepIn(() => Promise.reject(new Error('No room for logs.')));
     for (const id of ['a', 'b']) {
       open(id).add('log', 'lost', undefined);
       await keeper.flush();
     }
-    expect(warnings()).toEqual([expect.stringContaining('Implement appendLogs')]);
+    expect(warnings()).toEqual([expect.stringContaining('No room for logs.')]);
   });
 });

@@ -2,7 +2,7 @@
 import { expect } from '@jest/globals';
 import { RECURRING_LEASE } from '../../../lib/store/schedules/schedule-store.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
-import { type StoreConnection } from '../../../lib/store/store.js';
+import { type Store, type StoreConnection } from '../../../lib/store/store.js';
 import { type ChaosFixture, SOON } from '../../chaos/chaos-fixture.js';
 import { type WorkerProcess } from '../../chaos/worker-process.js';
 import { until } from '../../support/until.js';
@@ -56,7 +56,7 @@ export async function runSchedules(chaos: ChaosFixture, store: MongoChaosStore):
 }
 
 export async function expectEachOccurrenceOnce(chaos: ChaosFixture, store: MongoChaosStore): Promise<void> {
-  const connection = await store.options.store!.connect(standaloneContext());
+  const connection = await (store.options.store as Store).connect(standaloneContext());
   try {
     await connection.open();
     const jobIds = await Promise.all(SCHEDULE_IDS.map((id) => checkSchedule(chaos, connection, id)));

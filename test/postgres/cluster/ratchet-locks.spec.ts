@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { type Provider } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
-import { JobStore, LockStore, RatchetLocks, RatchetModule } from 'nestjs-ratchet';
-import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { LockStore, RatchetLocks, RatchetModule } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { Apps } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { postgresJobStoreOf } from '../../support/postgres-job-store.js';
 
 /** The shapes of `@nestjs/locks`, which is not in the registry. */
 interface TheirStore {
@@ -128,7 +128,7 @@ describe('RatchetLocks', () => {
   });
 
   it("acquires the lock even when the database's reply was lost", async () => {
-    const { session } = both[0].get<JobStore, PostgresJobStore>(JobStore);
+    const { session } = postgresJobStoreOf(both[0]);
     await token(a, 'after the sweep', 'x');
     const service = session.service.bind(session);
     jest.spyOn(session, 'service').mockImplementationOnce(async (...given) => {

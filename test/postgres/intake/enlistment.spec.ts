@@ -5,15 +5,15 @@ import { Enlistment } from '../../../lib/stores/postgres/transactions/enlistment
 import { JoinedTransaction } from '../../../lib/stores/postgres/transactions/joined-transactions.js';
 import { TransactionEnd } from '../../../lib/store/transactions/transaction-end.js';
 import { type QueryRunnerShape } from '../../../lib/stores/postgres/clients/typeorm.js';
-import { type JobStore } from '../../../lib/store/job-store.js';
 import { type StoreTransaction } from '../../../lib/store/transactions/sql-transaction.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { testLogger } from '../../support/test-logger.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 
 function ambientOf(ambient: () => unknown): unknown {
   const handle = ambient();
-  return new CallersTransactions({} as JobStore, testLogger()).isOpen(handle) ? handle : undefined;
+  return new CallersTransactions({} as PostgresJobStore, testLogger()).isOpen(handle) ? handle : undefined;
 }
 
 describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) => {

@@ -6,7 +6,6 @@ import { type JobHandle } from '../../../lib/jobs/enqueue-options.js';
 import { type JobScheduler } from '../../../lib/client/job-scheduler.js';
 import { JobMaker } from '../../../lib/client/job-maker.js';
 import { type Inserted, type NewJob } from '../../../lib/store/jobs/new-job.js';
-import { type JobStore } from '../../../lib/store/job-store.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { testIntake, testScheduler } from '../../support/client-parts.js';
 import { testLogger } from '../../support/test-logger.js';
@@ -144,7 +143,7 @@ describe('Intake on a database', () => {
           const value: unknown = Reflect.get(target, key, target);
           return typeof value === 'function' ? (value.bind(target) as unknown) : value;
         },
-      }) as JobStore;
+      });
       const intake = testIntake({
         store,
         messages: app.messages,

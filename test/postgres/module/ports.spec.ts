@@ -1,19 +1,17 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable, Logger, Module } from '@nestjs/common';
 import {
-  BucketStore,
   Clock,
   ClusterCoordinator,
   type FailedExecution,
   Job,
   JobScheduler,
-  JobStore,
   LockStore,
   NoCoordinator,
   NodeIdentityProvider,
   RatchetModule,
+  RatchetStore,
   RetryPolicy,
-  ScheduleStore,
   SystemClock,
 } from 'nestjs-ratchet';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
@@ -142,7 +140,7 @@ describe('ports', () => {
     ['clock', 5],
     ['clock', null],
     ['coordinator', new RedisCoordinator(new Redis())],
-    ['jobStore', { useClass: undefined }],
+    ['lockStore', { useClass: undefined }],
     ['lockStore', { useFactory: 'x' }],
     ['lockStore', { useValue: {}, useClass: Redis }],
   ])('reject the option %s with the value %p', (port, value) => {
@@ -163,21 +161,10 @@ describe('ports', () => {
     );
   });
 
-  it('require a lockStore together with a custom jobStore', async () => {
-    const jobStore = {
-      useValue: { open: async () => undefined, close: async () => undefined } as unknown as JobStore,
-    };
-    await expect(
-      apps.boot({ imports: [RatchetModule.forRoot({ ...connection(), jobStore })] }),
-    ).rejects.toEqual(refusal('INVALID_OPTION', /lockStore/));
-  });
-
   it.each([
     [ClusterCoordinator, 'coordinator'],
-    [JobStore, 'jobStore'],
+    [RatchetStore, 'store'],
     [LockStore, 'lockStore'],
-    [ScheduleStore, 'scheduleStore'],
-    [BucketStore, 'bucketStore'],
     [NodeIdentityProvider, 'nodeIdentity'],
     [RetryPolicy, 'retryPolicy'],
     [Clock, 'clock'],

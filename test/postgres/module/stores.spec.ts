@@ -2,11 +2,9 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import {
-  BucketStore,
   defineJob,
   defineSignal,
   JobScheduler,
-  JobStore,
   LockStore,
   RatchetBuckets,
   RatchetLimits,
@@ -14,14 +12,13 @@ import {
   RatchetStatistics,
   Recurring,
   RecurringScheduler,
-  ScheduleStore,
 } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import { type Store, type StoreConnection } from 'nestjs-ratchet/store';
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 
 const apps = new HandlerApps();
 const Double = defineJob<number>('double');
@@ -165,30 +162,14 @@ describe('a store that lacks a part', () => {
   });
 });
 
-describe('the public store ports', () => {
-  it('can be injected whichever store the app has', async () => {
-    const { app, scheduler } = await apps.boot({}, { store: memoryStore(), worker: false });
-    const { id } = await scheduler.enqueue(Double, 1);
-    expect(app.get(JobStore)).toBeInstanceOf(JobStore);
-    expect(await app.get(JobStore).get(id)).toMatchObject({ name: 'double', status: 'pending' });
-    expect(await app.get(LockStore).tryLock('a', 1_000, { id: 'n', epoch: '1' })).toBe(true);
-    expect(await app.get(BucketStore).lanes()).toMatchObject([{ name: 'default' }]);
-    expect(await app.get(ScheduleStore).byIds(['a'])).toMatchObject({ schedules: [] });
-  });
-
-  it('return a complete retention report from a store without partitions', async () => {
+describe('the parts of a store', () => {
+  it('give the provider LockStore its default, whichever store the app has', async () => {
     const { app } = await apps.boot({}, { store: memoryStore(), worker: false });
-    expect(
-      await app.get(JobStore).retain({ historyMs: 60_000, executionMs: 60_000, deadLetterMs: 60_000 }),
-    ).toMatchObject({
-      partitionsDropped: [],
-      droppedForSize: [],
-      refused: [],
-      deadLettersDeleted: 0,
-    });
+    expect(await app.get(LockStore).tryLock('a', 1_000, { id: 'n', epoch: '1' })).toBe(true);
+    expect(await connectionOf(app).locks.tryLock('a', 1_000, { id: 'other', epoch: '1' })).toBe(false);
   });
 
-  it('keep the other parts of the store when one port is replaced', async () => {
+  it('stay in use when the lockStore is replaced', async () => {
     const { locks } = await apps.testStore.open();
     const Limited = defineJob('limited', { concurrency: 1 });
     const { app, scheduler } = await apps.boot(
@@ -199,57 +180,13 @@ describe('the public store ports', () => {
     expect(await (await scheduler.enqueue(Limited)).result()).toBe('done');
   });
 
-  it.each([LockStore, ScheduleStore, BucketStore])(
-    'fail the boot when a jobStore injects %p, which depends on the jobStore',
-    async (port) => {
-      const jobStore = { inject: [port], useFactory: () => ({}) as JobStore };
-      await expect(apps.boot({}, { jobStore })).rejects.toThrow('circular dependency');
-    },
-  );
-
   it('can be spied on in the test kit', async () => {
     const app = await Test.createTestingModule({ imports: [RatchetTestingModule.forRoot()] }).compile();
-    const spies = (['byIds', 'write'] as const).map((method) => jest.spyOn(app.get(ScheduleStore), method));
+    const spies = (['byIds', 'write'] as const).map((method) =>
+      jest.spyOn(connectionOf(app).schedules!, method),
+    );
     await app.get(RecurringScheduler).create({ id: 'daily', job: Double, payload: 1, expression: '@daily' });
     for (const spy of spies) expect(spy).toHaveBeenCalled();
     await app.close();
-  });
-
-  describe('with a jobStore and no database', () => {
-    async function ownPorts() {
-      const { app } = await apps.boot({}, { store: memoryStore(), worker: false });
-      return { jobStore: { useValue: app.get(JobStore) }, lockStore: { useValue: app.get(LockStore) } };
-    }
-
-    it('enqueue jobs, and name the port that a feature needs', async () => {
-      const imports = [RatchetModule.forRoot(await ownPorts())];
-      const app = await (await Test.createTestingModule({ imports }).compile()).init();
-      try {
-        const { id } = await app.get(JobScheduler).enqueue(Double, 1);
-        expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'pending' });
-        await expect(app.get(RatchetBuckets).lanes()).rejects.toMatchObject(
-          failure('INVALID_OPTION', 'To use RatchetBuckets, pass a bucketStore too'),
-        );
-        await expect(app.get(RecurringScheduler).get('daily')).rejects.toMatchObject(
-          failure('INVALID_OPTION', 'To use recurring schedules, pass a scheduleStore too'),
-        );
-      } finally {
-        await app.close();
-      }
-    });
-
-    it('fail the boot with the option encryption, instead of storing plain values', async () => {
-      const encryption = { keys: { first: Buffer.alloc(32, 1) } };
-      const imports = [RatchetModule.forRoot({ ...(await ownPorts()), encryption })];
-      await expect(Test.createTestingModule({ imports }).compile()).rejects.toMatchObject(
-        failure('STORE_UNSUPPORTED', 'the module option encryption needs a store with data keys'),
-      );
-    });
-
-    it('fail the boot without a lockStore', async () => {
-      const { jobStore } = await ownPorts();
-      const boot = Test.createTestingModule({ imports: [RatchetModule.forRoot({ jobStore })] }).compile();
-      await expect(boot).rejects.toMatchObject(failure('INVALID_OPTION', 'pass a lockStore too'));
-    });
   });
 });

@@ -4,13 +4,14 @@ import {
   type Finding,
   type FindingCode,
   type JobScheduler,
-  JobStore,
   RatchetBuckets,
   type Reason,
   SystemClock,
 } from 'nestjs-ratchet';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
+import { postgresJobStoreOf } from '../../support/postgres-job-store.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 
 /** Real time that can leap, and whose waits of a second (vitals) and of ten (blocked lanes) are short. */
 export class HastyClock extends SystemClock {
@@ -68,7 +69,7 @@ type Boot = Parameters<PostgresApps['boot']>;
 export class Scene extends Asker {
   readonly apps: PostgresApps;
   buckets!: RatchetBuckets;
-  store!: JobStore;
+  store!: PostgresJobStore;
   readonly #hanging: (() => void)[] = [];
   #over = false;
 
@@ -96,7 +97,7 @@ export class Scene extends Asker {
     this.#over = false;
     this.scheduler = scheduler;
     this.buckets = app.get(RatchetBuckets);
-    this.store = app.get(JobStore);
+    this.store = postgresJobStoreOf(app);
   }
 
   async worker(handlers: Boot[0], options: Boot[1] = {}, more?: Boot[2]) {

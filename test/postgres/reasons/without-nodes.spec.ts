@@ -1,11 +1,11 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Job, JobScheduler, RatchetModule } from 'nestjs-ratchet';
+import { postgresStore } from 'nestjs-ratchet/postgres';
+import { type Store } from 'nestjs-ratchet/store';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
-import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { Apps } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
-import { createStore } from '../../support/store.js';
 
 class Jobs {
   @Job('boom')
@@ -52,22 +52,12 @@ describe('explain through the public store interfaces', () => {
   });
 
   it('uses the nodes that a custom store lists', async () => {
-    const inner = createStore(database.url);
-    const own = new Proxy(
-      {},
-      {
-        get(_, key): unknown {
-          const value: unknown = Reflect.get(inner, key);
-          return typeof value === 'function' ? value.bind(inner) : value;
-        },
-      },
-    ) as typeof inner;
-    const ports = {
-      jobStore: { useValue: own },
-      lockStore: { useValue: new PostgresLockStore(inner.session) },
+    const inner = postgresStore({ connection: database.url });
+    const store: Store = {
+      connect: async (context) => ({ ...(await inner.connect(context)), reasons: undefined }),
     };
     const app = await apps.boot({
-      imports: [RatchetModule.forRoot({ connection: database.url, ...ports })],
+      imports: [RatchetModule.forRoot({ store })],
       providers,
     });
     const scheduler = app.get(JobScheduler);

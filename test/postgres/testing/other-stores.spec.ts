@@ -11,11 +11,11 @@ import {
   Recurring,
   RecurringScheduler,
 } from 'nestjs-ratchet';
+import { postgresStore } from 'nestjs-ratchet/postgres';
+import { type Store } from 'nestjs-ratchet/store';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
-import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
-import { createStore } from '../../support/store.js';
 import { MemoryKit } from '../../support/testing/app.js';
 import { Family, Greet, Jobs, Script } from '../../support/testing/jobs.js';
 
@@ -89,7 +89,7 @@ describe('manualRatchet on a memory store that several apps use', () => {
   });
 });
 
-describe("manualRatchet on an app's own JobStore", () => {
+describe('manualRatchet on a store that cannot erase the jobs of a test', () => {
   const apps = new Apps();
   let database: TestDatabase;
   beforeAll(async () => {
@@ -99,20 +99,15 @@ describe("manualRatchet on an app's own JobStore", () => {
   afterAll(() => database.drop());
 
   it('runs jobs after time travel, and clears by canceling', async () => {
-    const inner = createStore(database.url);
-    // Ratchet does not recognise this object as its own store.
-    const own = new Proxy({} as typeof inner, {
-      get(_, key): unknown {
-        const value: unknown = Reflect.get(inner, key);
-        return typeof value === 'function' ? value.bind(inner) : value;
+    const inner = postgresStore({ connection: database.url });
+    const store: Store = {
+      async connect(context) {
+        const connection = await inner.connect(context);
+        return { ...connection, testing: { prepare: () => connection.testing!.prepare!() } };
       },
-    });
-    const ports = {
-      jobStore: { useValue: own },
-      lockStore: { useValue: new PostgresLockStore(inner.session) },
     };
     const app = await apps.boot(
-      { imports: [RatchetModule.forRoot({ connection: database.url, ...ports })], providers: [Jobs, Script] },
+      { imports: [RatchetModule.forRoot({ store })], providers: [Jobs, Script] },
       manualRatchet,
     );
     const [scheduler, tester] = [app.get(JobScheduler), RatchetTester.of(app)];

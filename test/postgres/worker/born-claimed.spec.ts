@@ -1,8 +1,9 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { defineJob, JobStore, NoCoordinator } from 'nestjs-ratchet';
+import { defineJob, NoCoordinator } from 'nestjs-ratchet';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { pollOption } from '../../support/poll.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
+import { postgresJobStoreOf } from '../../support/postgres-job-store.js';
 
 const Work = defineJob<unknown>('work');
 const apps = new PostgresApps();
@@ -14,7 +15,7 @@ describe('a job that is enqueued during a takeover of the local bucket', () => {
       { concurrency: 2, poll: pollOption('1m'), coordinator: NoCoordinator },
     );
     await app.get(EngineEvents).next('idle');
-    const offers = jest.spyOn(app.get(JobStore), 'insertClaimed');
+    const offers = jest.spyOn(postgresJobStoreOf(app), 'insertClaimed');
     const taker = await apps.database.connect();
     await taker.query(`begin; update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
     const job = await scheduler.enqueue(Work, 1);

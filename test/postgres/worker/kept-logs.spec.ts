@@ -1,11 +1,13 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { type JobContext, JobStore } from 'nestjs-ratchet';
+import { type JobContext } from 'nestjs-ratchet';
 import { MAX_DELETED_ROWS } from '../../../lib/stores/postgres/history/job-rows.js';
 import { createTestDatabase } from '../../support/database.js';
 import { patchJobStores } from '../../support/patch-job-store.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { createStore } from '../../support/store.js';
 import { until } from '../../support/until.js';
+import { connectionOf } from '../../support/handler-app.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 
 const DAY_MS = 86_400_000;
 
@@ -21,14 +23,14 @@ describe('kept logs on a running node', () => {
   };
 
   it('wait in memory while their table is locked, and do not block the connection for wakeups and rescues', async () => {
-    let retain!: jest.Spied<JobStore['retain']>;
+    let retain!: jest.Spied<PostgresJobStore['retain']>;
     const stopPatching = patchJobStores((store) => (retain = jest.spyOn(store, 'retain')));
     const { app, scheduler } = await apps.boot({ say }, { keepLogs: true }).finally(stopPatching);
     // Retention does wait for a locked table, once a round.
     await until(() => retain.mock.results.length > 0);
     await retain.mock.results[0]!.value;
     retain.mockRestore();
-    const append = jest.spyOn(app.get(JobStore), 'appendLogs');
+    const append = jest.spyOn(connectionOf(app).jobs, 'appendLogs');
     const client = await apps.database.connect();
     await client.query('begin; lock table ratchet.job_log');
     const beganMs = performance.now();

@@ -2,10 +2,10 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jes
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, JobContext, StoreError, TransactionalJobContext } from 'nestjs-ratchet';
 import { type EntityManager } from 'typeorm';
-import { type JobStore } from '../../../lib/store/job-store.js';
 import { patchJobStores } from '../../support/patch-job-store.js';
 import { until } from '../../support/until.js';
 import { TransactionalFixture } from './transactional-fixture.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 
 /** A transactional job does not use a retry if its commit fails for a reason that the handler did not cause. */
 const fixture = new TransactionalFixture();
@@ -60,7 +60,7 @@ async function dropHistory(): Promise<void> {
 }
 
 /** Its last statement fails, each time. */
-function refuse(store: JobStore, kind: 'rolled_back' | 'unavailable', code: string): void {
+function refuse(store: PostgresJobStore, kind: 'rolled_back' | 'unavailable', code: string): void {
   store.settleWithin = () =>
     Promise.reject(new StoreError(kind, `STORE_FAULT: made by a test (${code})`, code));
 }

@@ -7,13 +7,15 @@ import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js'
 import { DataSourceTransactions } from '../../../lib/stores/postgres/transactions/data-source-transactions.js';
 import { CallersTransactions } from '../../../lib/stores/postgres/transactions/callers-transactions.js';
 import { sqlAppTransactions } from '../../../lib/stores/postgres/transactions/sql-app-transactions.js';
-import { JobStore } from '../../../lib/store/job-store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { testLogger } from '../../support/test-logger.js';
 import { HandlerTransactions } from '../../../lib/worker/execution/handler-transactions.js';
 import { ended } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { postgresJobStoreOf } from '../../support/postgres-job-store.js';
+import { OPEN_STORE } from '../../../lib/nest/ports.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 
 export interface TransactionalApp {
   readonly app: TestingModule;
@@ -22,7 +24,7 @@ export interface TransactionalApp {
   readonly runtime: RatchetRuntime;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
-  readonly store: JobStore;
+  readonly store: PostgresJobStore;
   /** The job's end. */
   readonly ended: (id: string) => Promise<unknown>;
 }
@@ -71,7 +73,12 @@ export class TransactionalFixture {
     }).setLogger(silent);
     if (guardMs !== undefined) {
       testing.overrideProvider(HandlerTransactions).useFactory({
-        factory: (store: JobStore, registry: HandlerRegistry, events: EngineEvents, debug: DebugPoints) =>
+        factory: (
+          { jobs: store }: { jobs: PostgresJobStore },
+          registry: HandlerRegistry,
+          events: EngineEvents,
+          debug: DebugPoints,
+        ) =>
           new HandlerTransactions({
             store: {
               name: 'PostgreSQL',
@@ -88,7 +95,7 @@ export class TransactionalFixture {
             events,
             debug,
           }),
-        inject: [JobStore, HandlerRegistry, EngineEvents, DebugPoints],
+        inject: [OPEN_STORE, HandlerRegistry, EngineEvents, DebugPoints],
       });
     }
     const app = await testing.compile();
@@ -101,7 +108,7 @@ export class TransactionalFixture {
       runtime: app.get(RatchetRuntime),
       events: app.get(EngineEvents, { strict: false }),
       debug: app.get(DebugPoints, { strict: false }),
-      store: app.get(JobStore),
+      store: postgresJobStoreOf(app),
       ended: (id) => ended(app, id),
     };
   }

@@ -1,7 +1,7 @@
 import { expect, it } from '@jest/globals';
 import { type INestApplicationContext } from '@nestjs/common';
-import { defineJob, type Recurrence, RecurringScheduler, ScheduleStore } from 'nestjs-ratchet';
-import { type HandlerApps } from '../handler-app.js';
+import { defineJob, type Recurrence, RecurringScheduler } from 'nestjs-ratchet';
+import { connectionOf, type HandlerApps } from '../handler-app.js';
 import { until } from '../until.js';
 
 /** @param downgrade - Deletes what 0.2.0 would not have stored. */
@@ -21,7 +21,7 @@ export function itFindsSuccessesAfterUpgrade(
         },
       ],
     });
-    const [recurring, store] = [app.get(RecurringScheduler), app.get(ScheduleStore)];
+    const [recurring, store] = [app.get(RecurringScheduler), connectionOf(app).schedules!];
     const run = async (payload: boolean): Promise<Recurrence> => {
       await recurring.trigger('digest', { payload });
       await until(async () => !(await store.liveJobId!('digest')));

@@ -1,8 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { type Inserted, type NewJob } from '../../../lib/store/jobs/new-job.js';
-import { type JobStore } from '../../../lib/store/job-store.js';
 import { type JobView } from '../../../lib/store/jobs/job-control.js';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
+import { type JobRecords } from '../../../lib/store/jobs/job-records.js';
 
 /** An error of a store. */
 export function fault(kind: StoreFaultKind): StoreError {
@@ -30,7 +30,7 @@ interface Call {
 }
 
 /** The two methods of a store that an insert needs, each call held open until the test answers it. */
-export class HeldStore implements Pick<JobStore, 'insert' | 'get'> {
+export class HeldStore implements Pick<JobRecords, 'insert' | 'get'> {
   readonly calls: Call[] = [];
   readonly rows = new Map<string, NewJob>();
   #arrivals: (() => void)[] = [];

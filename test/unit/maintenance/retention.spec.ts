@@ -2,11 +2,11 @@ import { describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../../lib/worker/maintenance/maintenance.js';
 import { PartitionUpkeep } from '../../../lib/stores/postgres/history/partition-upkeep.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { type JobStore } from '../../../lib/store/job-store.js';
 import { type RetentionReport, type RetentionRequest } from '../../../lib/store/upkeep/upkeep.js';
 import { type LockStore } from '../../../lib/store/locks/lock-store.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { testLogger } from '../../support/test-logger.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 
 const RETENTION: RetentionRequest = {
   historyMs: 86_400_000,
@@ -36,7 +36,7 @@ function retaining(...reports: Partial<RetentionReport>[]) {
       requests.push(request);
       return Promise.resolve({ ...NOTHING, ...reports.shift() });
     },
-  } as unknown as JobStore;
+  } as unknown as PostgresJobStore;
   const locks = {
     tryLock: () => Promise.resolve(true),
     renew: () => Promise.resolve(true),

@@ -1,17 +1,15 @@
 /** Tests how a worker uses the optional methods of a store, and that it also runs without them. */
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { withJobStore } from '../../../lib/nest/job-store-adapter.js';
 import { degradations } from '../../../lib/health/health-rules.js';
-import { type JobStore } from '../../../lib/store/job-store.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { testLogger } from '../../support/test-logger.js';
-import { standaloneContext } from '../../../lib/store/standalone-context.js';
 import { MainThreadBeater } from '../../../lib/worker/heartbeat/beater.js';
 import { createBeater } from '../../../lib/worker/heartbeat/worker-thread-beater.js';
 import { captureLogs, createEngineNode, type EngineNode } from '../../support/engine-node.js';
 import { createTestStore, type TestStore } from '../../support/test-store.js';
+import { workerSupportOf } from '../../../lib/stores/postgres/postgres-store.js';
 
 let logs: ReturnType<typeof captureLogs>;
 
@@ -80,13 +78,13 @@ describe('a worker on a store without partitions', () => {
   });
 });
 
-describe('a custom JobStore', () => {
-  const adapted = (methods: object): Promise<StoreConnection> =>
-    withJobStore(null, methods as JobStore, standaloneContext());
+describe("the PostgreSQL store's support for a worker", () => {
+  const supportOn = (methods: object) =>
+    workerSupportOf(methods as Parameters<typeof workerSupportOf>[0], testLogger()) as StoreConnection;
 
   it('has ensurePartitions called every hour, and when a partition is missing', async () => {
     const ensurePartitions = jest.fn(async (days: number) => days);
-    const connection = await adapted({ ensurePartitions });
+    const connection = supportOn({ ensurePartitions });
     const upkeep = connection.upkeep!(new SystemClock(), console);
     expect(upkeep.tasks).toMatchObject([{ name: 'ratchet:partitions', everyMs: 3_600_000 }]);
     await upkeep.tasks[0]!.work(new AbortController().signal);
@@ -97,18 +95,18 @@ describe('a custom JobStore', () => {
   });
 
   it.each([
-    ['silently when it has no beatProgram', {}, []],
+    ['silently when the store offers no thread', {} as StoreConnection, []],
     [
       'with a warning when its beatProgram returns undefined',
-      { beatProgram: async () => undefined },
+      supportOn({ beatProgram: async () => undefined }),
       [
         expect.stringMatching(
           /^The heartbeat cannot run in a worker thread: the connection settings contain functions.*Heartbeats are sent from the main/,
         ),
       ],
     ],
-  ])('sends heartbeats from the main thread, %s', async (_how, methods, lines) => {
-    expect(await createBeater(await adapted(methods), new SystemClock(), 1_000, testLogger())).toBeInstanceOf(
+  ])('sends heartbeats from the main thread, %s', async (_how, connection, lines) => {
+    expect(await createBeater(connection, new SystemClock(), 1_000, testLogger())).toBeInstanceOf(
       MainThreadBeater,
     );
     expect(logs.map(({ line }) => line)).toEqual(lines);

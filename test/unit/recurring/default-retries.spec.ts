@@ -11,11 +11,10 @@ import {
   Recurring,
   type RecurringOptions,
   RecurringScheduler,
-  ScheduleStore,
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps, type Options } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { ListKit } from '../../support/testing/app.js';
 import { sleep, useVirtualTime } from '../../support/time.js';
 
@@ -131,7 +130,7 @@ describe("the module's retries of scheduled jobs", () => {
   ])('a job is retried if the read of its schedule %s', async (_, read) => {
     const { app, attempts } = await boot();
     await sleep(1_000);
-    const spy = jest.spyOn(app.get(ScheduleStore), 'occurrences').mockImplementation(read);
+    const spy = jest.spyOn(connectionOf(app).schedules!, 'occurrences').mockImplementation(read);
     await sleep(125_000);
     spy.mockRestore();
     expect(attempts()).toEqual([true, true, true]);

@@ -8,7 +8,6 @@ import {
   Job,
   JobContext,
   JobScheduler,
-  JobStore,
   LockStore,
   type PayloadOf,
   RatchetBuckets,
@@ -122,7 +121,6 @@ describe('RatchetTestingModule', () => {
   });
 
   it.each([
-    ['the store', (app: TestingModule) => app.get(JobStore).get('x')],
     ['the list of buckets', (app: TestingModule) => app.get(RatchetBuckets).list()],
     ['leases', (app: TestingModule) => app.get(LockStore).tryLock('x', 1, { id: 'a', epoch: '1' })],
   ])('explains that %s cannot be used without a database, and suggests manualRatchet', async (_what, use) => {
@@ -179,7 +177,7 @@ describe('RatchetTestingModule', () => {
     expect(thrown).toMatchObject([{ code: 'LIMIT_NOT_FOUND' }, { code: 'LIMIT_NOT_FOUND' }]);
   });
 
-  it.each(['dataSource', 'connection', 'transaction', 'jobStore', 'bucketStore', 'clock'])(
+  it.each(['dataSource', 'connection', 'transaction', 'store', 'lockStore', 'clock'])(
     'rejects the option %s',
     async (key) => {
       await expect(compile({ [key]: () => undefined })).rejects.toMatchObject({

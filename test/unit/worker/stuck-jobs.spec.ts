@@ -7,12 +7,11 @@ import {
   RatchetLimits,
   RatchetMonitor,
   RecurringScheduler,
-  ScheduleStore,
 } from 'nestjs-ratchet';
 import { degradations } from '../../../lib/health/health-rules.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { VirtualTime } from '../../support/virtual-time.js';
 
 const time = new VirtualTime();
@@ -99,7 +98,7 @@ describe('the finding job_stuck', () => {
     await app.get(RecurringScheduler).create({ job, id: 'report', every: '2m' });
     await passMinutes(7.9);
     expect(await found(scheduler, 'job_stuck')).toEqual([]);
-    await app.get(ScheduleStore).forget(0);
+    await connectionOf(app).schedules!.forget(0);
     await passMinutes(1.5);
     expect(await found(scheduler, 'job_stuck')).toMatchObject([
       { data: { schedule: 'report', status: 'waiting' } },

@@ -1,10 +1,8 @@
 /**
  * Creates the daily history partitions in advance, and logs the results of retention. The worker's maintenance runs
- * this every hour. This file must use only the `JobStore` interface, because the same upkeep runs for an app's own
- * `JobStore`.
+ * this every hour.
  */
 import { counted } from '../../../errors/wording.js';
-import type { JobStore } from '../../../store/job-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';
 import type { Repair, StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
@@ -22,7 +20,9 @@ const PARTITION_DAYS = 14;
  */
 const MIN_DAYS_AHEAD = 3;
 
-type Partitions = Pick<JobStore, 'ensurePartitions'>;
+interface Partitions {
+  ensurePartitions(days: number): Promise<number>;
+}
 
 export class PartitionUpkeep implements StoreUpkeep {
   readonly tasks = [{ name: 'ratchet:partitions', everyMs: HOUR_MS, work: () => this.#ensure() }];

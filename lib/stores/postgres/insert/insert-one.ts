@@ -167,7 +167,7 @@ export interface FirstInsertResult {
 }
 
 /**
- * Marks the transaction and inserts the job. Like `JobStore.enlist`, the function sends its statement before it
+ * Marks the transaction and inserts the job. Like `TransactionStatements.enlist`, the function sends its statement before it
  * returns. Returns `undefined`, and sends nothing, if the job needs another statement before its insert.
  */
 export type InsertFirst = (request: FirstInsert) => Promise<FirstInsertResult> | undefined;

@@ -3,7 +3,7 @@
  * that only a worker calls use the worker's connection for background work. All other methods use the app's
  * connections.
  */
-import { ScheduleStore, type SchedulesWithin } from '../../../store/schedules/schedule-store.js';
+import type { ScheduleStore, SchedulesWithin } from '../../../store/schedules/schedule-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { withCommitGuard } from '../callers-transaction.js';
 import { dueSchedules } from './due.js';
@@ -15,7 +15,7 @@ import { triggerOccurrence } from './trigger.js';
 import { writeMark, writeSchedules } from './write.js';
 import type { PostgresSession } from '../session.js';
 
-export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
+export function postgresScheduleStore(session: PostgresSession): Required<ScheduleStore> {
   const promotion = new Promotion(session);
   const removal = new ScheduleRemoval(session);
   const readsAndWrites = (transaction?: StoreTransaction): Required<Omit<SchedulesWithin, 'delete'>> => ({
@@ -25,7 +25,8 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),
     trigger: (request) => triggerOccurrence(session, request, transaction),
   });
-  const methods: Required<Omit<ScheduleStore, 'supportsExtendedSchedules'>> = {
+  return {
+    supportsExtendedSchedules: true,
     now: () => session.now(),
 
     ...readsAndWrites(),
@@ -44,9 +45,4 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     sweep: (windowMs) => removal.sweep(windowMs),
     forget: (ageMs, signal) => removal.forget(ageMs, signal),
   };
-  // Apps inject this object, so it must behave like an instance of a subclass of `ScheduleStore`.
-  const store = Object.create(
-    Object.setPrototypeOf(methods, ScheduleStore.prototype) as object,
-  ) as ScheduleStore;
-  return Object.assign(store, { supportsExtendedSchedules: true });
 }

@@ -8,13 +8,11 @@ import { clientOf } from '../clients/any-client.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
-import type { JobStore } from '../../../store/job-store.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { HandlerTransactionSource } from '../clients/client.js';
 import { runnerOf } from '../clients/typeorm.js';
 import type { InsertFirst } from '../insert/insert-one.js';
-import { originalOf, type PostgresJobStore } from '../postgres-job-store.js';
 import { faultIn } from '../connections/client-statements.js';
 import type { DatabaseLink } from '../database.js';
 import { DataSourceTransactions } from './data-source-transactions.js';
@@ -26,6 +24,7 @@ import { Enlistment } from './enlistment.js';
 import type { AppTransactions, JoinedCall, Transactions } from '../../../store/transactions/transactions.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
 import { openHandlerTransactions, sqlAppTransactions } from './sql-app-transactions.js';
+import type { TransactionStatements } from './transaction-statements.js';
 
 export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly watch: CommitWatch;
@@ -36,12 +35,10 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly #enlistment: Enlistment;
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
-  /** False for an app's own `JobStore`, which may keep the marks of a transaction where Ratchet cannot read them. */
-  readonly #canReadMarks: boolean;
 
   /** @param handlerTransactions - The value of the module option with the same name. */
   constructor(
-    store: JobStore,
+    store: TransactionStatements,
     engineLogger: EngineLogger,
     link: Partial<Pick<DatabaseLink, 'client' | 'dataSource'>> = {},
     handlerTransactions?: unknown,
@@ -55,15 +52,10 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
         ? new LentTransactions({ source, store, outsideClient: client, onEnd: this.watch.checkNow, logger })
         : dataSource && new DataSourceTransactions(dataSource, logger);
     this.forHandlers = transactionSource && sqlAppTransactions(store, transactionSource);
-    const original = originalOf(store);
-    // An app's own `JobStore` must see every job in its method `insert`, even if it wraps a `PostgresJobStore`.
-    const insertFirst: InsertFirst = (request) =>
-      store.insert === original?.insert ? original.insertFirst(request) : undefined;
-    const isPooled = (): boolean => original !== undefined && (store as PostgresJobStore).session.isPooled;
-    this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled, logger);
+    const insertFirst: InsertFirst = (request) => store.insertFirst(request);
+    this.#clients = new ClientCalls(store, this.watch, logger);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);
-    this.#canReadMarks = store.enlist === original?.enlist;
     this.#enlistment = new Enlistment({
       dataSource,
       reaches: (transaction) => store.reachedBy(transaction),
@@ -119,7 +111,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
           () => {
             if (!joined.isUndone) listener();
           },
-          this.#canReadMarks ? joined.mark : undefined,
+          joined.mark,
         ),
       doubt: () => this.#joined.forget(joined),
     };

@@ -16,7 +16,6 @@ import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { SELECT_LAST_WRITER, type UncheckedTransaction } from '../callers-transaction.js';
 import type { FirstInsertResult, InsertFirst } from '../insert/insert-one.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
-import type { JobStore } from '../../../store/job-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
@@ -24,6 +23,7 @@ import type { CommitWatch } from './commit-watch.js';
 import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
 import type { JoinedCall } from '../../../store/transactions/transactions.js';
 import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
+import type { TransactionStatements } from './transaction-statements.js';
 
 /** How long to wait for a reply before suspecting that the client has dropped the statement. */
 const REPLY_WAIT_MS = 1_000;
@@ -56,10 +56,8 @@ export class ClientCalls {
   readonly #mutex = new KeyedMutex();
 
   constructor(
-    private readonly store: JobStore,
+    private readonly store: TransactionStatements,
     private readonly watch: CommitWatch,
-    private readonly insertFirst: InsertFirst,
-    private readonly isPooled: () => boolean,
     private readonly logger: EngineLogger,
   ) {}
 
@@ -168,13 +166,14 @@ export class ClientCalls {
     const busyMarks: string[] = [];
     for (const other of this.#inUse)
       if (other.opened.database === opened.database) busyMarks.push(other.transaction.mark ?? '');
-    return this.insertFirst({
+    return this.store.insertFirst({
       job,
       busyMarks,
       expectedId: opened.scope && this.#idOfScope.get(opened.scope),
       transaction: {
         ...transaction,
-        query: (text, parameters) => sendThrough(opened, text, parameters, { isPooled: this.isPooled() }),
+        query: (text, parameters) =>
+          sendThrough(opened, text, parameters, { isPooled: this.store.isPooled() }),
       },
     });
   }

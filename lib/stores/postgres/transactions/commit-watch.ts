@@ -6,8 +6,8 @@
  */
 import type { ClientTransaction } from '../clients/client.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
-import type { JobStore } from '../../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../../support/timing/clock.js';
+import type { TransactionStatements } from './transaction-statements.js';
 
 /**
  * The delay between a write and the first check. The delay doubles after each check that finds a transaction still
@@ -36,7 +36,7 @@ export class CommitWatch {
   #closed = false;
 
   constructor(
-    private readonly store: Pick<JobStore, 'transactionEnds'>,
+    private readonly store: Pick<TransactionStatements, 'transactionEnds'>,
     private readonly logger: EngineLogger,
     private readonly clock: Clock = realTime,
   ) {

@@ -192,7 +192,7 @@ class DataSourceTransaction implements BegunTransaction {
   }
 
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
-    // The statement is sent before anything is awaited, as `JobStore.enlist` requires.
+    // The statement is sent before anything is awaited, as `TransactionStatements.enlist` requires.
     const reply = run(this.#own as unknown as QueryRunner, text, parameters);
     return this.#client().then(
       (client) => guarded(client, this.guardMs, reply),

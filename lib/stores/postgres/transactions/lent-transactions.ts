@@ -19,7 +19,6 @@ import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
-import type { JobStore } from '../../../store/job-store.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql.js';
@@ -34,6 +33,7 @@ import { driverErrorOf, sendThrough } from '../connections/client-statements.js'
 import { CANCEL_AFTER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
+import type { TransactionStatements } from './transaction-statements.js';
 
 const CONNECT_MS = 10_000;
 const DISCARD_MS = 1_000;
@@ -55,7 +55,7 @@ export interface LentTransactionsParts {
   readonly source: HandlerTransactionSource;
   /** The client for statements that must run outside the handler's transaction. */
   readonly outsideClient: SqlClient;
-  readonly store: Pick<JobStore, 'reachedBy'>;
+  readonly store: Pick<TransactionStatements, 'reachedBy'>;
   /** Called when a transaction has ended, because the app's client may not report the end itself. */
   readonly onEnd: () => void;
   readonly logger: EngineLogger;

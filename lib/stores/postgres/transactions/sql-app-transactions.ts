@@ -1,6 +1,6 @@
 /**
  * Manages the transactions in which transactional handlers and steps run. `callers-transactions.ts` calls this file. A
- * `TransactionSource` begins each transaction on the app's database client. `JobStore` checks that the node still holds
+ * `TransactionSource` begins each transaction on the app's database client. The store checks that the node still holds
  * the job's claim, and records the job's outcome.
  */
 import type {
@@ -9,8 +9,8 @@ import type {
   AppTransactions,
   TransactionPool,
 } from '../../../store/transactions/transactions.js';
-import type { JobStore } from '../../../store/job-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { TransactionStatements } from './transaction-statements.js';
 
 export interface TransactionSource extends TransactionPool {
   begin(request: SourceRequest): Promise<BegunTransaction | undefined>;
@@ -38,7 +38,7 @@ export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict
 export const openHandlerTransactions = new Set<BegunTransaction>();
 
 export function sqlAppTransactions(
-  store: JobStore,
+  store: TransactionStatements,
   source: TransactionSource,
 ): AppTransactions<StoreTransaction> {
   /**
@@ -67,9 +67,9 @@ export function sqlAppTransactions(
       }
     },
     settle: (transaction, settlement) => store.settleWithin(transaction, settlement),
-    noteCommitted: (settlement) => store.noteCommitted?.(settlement),
+    noteCommitted: (settlement) => store.noteCommitted(settlement),
     fateOf: (claim) => store.fateOf(claim),
-    hasLostServer: async () => (await store.hasLostServer?.()) ?? false,
+    hasLostServer: () => store.hasLostServer(),
   };
 }
 

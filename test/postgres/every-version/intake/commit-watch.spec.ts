@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { pgTransaction } from '../../../../lib/stores/postgres/clients/pg.js';
 import { CommitWatch } from '../../../../lib/stores/postgres/transactions/commit-watch.js';
-import { type EndedTransaction } from '../../../../lib/store/job-store.js';
+import { type EndedTransaction } from '../../../../lib/stores/postgres/callers-transaction.js';
 import { admin } from '../../../support/database.js';
 import { testLogger } from '../../../support/test-logger.js';
 import { FakeClock, settled } from '../../../support/fake-clock.js';

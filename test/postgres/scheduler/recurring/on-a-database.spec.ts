@@ -1,11 +1,12 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type TestingModule } from '@nestjs/testing';
-import { defineJob, RatchetModule, RecurringScheduler, ScheduleStore } from 'nestjs-ratchet';
+import { defineJob, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
 import { type Wakeup } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { RECURRING_LANE } from '../../../../lib/schedules/recurring-parts.js';
 import { Apps } from '../../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
+import { connectionOf } from '../../../support/handler-app.js';
 
 const Count = defineJob<{ n: number }>('count');
 const apps = new Apps();
@@ -91,7 +92,7 @@ describe('RecurringScheduler with several processes', () => {
   it('throws RECURRING_SCHEDULE_CONTENDED when every write conflicts with another change', async () => {
     const { app, recurring } = await boot();
     await recurring.create(SCHEDULE);
-    const store = app.get(ScheduleStore);
+    const store = connectionOf(app).schedules!;
     const write = store.write.bind(store);
     store.write = async (writes) => {
       await database.query("update ratchet.schedule set revision = nextval('ratchet.schedule_revision')");

@@ -8,7 +8,6 @@ import {
   type JobContext,
   type JobHandle,
   JobScheduler,
-  JobStore,
   type PayloadOf,
   RatchetModule,
   type RatchetSettings,
@@ -17,6 +16,7 @@ import { Apps, typeOrm } from '../../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { captureLogs, deferred } from '../../../support/engine-node.js';
 import { createStore } from '../../../support/store.js';
+import { postgresJobStoreOf } from '../../../support/postgres-job-store.js';
 
 const Double = defineJob<{ n: number }, { doubled: number }>('double', { maxRetries: 0 });
 const Fail = defineJob('fail', { maxRetries: 1, backoff: { type: 'none' } });
@@ -169,7 +169,7 @@ describe('job results in an application', () => {
   it('resolve if they were read before the job was purged, and reject with JOB_NOT_FOUND afterwards', async () => {
     const app = await boot();
     const scheduler = app.get(JobScheduler);
-    const store = app.get(JobStore);
+    const store = postgresJobStoreOf(app);
     const handle = await scheduler.enqueue(Double, { n: 1 });
     await handle.result();
     // The real one, of another process whose clock is days ahead.

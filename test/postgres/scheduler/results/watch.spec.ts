@@ -4,13 +4,14 @@ import { once } from 'node:events';
 import { Agent, get, type IncomingMessage, type Server } from 'node:http';
 import { describe, expect, it, jest } from '@jest/globals';
 import { Controller, type INestApplication, Inject, Module, Param, Sse } from '@nestjs/common';
-import { defineJob, JobScheduler, type JobState, JobStore, RatchetEvents } from 'nestjs-ratchet';
+import { defineJob, JobScheduler, type JobState, RatchetEvents } from 'nestjs-ratchet';
 import { firstValueFrom, lastValueFrom, map, repeat, toArray } from 'rxjs';
 import { compileLibrary, WorkerProcess } from '../../../chaos/worker-process.js';
 import { deferred } from '../../../support/engine-node.js';
 import { PostgresApps } from '../../../support/postgres-apps.js';
 import { createTcpProxy } from '../../../support/tcp-proxy.js';
 import { until } from '../../../support/until.js';
+import { connectionOf } from '../../../support/handler-app.js';
 
 const Report = defineJob('report');
 const apps = new PostgresApps();
@@ -123,8 +124,8 @@ describe('scheduler.watch', () => {
       Report,
       Array.from({ length: 1_001 }, () => ({ payload: undefined })),
     );
-    const watched = jest.spyOn(app.get(JobStore), 'watched');
-    const ended = jest.spyOn(app.get(JobStore), 'ended');
+    const watched = jest.spyOn(connectionOf(app).jobs, 'watched');
+    const ended = jest.spyOn(connectionOf(app).jobs, 'ended');
     let told = 0;
     const subscriptions = jobs.map(({ id }) => scheduler.watch(id).subscribe(() => (told += 1)));
     void awaited!.result();
@@ -186,16 +187,6 @@ describe('scheduler.watch', () => {
     },
   );
 
-  it('works with a store that does not override watched()', async () => {
-    const { app, scheduler } = await web();
-    const store = app.get(JobStore);
-    store.watched = JobStore.prototype.watched.bind(store);
-    const { id } = await scheduler.enqueue(Report);
-    expect((await firstValueFrom(scheduler.watch(id))).data.status).toBe('pending');
-    await scheduler.cancel(id);
-    expect((await lastValueFrom(scheduler.watch(id))).data.status).toBe('canceled');
-  });
-
   it('waits for a job that is not committed yet', async () => {
     const { app, scheduler } = await web();
     const id = randomUUID();
@@ -205,7 +196,7 @@ describe('scheduler.watch', () => {
       `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at) values ($1, 'report', 1, 'default', 2, now(), now())`,
       [id],
     );
-    const watched = jest.spyOn(app.get(JobStore), 'watched');
+    const watched = jest.spyOn(connectionOf(app).jobs, 'watched');
     const first = firstValueFrom(scheduler.watch(id, { appearWithin: '1m' }));
     await until(() => watched.mock.calls.length > 2);
     await client.query('commit');

@@ -146,22 +146,22 @@ export const spreadRoot = (...args: Parameters<typeof RatchetModule.forRoot>) =>
   RatchetModule.forRoot(...args);
 export const called = RatchetModule.forRoot.call(RatchetModule, { dataSource: 'default' });
 export const bound = RatchetModule.forRoot.bind(RatchetModule)({ dataSource: 'default' });
-RatchetModule.forRoot({ jobStore: { useExisting: 'store' } });
-RatchetModule.forRoot({ jobStore: untyped });
-RatchetModule.forRoot({ jobStore: { useFactory: (store) => store, inject: ['store'] } });
-type OwnStore = NonNullable<RatchetModuleOptions['jobStore']>;
-export const withStore = <Given extends OwnStore, Options extends { jobStore: Given }>(
-  jobStore: Given,
+RatchetModule.forRoot({ store: { useExisting: 'store' } });
+RatchetModule.forRoot({ store: untyped });
+RatchetModule.forRoot({ store: { useFactory: (store) => store, inject: ['store'] } });
+type OwnStore = NonNullable<RatchetModuleOptions['store']>;
+export const withStore = <Given extends OwnStore, Options extends { store: Given }>(
+  store: Given,
   options: Options,
   plain: OwnStore,
   type: new () => never,
 ) => [
-  RatchetModule.forRoot({ jobStore }),
+  RatchetModule.forRoot({ store }),
   RatchetModule.forRoot(options),
-  RatchetModule.forRoot({ jobStore: plain }),
-  RatchetModule.forRoot({ jobStore: type }),
+  RatchetModule.forRoot({ store: plain }),
+  RatchetModule.forRoot({ store: type }),
 ];
-RatchetModule.forRoot({ jobStore: untyped as never });
+RatchetModule.forRoot({ store: untyped as never });
 
 export const rootAsync = <
   Async extends RatchetModuleAsyncOptions<AnyTransaction>,
