@@ -167,23 +167,6 @@ export interface ExchangeRequest {
    */
   readonly checkAdmission?: boolean;
   /**
-   * @deprecated Workers no longer send this field, which claimed jobs for the node's buffer and recorded when they
-   * started. Use `wantAhead`.
-   */
-  readonly ahead?: {
-    /**
-     * The number of claimed jobs that start immediately, counted in claim order. The other jobs wait in the node's
-     * buffer.
-     */
-    readonly beginNow: number;
-    /** Jobs that were claimed ahead earlier, and whose start this request records. */
-    readonly begin: readonly { readonly id: string; readonly claimSeq: string }[];
-    /** A number that identifies the list `begin`. A bucket uses each number only once. A store may ignore it. */
-    readonly mark: number;
-    /** The `mark` numbers of earlier requests whose jobs have all ended. A store may ignore them. */
-    readonly forget: readonly number[];
-  };
-  /**
    * True if the store must wait for locked rows instead of skipping them. The worker sets this after a lock has kept a
    * job's outcome from being recorded five times. It also sets this for the last request when it drains a bucket.
    */

@@ -90,9 +90,10 @@ function claims(from: Partial<ExchangeRequest> = {}): Case[] {
   const sizes = [{ want: 24 }, { want: 24, wantAhead: 476 }];
   const requests = sizes.flatMap((size) => [false, true].map((readAll) => ({ ...from, ...size, readAll })));
   // What the port allows, and no worker sends: everything at once.
-  const ahead = { beginNow: 8, begin: LOST, mark: 1, forget: [7] };
-  // oxlint-disable-next-line typescript/no-deprecated -- our store still takes it
-  const together = claim({ ...from, want: 24, settle: outcomes(LOST, 'succeeded'), ahead }, true);
+  const together = claim(
+    { ...from, want: 8, wantAhead: 16, settle: outcomes(LOST, 'succeeded'), check: LOST },
+    true,
+  );
   return [
     { call: { ...lockBucket(SCHEMA), values: [bucket.id, bucket.epoch] }, by: [], mostBlocks: BLOCKS_A_ROW },
     ...requests.flatMap((request) => [claim(request), claim(request, true)]),

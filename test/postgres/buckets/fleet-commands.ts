@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { type PriorityRank } from '../../../lib/jobs/priority.js';
-import { type Buffers, LANES, type Lane, type Outcome, OUTCOMES } from './fleet-model.js';
+import { LANES, type Lane, type Outcome, OUTCOMES } from './fleet-model.js';
 
 /** What happens to a fleet. A number stands for one of those that there are, if there is one. */
 export type Command =
@@ -41,7 +41,7 @@ export type Command =
 export interface NewBucket {
   readonly lane: Lane;
   readonly priority: PriorityRank | undefined;
-  readonly buffers: Buffers;
+  readonly hasBuffer: boolean;
 }
 
 /** What a bucket does next: settle some, give back and begin some that were claimed ahead, claim some. */
@@ -68,7 +68,7 @@ const maybe = <T>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T | undefined> =>
 const newBucket = {
   lane,
   priority: fc.option(fc.constantFrom<PriorityRank>(2, 4), { nil: undefined, freq: 2 }),
-  buffers: fc.constantFrom<Buffers>('unmarked', 'none', 'marked'),
+  hasBuffer: fc.constantFrom(true, false, true),
 };
 /** On the way of a rescue: most are over after a dozen. */
 const dies = fc.option(fc.integer({ min: 1, max: 12 }), { nil: undefined, freq: 3 });

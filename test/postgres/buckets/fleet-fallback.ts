@@ -24,7 +24,7 @@ export async function openFallback(world: FleetWorld, node: ModelNode, lane: str
   const ref = await store.openFallback({ node: node.ref, lane, known });
   expect(ref !== undefined).toBe(there === undefined && node.member && !node.cordoned);
   if (!ref) return;
-  const bucket = new ModelBucket(ref, node, 'none');
+  const bucket = new ModelBucket(ref, node, false);
   node.buckets.push(bucket);
   world.buckets.push(bucket);
   const again = known.concat(ref.id);

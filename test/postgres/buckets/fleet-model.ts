@@ -15,9 +15,6 @@ export const GRACE_MS = 600_000;
 export const OUTCOMES = ['succeeded', 'failed', 'retried', 'snoozed', 'released'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
-/** How a bucket claims ahead: not at all, as the worker does, or with the deprecated field `ahead`. */
-export type Buffers = 'none' | 'unmarked' | 'marked';
-
 /** A process, under one registration. */
 export class ModelNode {
   /** It runs. One that does not may have been stopped for good, or only for a while. */
@@ -44,13 +41,11 @@ export class ModelBucket {
   /** Somebody took it away: its owner's key fits no more. */
   taken = false;
   drainer: ModelNode | undefined;
-  lastMark = 0;
-  marks: { readonly no: number; readonly claims: readonly ModelClaim[] }[] = [];
 
   constructor(
     readonly ref: BucketRef,
     readonly node: ModelNode,
-    readonly buffers: Buffers,
+    readonly hasBuffer: boolean,
   ) {}
 
   /** Its owner may finish in it. */

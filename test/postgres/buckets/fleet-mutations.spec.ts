@@ -44,11 +44,6 @@ const MUTATIONS: readonly Mutation[] = [
     finds: /\+ +"crashes": 1/,
   },
   {
-    what: 'a request with the field ahead records no start',
-    edit: { from: 'where k.begun_at is null and', to: 'where false and' },
-    finds: /- +"(crashes|executions)": 1/,
-  },
-  {
     what: 'a manual drain skips the bucket status completing',
     edit: { from: "set status = 'completing'", to: "set status = 'ready_to_drain'" },
     finds: /a bucket moves as the table says/,

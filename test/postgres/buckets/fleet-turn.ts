@@ -13,7 +13,7 @@ type Settling = readonly [ModelClaim, Outcome];
 
 /**
  * The next requests of a process that may have lost its bucket long ago, and what must follow from it: a write counts exactly while its claim
- * stands, and a claim, a check or a recorded start exactly while the bucket is its node's and the lane is not paused.
+ * stands, and a claim or a check exactly while the bucket is its node's and the lane is not paused.
  */
 export async function takeTurn(
   world: FleetWorld,
@@ -31,9 +31,7 @@ export async function takeTurn(
     const [settled] = running.length === 0 ? [] : running.splice(claim % running.length, 1);
     if (settled) settling.push([settled, outcome]);
   }
-  const free = bucket.buffers === 'none' ? spec.want : Math.min(spec.beginNow, spec.want);
-  if (bucket.buffers === 'marked')
-    return turnWithMarks(world, bucket, { settling, beginning, want: spec.want, free });
+  const free = bucket.hasBuffer ? Math.min(spec.beginNow, spec.want) : spec.want;
   if (settling.length > 0)
     settled(settling, await ask(world, bucket, { settle: settling.map(settlementOf) }));
   const check = beginning.map(tokenOf);
@@ -95,39 +93,6 @@ async function insertClaimed(world: FleetWorld, bucket: ModelBucket, count: numb
   const models = born.map(({ id }) => new ModelJob(id, lane, priority, world.nowMs));
   for (const job of models) world.jobs.set(job.id, job);
   claimed(bucket, models, { claimed: born }, count);
-}
-
-/** Sends everything in one exchange, with the deprecated field `ahead`. */
-async function turnWithMarks(
-  world: FleetWorld,
-  bucket: ModelBucket,
-  {
-    settling,
-    beginning,
-    want,
-    free,
-  }: { settling: Settling[]; beginning: ModelClaim[]; want: number; free: number },
-): Promise<void> {
-  const { node } = bucket;
-  const { all, sure } = claimableNow(world, bucket);
-  const forget = bucket.marks.filter(({ claims }) => !claims.some((claim) => node.claims.includes(claim)));
-  bucket.marks = bucket.marks.filter((mark) => !forget.includes(mark));
-  const mark = beginning.length > 0 ? (bucket.lastMark += 1) : 0;
-  const answer = await ask(world, bucket, {
-    settle: settling.map(settlementOf),
-    want,
-    suspect: free > 0,
-    // oxlint-disable-next-line typescript/no-deprecated -- our store still takes it
-    ahead: { beginNow: free, begin: beginning.map(tokenOf), mark, forget: forget.map(({ no }) => no) },
-  });
-  settled(settling, answer);
-  const claims = mayBegin(world, beginning, answer);
-  for (const claim of claims) {
-    claim.begun = 'recorded';
-    claim.job.executions += 1;
-  }
-  if (claims.length > 0) bucket.marks.push({ no: mark, claims });
-  expect(claimed(bucket, all, answer, free).length).toBeGreaterThanOrEqual(Math.min(want, sure.length));
 }
 
 /** Returns their ids, in the order in which they begin. */

@@ -40,8 +40,11 @@ export class FleetWorld {
     fleet.travel(0);
     const world = new FleetWorld(fleet, database);
     // Nobody has to wait for something to happen to.
-    for (const buffers of ['unmarked', 'marked', 'unmarked'] as const) {
-      await world.run({ do: 'join', buckets: LANES.map((lane) => ({ lane, priority: undefined, buffers })) });
+    for (let joined = 0; joined < 3; joined += 1) {
+      await world.run({
+        do: 'join',
+        buckets: LANES.map((lane) => ({ lane, priority: undefined, hasBuffer: true })),
+      });
     }
     for (const lane of LANES) await world.run({ do: 'insert', lane, priority: 2, count: 8, late: false });
     return world;
@@ -144,7 +147,7 @@ export class FleetWorld {
   /** A node that serves everything, for the end of a run. */
   async healer(): Promise<ModelNode> {
     const node = await this.#register(`n${String((names += 1))}`);
-    for (const lane of LANES) await this.#open(node, { lane, priority: undefined, buffers: 'none' });
+    for (const lane of LANES) await this.#open(node, { lane, priority: undefined, hasBuffer: false });
     return node;
   }
 
@@ -160,12 +163,12 @@ export class FleetWorld {
     return node;
   }
 
-  async #open(node: ModelNode, { lane, priority, buffers }: NewBucket): Promise<void> {
+  async #open(node: ModelNode, { lane, priority, hasBuffer }: NewBucket): Promise<void> {
     const expected = !node.member ? 'NODE_DEPOSED' : node.cordoned ? 'NODE_CORDONED' : undefined;
     try {
       const ref = await this.fleet.store.openBucket(node.ref, lane, priority);
       expect(expected).toBeUndefined();
-      const bucket = new ModelBucket(ref, node, buffers);
+      const bucket = new ModelBucket(ref, node, hasBuffer);
       node.buckets.push(bucket);
       this.buckets.push(bucket);
     } catch (error) {

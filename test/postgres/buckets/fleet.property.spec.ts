@@ -11,7 +11,7 @@ import { FleetStore } from './fleet-store.js';
  * - A job is always in exactly one state, and every job finishes in the end.
  * - A bucket never has two owners, and its status only changes as `BUCKET_TRANSITIONS` allows.
  * - A crash is only counted for a job that is known to have started.
- * - A job that has run before is never claimed ahead, except with the deprecated field `ahead`.
+ * - A job that has run before is never claimed ahead.
  */
 let database: TestDatabase;
 let fleet: FleetStore;

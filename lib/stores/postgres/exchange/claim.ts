@@ -65,10 +65,10 @@ const among = (row: string, only = false): string =>
  */
 export function claimPart(
   schema: string,
-  { begin, only, bounded, yields }: { begin: boolean; only: boolean; bounded: boolean; yields?: boolean },
+  { only, bounded, yields }: { only: boolean; bounded: boolean; yields?: boolean },
   now: string,
 ): string {
-  const needsSlot = begin ? 'null' : 'array_position(ran, true, @free::int + 1) - 1';
+  const needsSlot = 'array_position(ran, true, @free::int + 1) - 1';
   const begins =
     '(@free::int >= @want::int or j.ctid = any ((select places[:@free::int] from taken)::tid[]))';
   return `slices as (
@@ -189,18 +189,5 @@ export function checkPart(schema: string): string {
    where j.id = any (@checkIds::uuid[]) and j.claim_seq = (@checkSeqs::bigint[])[width_bucket(j.id, @checkIds::uuid[])]
      and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid
      and not j.pause_requested and (select not paused from bucket_row)
-)`;
-}
-
-/**
- * Returns the CTE that records the start of the jobs in `may_begin`. Only requests with the deprecated field `ahead`
- * need it, and Ratchet's own worker does not send that field. One statement can change a row only once, so the CTE leaves
- * out the jobs whose outcome the same request records.
- */
-export function beginPart(schema: string, now: string): string {
-  return `started as (
-  update ${schema}.job j set begun_at = ${now}, executions = j.executions + 1
-   where j.id = any (array(select k.id from may_begin m join ${schema}.job k on k.id = m.id and k.claim_seq = m.seq
-                            where k.begun_at is null and k.id <> all (@ids::uuid[]) for update of k skip locked))
 )`;
 }

@@ -27,7 +27,7 @@ import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js'
 import { permitFields } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
-import { beginPart, checkPart, claimPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
+import { checkPart, claimPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
 import {
   CANCELED_BY_HANDLER,
@@ -127,8 +127,6 @@ export class HotPath {
   }
 }
 
-/* oxlint-disable typescript/no-deprecated -- the one place that still reads `ahead` */
-
 /**
  * Says which parts are in a statement that claims jobs or records outcomes. PostgreSQL spends time on starting a CTE
  * even if the CTE has nothing to do, so a statement contains only the parts that its request needs. Each combination is
@@ -161,8 +159,6 @@ export interface ExchangeShape {
   readonly wait: boolean;
   /** True if the statement verifies that buffered jobs may still start. */
   readonly check: boolean;
-  /** True if the statement records the start of buffered jobs. Only requests with the deprecated field `ahead` need this. */
-  readonly begin: boolean;
   readonly claim: boolean;
   /** True if the claim reads only a limited number of rows. */
   readonly bounded: boolean;
@@ -181,13 +177,11 @@ export function shapeOf({
   want,
   wantAhead = 0,
   check,
-  ahead,
   only,
   readAll,
   checkAdmission,
 }: ExchangeRequest): ExchangeShape {
   const claim = want + wantAhead > 0;
-  const begin = ahead !== undefined;
   const succeed =
     !wait &&
     progress.length === 0 &&
@@ -204,13 +198,12 @@ export function shapeOf({
     steps: !succeed && settle.some(({ steps }) => steps),
     keeping: !succeed && settle.some(({ keepPermitsMs }) => keepPermitsMs),
     wait,
-    check: begin || check !== undefined,
-    begin,
+    check: check !== undefined,
     claim,
     bounded: claim && !readAll,
     yields: claim && checkAdmission,
     only: only !== undefined,
-    lock: claim || begin,
+    lock: claim,
   };
 }
 
@@ -263,7 +256,6 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
     shape.succeed && succeedPart(schema, NOW),
     shape.settle && settlePart(schema, shape, NOW),
     shape.check && checkPart(schema),
-    shape.begin && beginPart(schema, NOW),
     shape.claim && claimPart(schema, shape, NOW),
   ];
   return {
@@ -311,9 +303,9 @@ export function exchangeParameters(
   offsetMs: number,
   { names }: { readonly names: readonly string[] },
 ): unknown[] {
-  const { bucket, handlers, want, wantAhead = 0, ahead } = request;
+  const { bucket, handlers, want, wantAhead = 0 } = request;
   const sent = rowsOf(request);
-  const checked = (ahead?.begin ?? request.check ?? []).toSorted(byId);
+  const checked = (request.check ?? []).toSorted(byId);
   const ranks = bucket.priority === undefined ? ALL_RANKS : [bucket.priority];
   const values: Record<string, () => unknown> = {
     offset: () => offsetMs,
@@ -339,7 +331,7 @@ export function exchangeParameters(
       `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${permitFields(limits, limits)},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
     only: () => request.only,
     want: () => want + wantAhead,
-    free: () => ahead?.beginNow ?? want,
+    free: () => want,
     handlers: () => handlers.map(({ name }) => name),
     versions: () => plainArray(handlers, ({ version }) => version),
     priorities: () => plainArray(ranks, (rank) => rank),
