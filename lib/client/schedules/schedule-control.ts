@@ -636,6 +636,8 @@ function patchedSpec(
       ? parseRule(source ?? spec.expression, options.timeZone ?? spec.timeZone, {
           hashSeed: spec.id,
           owner: patch.label,
+          // A form may send the stored expression back together with another change.
+          isStored: source === undefined || source === spec.expression,
         })
       : undefined;
   if (parsed) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, parsed);

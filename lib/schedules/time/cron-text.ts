@@ -1,15 +1,27 @@
 /**
  * Parses a cron expression into a `WallPattern` for `parseRule`. For an invalid expression, the error says which field
- * is wrong and how to fix it.
+ * is wrong and how to fix it. A stored expression must keep its times, even if it would be rejected as new input.
  */
 
 import type { CronFieldCollection } from 'cron-parser';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { counted, escapeControls, nearest, showValue } from '../../errors/wording.js';
+import { requireCronParser } from '../../support/input/require-parsers.cjs';
 import { durationMs } from '../../support/input/values.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import { requireCronParser } from './require-cron-parser.cjs';
+import {
+  type CronField,
+  DAY_OF_MONTH,
+  FIELDS,
+  HOUR,
+  MINUTE,
+  MONTH,
+  numberOfName,
+  SECOND,
+  WEEKDAY,
+  withNumbers,
+} from './cron-symbols.js';
 import { type WallFields, WallPattern } from './wall-pattern.js';
 
 /**
@@ -30,20 +42,6 @@ const ALIASES: Readonly<Record<string, string>> = {
   '@secondly': '* * * * * *',
 };
 
-/** The name of each of the six cron fields and its number of possible values, in field order. */
-const FIELDS = [
-  ['second', 60],
-  ['minute', 60],
-  ['hour', 24],
-  ['day of month', 31],
-  ['month', 12],
-  ['weekday', 8],
-] as const;
-const [SECOND, MINUTE, HOUR, DAY_OF_MONTH, MONTH, WEEKDAY] = [0, 1, 2, 3, 4, 5] as const;
-/** The minimum value of each cron field. */
-const MIN_VALUES = ['0', '0', '0', '1', '1', '0'];
-const MONTH_NAMES = 'jan feb mar apr may jun jul aug sep oct nov dec'.split(' ');
-const WEEKDAY_NAMES = 'sun mon tue wed thu fri sat'.split(' ');
 /** The maximum length of a cron expression. It is long enough to list every value of every field. */
 const MAX_LENGTH = 1_024;
 
@@ -53,20 +51,30 @@ const MAX_LENGTH = 1_024;
 const MAX_CACHED_PATTERNS = 2_000;
 const patterns = new Map<string, WallPattern>();
 
+export interface CronContext {
+  /** The seed for the value of `H`. */
+  readonly hashSeed: string;
+  /** The class and method to name in errors. */
+  readonly owner: string;
+  /** True if the expression comes from the database. */
+  readonly isStored: boolean;
+}
+
 /**
  * Returns the pattern of a cron expression. Patterns are cached, so schedules with the same expression share one.
  *
  * @throws InvalidRecurrenceError if the expression is invalid or can never occur.
  */
-export function wallPattern(text: string, hashSeed: string, owner: string): WallPattern {
+export function wallPattern(text: string, context: CronContext): WallPattern {
+  const { hashSeed, owner, isStored } = context;
   const fields = cronFields(text, owner);
   const written = fields.join(' ');
   // The seed is only part of the cache key if the expression uses `H`, whose value is derived from the seed. The H in
   // THU (Thursday) does not count.
-  const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
+  const key = jsonText([written, isStored, /(?<!T)H/i.test(written) ? hashSeed : '']);
   const known = patterns.get(key);
   if (known) return known;
-  const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));
+  const pattern = new WallPattern(readFields(text, fields, context));
   if (pattern.from(0) === undefined) {
     throw new InvalidRecurrenceError(owner, text, 'never occurs, because none of its months has that day.');
   }
@@ -83,9 +91,6 @@ export function wallPattern(text: string, hashSeed: string, owner: string): Wall
  * - An expression with fewer than five fields, even an empty one, would be accepted and could run every minute.
  * - A step that is larger than its field, such as `/90` for minutes, would match only the first value.
  * - A weekday such as `4#1.5` would never match.
- *
- * A plain `H` as the day of month is limited to 1 to 28. cron-parser could choose the 31st, which would skip five
- * months.
  */
 function cronFields(text: string, owner: string): string[] {
   const refuse = (problem: string) => new InvalidRecurrenceError(owner, text, problem);
@@ -112,75 +117,77 @@ function cronFields(text: string, owner: string): string[] {
   }
   if (fields.join(' ').length > MAX_LENGTH)
     throw refuse(`is longer than ${MAX_LENGTH} characters. Use ranges and steps to shorten the expression.`);
-  for (const [index, [name, size]] of FIELDS.entries()) {
+  for (const [index, kind] of FIELDS.entries()) {
     const field = fields[index] ?? '';
-    const step = [...field.matchAll(/\/(\d+)/g)].find(([, width]) => Number(width) > size);
+    const step = [...field.matchAll(/\/(\d+)/g)].find(([, width]) => Number(width) > sizeOf(kind));
     if (step) {
       throw refuse(
-        `has an invalid ${name} field ${showValue(field)}. A step of ${step[1]} is larger than the range of the ` +
+        `has an invalid ${kind.name} field ${showValue(field)}. A step of ${step[1]} is larger than the range of the ` +
           'field, so only the first value would match. For a longer period, use an interval such as { every: "90m" }.',
       );
     }
   }
-  if (/#(?![1-5]$)/.test(fields[WEEKDAY] ?? '')) {
+  const weekday = fields[FIELDS.indexOf(WEEKDAY)] ?? '';
+  if (/#(?![1-5]$)/.test(weekday)) {
     throw refuse(
-      `has an invalid weekday field ${showValue(fields[WEEKDAY])}. The # must be followed by a single number from ` +
+      `has an invalid weekday field ${showValue(weekday)}. The # must be followed by a single number from ` +
         '1 to 5. For example, MON#2 is the second Monday of the month.',
     );
   }
-  fields[DAY_OF_MONTH] = (fields[DAY_OF_MONTH] ?? '').replace(/H(?![(/])/gi, 'H(1-28)');
   return fields;
 }
 
+function sizeOf({ min, max }: CronField): number {
+  return max - min + 1;
+}
+
 /**
- * Rewrites two mistakes that the `cron` package accepts but Ratchet rejects, so that a `@Cron` method keeps its times
+ * Rewrites the mistakes that the `cron` package accepts but Ratchet rejects, so that a `@Cron` method keeps its times
  * when Ratchet takes it over. A step that is too large, such as `/90` for minutes, is replaced by the first value of
- * its range. A month or weekday name in the wrong field is replaced by its number. Any other expression is returned
- * unchanged.
+ * its range. A month or weekday name is replaced by its number if it is in the wrong field, is a step, or touches
+ * another value. Any other expression is returned unchanged.
  */
 export function normalizeLenientCron(text: string): string {
   const fields = text.trim().split(/\s+/);
   const leftOut = FIELDS.length - fields.length;
   if (leftOut !== 0 && leftOut !== 1) return text;
-  const spelt = FIELDS.slice(leftOut).map(([, size], position) => {
-    const index = position + leftOut;
-    return (fields[position] ?? '')
-      .replace(/[a-z]{3}/gi, (name) => {
-        const month = MONTH_NAMES.indexOf(name.toLowerCase());
-        const weekday = WEEKDAY_NAMES.indexOf(name.toLowerCase());
-        if (month >= 0 && index !== MONTH) return String(month + 1);
-        return weekday >= 0 && index !== WEEKDAY ? String(weekday) : name;
+  const spelt = FIELDS.slice(leftOut).map((kind, position) =>
+    (fields[position] ?? '')
+      .replace(/[a-z]{3}/gi, (name, at: number, field: string) => {
+        const touches = /[\w/]/.test(field.charAt(at - 1)) || /[^\WL]/i.test(field.charAt(at + 3));
+        if (!touches && numberOfName(kind, name) !== undefined) return name;
+        return String(numberOfName(MONTH, name) ?? numberOfName(WEEKDAY, name) ?? name);
       })
       .replace(/(\*|\w+)(?:-\w+)?\/(\d+)/g, (item, first: string, step: string) => {
-        if (Number(step) <= size) return item;
-        return first === '*' ? (MIN_VALUES[index] ?? item) : first;
-      });
-  });
+        if (Number(step) <= sizeOf(kind)) return item;
+        return first === '*' ? String(kind.min) : first;
+      }),
+  );
   return spelt.join(' ') === fields.join(' ') ? text : spelt.join(' ');
 }
 
 /**
- * Returns the values that each field allows. The value of an `H` is derived from `hashSeed`.
+ * Returns the values that each field allows.
  *
  * Each list item of each field is parsed separately, because cron-parser has three problems with whole expressions. It
  * rejects lists that contain a value twice (`0,7` or `1-5,3`). It limits the days to the length of the month if only
  * one month is given. And its errors do not name the field.
  */
-function readFields(text: string, fields: readonly string[], hashSeed: string, owner: string): WallFields {
+function readFields(text: string, fields: readonly string[], context: CronContext): WallFields {
   // Load the package outside the `try`, so that a broken installation is not reported as an invalid expression.
   requireCronParser();
-  const itemsOf = (index: 0 | 1 | 2 | 3 | 4 | 5): CronFieldCollection[] => {
-    const field = fields[index] ?? '';
+  const itemsOf = (kind: CronField): CronFieldCollection[] => {
+    const field = fields[FIELDS.indexOf(kind)] ?? '';
     // Do not split a field that has a # or an empty item, so that cron-parser sees the whole list and rejects it. A #
     // applies to the whole field, and so cannot be part of a list.
     const items = /#|^,|,,|,$/.test(field) ? [field] : field.split(',');
     try {
-      return items.map((item) => readItem(index, item, hashSeed));
+      return items.map((item) => readItem(kind, item.toUpperCase(), context));
     } catch (error) {
       const problem =
-        `has an invalid ${FIELDS[index][0]} field ${showValue(field)}. ` +
-        (suggestFix(index, field) ?? escapeControls(describeError(error).message));
-      throw new InvalidRecurrenceError(owner, text, problem, { cause: error });
+        `has an invalid ${kind.name} field ${showValue(field)}. ` +
+        (suggestFix(kind, field) ?? escapeControls(describeError(error).message));
+      throw new InvalidRecurrenceError(context.owner, text, problem, { cause: error });
     }
   };
   const seconds = itemsOf(SECOND).flatMap(({ second }) => second.values);
@@ -209,42 +216,41 @@ function readFields(text: string, fields: readonly string[], hashSeed: string, o
 }
 
 /**
- * Suggests a fix for a rejected field that has an invalid name or a descending range. Returns `undefined` for other
- * mistakes.
+ * Suggests a fix for a rejected field that has a unit, an invalid name or a descending range. Returns `undefined` for
+ * other mistakes.
  */
-function suggestFix(index: number, field: string): string | undefined {
-  const names = namesOf(index);
+function suggestFix(kind: CronField, field: string): string | undefined {
+  const { names, min, max } = kind;
+  const withoutUnits = field.replace(/(?<=\d)[smhd]\b/gi, '');
+  if (withoutUnits !== field) return `A number must not have a unit. Use ${showValue(withoutUnits)} instead.`;
+  const asList = field.replace(/\/(?=[a-z]{3})/gi, ',');
+  if (names.length > 0 && asList !== field)
+    return `The step after "/" must be a number. To list several values, use commas, as in ${showValue(asList)}.`;
   const short = field.replace(
     /[a-z]{4,}/gi,
     (word) => names.find((name) => word.toUpperCase().startsWith(name)) ?? word,
   );
   const words = short.toUpperCase().match(/[A-Z]{2,}/g) ?? [];
   if (names.length > 0 && words.some((word) => !names.includes(word))) {
-    return `Use the numbers ${index === MONTH ? '1 to 12' : '0 to 7'}, or the names ${names.join(', ')}.`;
+    return `Use the numbers ${min} to ${max}, or the names ${names.join(', ')}.`;
   }
   const fixed = short
     .split(',')
-    .map((item) => unwrapRange(index, item))
+    .map((item) => unwrapRange(kind, item))
     .join(',');
   if (fixed === field) return undefined;
   const rule = fixed === short ? 'A name must have three letters.' : 'A range must go from low to high.';
   return `${rule} Use ${showValue(fixed)} instead.`;
 }
 
-function namesOf(index: number): string[] {
-  const names = index === MONTH ? MONTH_NAMES : index === WEEKDAY ? WEEKDAY_NAMES : [];
-  return names.map((name) => name.toUpperCase());
-}
-
 /**
  * Rewrites a range that wraps around the end of its field as a list, so `22-4` becomes `22-23,0-4`. Any other item is
  * returned unchanged.
  */
-function unwrapRange(index: number, item: string): string {
+function unwrapRange(kind: CronField, item: string): string {
   const [, first = '', last = '', step] = /^(\w+)-(\w+)(?:\/([1-9]\d*))?$/.exec(item.toUpperCase()) ?? [];
-  const names = namesOf(index);
-  const min = Number(MIN_VALUES[index]);
-  const length = names.length || (FIELDS[index]?.[1] ?? 0);
+  const { names, min } = kind;
+  const length = names.length || sizeOf(kind);
   const values = names.includes(first)
     ? names
     : Array.from({ length }, (_, position) => String(min + position));
@@ -261,25 +267,32 @@ function unwrapRange(index: number, item: string): string {
 }
 
 /**
- * Caches parsed list items that contain no `H`. An expression with an `H` is parsed again for each schedule, but its
- * other items can be reused.
+ * Returns the values of one list item of a field. New input must also be valid as it is written, which rejects a name or
+ * an `H` that does not stand alone, as in `TUE/THU` or `2H`. The values never come from that check, so an expression
+ * means the same when it is new and when it is stored.
  */
+function readItem(kind: CronField, item: string, { hashSeed, isStored }: CronContext): CronFieldCollection {
+  if (!isStored) parseItem(kind, item);
+  const parsed = parseItem(kind, withNumbers(kind, item, hashSeed));
+  // cron-parser knows more symbols than `WallPattern`, such as LW for the last working day.
+  if (parsed.dayOfMonth.values.some((date) => typeof date === 'string' && date !== 'L'))
+    throw new RangeError('Use the numbers 1 to 31, or L for the last day of the month.');
+  return parsed;
+}
+
+/** Caches parsed list items. An expression with an `H` is read again for each schedule, but its items can be reused. */
 const knownItems = new Map<string, CronFieldCollection>();
 const MAX_CACHED_ITEMS = 500;
 
-/**
- * Parses one list item of a field. The value of an `H` depends only on the seed and the field, so parsing the item
- * alone gives the same result as parsing the whole expression.
- */
-function readItem(index: number, item: string, hashSeed: string): CronFieldCollection {
-  const alone = MIN_VALUES.with(index, item.toUpperCase()).join(' ');
+function parseItem(kind: CronField, item: string): CronFieldCollection {
+  const alone = FIELDS.map((each) => (each === kind ? item : each.min)).join(' ');
   const known = knownItems.get(alone);
   if (known) return known;
-  // cron-parser treats an empty seed as no seed, which would give `H` a different value on each node. `currentDate` is
-  // only used by the parser's iterator, which is never called.
-  const options = { hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 };
+  // Without a seed, the parser would choose a random one. `currentDate` is only used by the parser's iterator, which is
+  // never called.
+  const options = { hashSeed: '-', tz: 'UTC', currentDate: 0 };
   const { fields } = requireCronParser().CronExpressionParser.parse(alone, options);
   if (knownItems.size >= MAX_CACHED_ITEMS) knownItems.clear();
-  if (!alone.includes('H')) knownItems.set(alone, fields);
+  knownItems.set(alone, fields);
   return fields;
 }

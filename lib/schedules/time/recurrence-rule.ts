@@ -60,6 +60,11 @@ export interface ParseRuleOptions {
    * @defaultValue `hashSeed`
    */
   readonly owner?: string;
+  /**
+   * True for the expression of a stored schedule. Such an expression keeps its times even if it is a mistake that new
+   * input must not have, such as `TUE/THU`.
+   */
+  readonly isStored?: boolean;
 }
 
 /**
@@ -70,7 +75,7 @@ export interface ParseRuleOptions {
  * affect them.
  */
 export function parseRule(source: RuleSource, timeZone: string, options: ParseRuleOptions): RecurrenceRule {
-  const owner = options.owner ?? options.hashSeed;
+  const { hashSeed, owner = hashSeed, isStored = false } = options;
   const every = readEvery(source, owner);
   const zone = zoneName(timeZone, owner);
   if (every !== undefined) return new IntervalRule(every, zone);
@@ -80,7 +85,7 @@ export function parseRule(source: RuleSource, timeZone: string, options: ParseRu
       'is empty. Use a cron expression such as "0 6 * * *", or an interval such as { every: "15s" }. As a string, that is "@every 15s".';
     throw new InvalidRecurrenceError(owner, source, problem);
   }
-  return new CronRule(text, zone, wallPattern(text, options.hashSeed, owner));
+  return new CronRule(text, zone, wallPattern(text, { hashSeed, owner, isStored }));
 }
 
 /**
@@ -281,7 +286,7 @@ export class RuleCache {
     // regular expression also matches the H in the weekday THU, which only costs an extra cache entry.
     const usesHash = !expression.startsWith('@') && /h/i.test(expression);
     const key = jsonText([expression, timeZone, ...(usesHash ? [id] : [])]);
-    const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id });
+    const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id, isStored: true });
     this.#rules.delete(key);
     this.#rules.set(key, rule);
     if (this.#rules.size > MAX_CACHED_RULES) this.#rules.delete(this.#rules.keys().next().value as string);

@@ -22,10 +22,12 @@ describe('the local times of a cron expression', () => {
         try {
           theirs = CronExpressionParser.parse(expression, { tz: 'UTC', currentDate: new Date(from) });
         } catch {
-          expect(() => wallPattern(expression, 'seed', 'test')).toThrow('never occurs');
+          expect(() => wallPattern(expression, { hashSeed: 'seed', owner: 'test', isStored: false })).toThrow(
+            'never occurs',
+          );
           return;
         }
-        const pattern = wallPattern(expression, 'seed', 'test');
+        const pattern = wallPattern(expression, { hashSeed: 'seed', owner: 'test', isStored: false });
         let wall = Math.floor(from / 1_000);
         for (let step = 0; step < 5; step += 1) {
           wall = pattern.from(wall + 1) ?? Number.NaN;
@@ -47,7 +49,7 @@ describe('the local times of a cron expression', () => {
           const wall = Math.floor(from / 60_000) * 60 + minutes * 60;
           const slow = readFields(expression);
           fc.pre(!/ (29|3[01]|30-31) 2 /.test(expression));
-          const pattern = wallPattern(expression, 'seed', 'test');
+          const pattern = wallPattern(expression, { hashSeed: 'seed', owner: 'test', isStored: false });
           expect(pattern.matches(wall)).toBe(slow.matches(new Date(wall * 1_000)));
           expect(pattern.everyHour).toBe(slow.everyHour);
         },

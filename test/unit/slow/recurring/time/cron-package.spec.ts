@@ -81,14 +81,20 @@ describe('cron expressions, compared with the cron package that @nestjs/schedule
     expect(differing).toEqual([]);
   });
 
-  it.each(['*/90 * * * *', '0 5-9/48,12 * * *', '0 0 0 */45 */24 *', '0 0 * * mon/14', '0 9 * * MON *'])(
-    'adoptCron reads the misleading expression %j in the same way as the cron package',
-    async (text) => {
-      const recurring = await adopt(text);
-      const { expression } = (await recurring.get('adopted'))!;
-      expect(await ours(recurring, expression)).toBe(theirs(text));
-    },
-  );
+  it.each([
+    '*/90 * * * *',
+    '0 5-9/48,12 * * *',
+    '0 0 0 */45 */24 *',
+    '0 0 * * mon/14',
+    '0 9 * * MON *',
+    '0 9 * * TUE/THU',
+    '0 9 * * SUN6',
+    '0 0 1 JANFEB *',
+  ])('adoptCron reads the misleading expression %j in the same way as the cron package', async (text) => {
+    const recurring = await adopt(text);
+    const { expression } = (await recurring.get('adopted'))!;
+    expect(await ours(recurring, expression)).toBe(theirs(text));
+  });
 
   it.each(['H H H * *', '0 0 L * *', '0 0 * * FRIL', '@EVERY 15s'])(
     'accept %j in any letter case',
