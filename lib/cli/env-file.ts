@@ -1,25 +1,21 @@
 /**
  * Loads the files that `--env-file` names, for run.ts. If this flag comes after the script's name, Node 20 checks that
  * the file exists, but does not load it.
- * Node's `util.parseEnv` is not used, because it can lose a variable. That happens after a byte order mark, and after a
- * line that is not an assignment.
+ * The parser must be that of dotenv, as in @nestjs/config, so that the command gets the same values as the app.
  */
 import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { parse } from 'dotenv';
 import { describeError } from '../errors/describe-error.js';
 import { Failure } from './failure.js';
 import { decodeFile } from '../support/input/decode-file.js';
 
 /**
- * Matches one `NAME=value` assignment. A quoted value may span several lines. In an unquoted value, white space
- * followed by `#` starts a comment.
- */
-const ASSIGNMENT =
-  /^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*=(?:[ \t]*(["'`])((?:\\\2|(?!\2)[^])*)\2[ \t]*(?:#.*)?$|(.*))/gm;
-
-/**
  * Adds the variables from the files to `env`. As with `node --env-file`, a later file overrides an earlier file, and
  * the environment overrides all files.
+ *
+ * Only `${NAME}` is replaced, and only if that variable is set. The package dotenv-expand would also remove `$word`
+ * from a password, which an app without the option `expandVariables` keeps.
  *
  * @param env - `process.env`, except in tests. `pg` reads `PGPASSWORD` there, and the `--config` file may read its own
  * variables.
@@ -27,14 +23,10 @@ const ASSIGNMENT =
  */
 export function loadEnvFiles(files: readonly string[], env: NodeJS.ProcessEnv): Map<string, string> {
   const loaded = new Map<string, string>();
+  const expand = (reference: string, name: string): string => env[name] || (loaded.get(name) ?? reference);
   for (const file of files) {
-    for (const [, name = '', quote, quoted = '', bare] of readText(file).matchAll(ASSIGNMENT)) {
-      const value =
-        bare?.replace(/\s#.*/, '').trim() ?? (quote === '"' ? quoted.replaceAll('\\n', '\n') : quoted);
-      const expand = (reference: string, other: string): string =>
-        env[other] || (loaded.get(other) ?? reference);
-      loaded.set(name, quote === "'" ? value : value.replace(/\$\{(\w+)\}/g, expand));
-    }
+    for (const [name, value] of Object.entries(parse(readText(file))))
+      loaded.set(name, value.replace(/\$\{(\w+)\}/g, expand));
   }
   for (const [name, value] of loaded) env[name] ||= value;
   return loaded;
@@ -54,7 +46,7 @@ export function urlWarning(inFiles: string | undefined, inUse: string | undefine
     );
   return /\$[{a-z_]/i.test(inFiles)
     ? 'The DATABASE_URL from --env-file seems to contain a variable that was not replaced. Write the variable as ' +
-        '${NAME}, outside single quotes, and set it in an earlier line or in the environment. ' +
+        '${NAME}, and set it in an earlier line or in the environment. ' +
         'If the $ is part of a password, write it as %24.'
     : undefined;
 }
@@ -68,13 +60,11 @@ export function hasDotEnv(): boolean {
 }
 
 function readText(file: string): string {
-  let bytes: Buffer;
   try {
-    bytes = readFileSync(file);
+    return decodeFile(readFileSync(file));
   } catch (error) {
     const { code, message } = describeError(error);
     const problem = code === 'ENOENT' ? 'does not exist.' : `cannot be read: ${message}`;
     throw new Failure('usage', `--env-file: The file ${resolve(file)} ${problem}`);
   }
-  return decodeFile(bytes).replace(/\r\n?/g, '\n');
 }
