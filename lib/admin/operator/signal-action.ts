@@ -6,7 +6,6 @@ import type { Input } from '../../support/input/reader.js';
 import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
 import { readTenant } from '../../jobs/tenants.js';
 import { OPERATOR, type SignalScope, type StepStore } from '../../store/steps/step-store.js';
-import { findJsonMistake } from '../../support/input/json-position.js';
 
 export type AwaitedSignals = Pick<StepStore, 'isAwaited' | 'isAwaitedPerTenant'>;
 
@@ -66,10 +65,10 @@ export function readPayload(input: Input): unknown {
   try {
     payload = JSON.parse(input.value);
   } catch {
-    const mistake = `The first mistake is at ${findJsonMistake(input.value)}.`;
-    return input.refuse(
-      `valid JSON, such as {"by":"ann"}. ${mistake} To send a string, put it in double quotes.`,
-    );
+    // A payload can hold secrets, so the error has neither the text nor the parser's message, which quotes the text.
+    return input
+      .with(undefined)
+      .refuse('must be valid JSON, such as {"by":"ann"}. Put strings and keys in double quotes.');
   }
   const inexact = findInexactNumber(input.value);
   return inexact === undefined

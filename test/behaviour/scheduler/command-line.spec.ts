@@ -159,7 +159,7 @@ describe('the command enqueue', () => {
     const ofPowerShell = Buffer.from('\ufeff{\r\n    "to":  "é"\r\n}\r\n', 'utf16le');
     for (const bytes of [ofPowerShell, Buffer.from(ofPowerShell).swap16()])
       expect(await resultOf(`${line} ${file(bytes)}`)).toEqual({ payload: { to: 'é' } });
-    await fails(`${line} ${file('{\r\n  "a": 1,\r\n  "b": oops\r\n}')}`, 2, 'line 3, column 8');
+    await fails(`${line} ${file('{\r\n  "a": 1,\r\n  "b": oops\r\n}')}`, 2, 'valid JSON');
     await fails('enqueue report --payload {a:1}', 2, 'valid JSON');
     await fails('enqueue report --payload 1234567890123456789', 2, 'as a string');
     await fails(`${line} ${file('')}`, 2, 'valid JSON');
