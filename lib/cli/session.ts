@@ -11,7 +11,13 @@ import { shellWord } from '../errors/wording.js';
 import { instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { accept } from '../support/input/reader.js';
-import { isMongoUrl, migrationsAt, namesDatabase, optionsFor } from '../nest/store-by-url.js';
+import {
+  databaseInUrl,
+  INVALID_MONGO_URL,
+  isMongoUrl,
+  migrationsAt,
+  optionsFor,
+} from '../nest/store-by-url.js';
 import type { Login, Migrations } from '../store/upkeep/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
@@ -319,7 +325,9 @@ function check(name: string | ((option: string) => string), options: RatchetOpti
 /** Returns the URL if it is valid. `name` is the flag or variable that the URL came from. */
 function checkUrl(name: string, connection: string): string {
   if (isMongoUrl(connection)) {
-    if (namesDatabase(connection)) return connection;
+    const database = databaseInUrl(connection);
+    if (database) return connection;
+    if (database === undefined) throw new Failure('usage', `${name} ${INVALID_MONGO_URL}`);
     throw new Failure(
       'usage',
       `${name} must name the database of your app after the host, as in mongodb://host/shop. ` +

@@ -6,14 +6,14 @@ import type { Migrations } from '../store/upkeep/migrations.js';
 import { standaloneContext } from '../store/standalone-context.js';
 import type { Store } from '../store/store.js';
 import { mongoStore } from '../stores/mongodb/index.js';
-import { isMongoUrl, namesDatabase, withUrlDefault } from '../stores/mongodb/options.js';
+import { isMongoUrl, withUrlDefault } from '../stores/mongodb/url.js';
 import { explainMongoRefusal } from '../stores/mongodb/faults.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { explainRefusal as explainPostgresRefusal } from '../stores/postgres/refusals.js';
 
 export { SCHEMA_VERSION as SQL_VERSION } from '../stores/postgres/migrations/index.js';
 export { migrationSql } from '../stores/postgres/migrations/migration-sql.js';
-export { isMongoUrl, namesDatabase };
+export { databaseInUrl, INVALID_URL as INVALID_MONGO_URL, isMongoUrl } from '../stores/mongodb/url.js';
 
 /** Returns the module options that connect to the database at a URL. */
 export function optionsFor(url: string): { connection: string } | { store: Store } {

@@ -11,7 +11,6 @@ import {
   Recurring,
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import { withUrlDefault } from '../../lib/stores/mongodb/options.js';
 import { cli } from '../support/terminal.js';
 import { Apps } from '../support/module/app.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
@@ -175,13 +174,3 @@ describe('the command line with a MongoDB URL', () => {
 });
 
 describeGroupCommands(() => database.url);
-
-describe('adding a default to a MongoDB URL', () => {
-  it.each([
-    ['mongodb://a:1,b:2', 'mongodb://a:1,b:2/?waitMS=5'],
-    ['mongodb://a/shop?tls=true', 'mongodb://a/shop?tls=true&waitMS=5'],
-    ['mongodb://a/?WAITms=9', 'mongodb://a/?WAITms=9'],
-  ])('turns %s into %s', (url, expected) => {
-    expect(withUrlDefault(url, 'waitMS', 5)).toBe(expected);
-  });
-});

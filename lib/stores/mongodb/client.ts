@@ -11,7 +11,8 @@ import { at, hasMethods } from '../../support/input/shapes.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { chooseDatabase, type FormerDatabase } from './database-name.js';
-import { type MongoStoreOptions, withUrlDefault } from './options.js';
+import type { MongoStoreOptions } from './options.js';
+import { withUrlDefault } from './url.js';
 
 /** How long a request of Ratchet's own client waits for a primary, unless the URL says otherwise. An election is shorter. */
 const SERVER_SELECTION_MS = 15_000;

@@ -9,6 +9,7 @@ import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { CollectionName } from './collections.js';
 import { unlessForbidden } from './commands.js';
 import { isDatabaseName, type MongoStoreOptions } from './options.js';
+import { databaseInUrl } from './url.js';
 
 /** The database that 0.2.0 would have used instead. */
 export interface FormerDatabase {
@@ -43,7 +44,7 @@ export function chooseDatabase(
   // A Mongoose connection gets its name only when it has connected. Until then, `$dbName` has its option `dbName`.
   const [connected, asked] = ['name', '$dbName'].map((key) => at(options.client, key) as string | undefined);
   const databaseName = [connected, asked].find(Boolean) ?? ofClient;
-  const namesTest = (url: unknown): boolean => /^[^/]*\/\/[^/]*\/test(\?|$)/.test(String(url));
+  const namesTest = (url: unknown): boolean => databaseInUrl(String(url)) === 'test';
   if (databaseName === 'test' && !asked && ![options.url, at(client, 's', 'url')].some(namesTest))
     logger.warn('MONGODB_DATABASE_UNNAMED');
   // This name is not trimmed, because the app keeps its own data in that database.

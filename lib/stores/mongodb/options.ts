@@ -2,6 +2,7 @@
 import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { hasMethods } from '../../support/input/shapes.js';
+import { databaseInUrl, INVALID_URL, isMongoUrl } from './url.js';
 
 /** The options of {@link mongoStore}. At least one of `client` and `url` is required. */
 export interface MongoStoreOptions {
@@ -57,8 +58,9 @@ export function checkOptions(given: unknown): MongoStoreOptions {
     add('client', 'must be a MongoClient or a Mongoose Connection, such as mongoose.connection.');
   if (url !== undefined && !(typeof url === 'string' && isMongoUrl(url)))
     add('url', 'must be a string that starts with mongodb:// or mongodb+srv://.');
+  else if (url !== undefined && databaseInUrl(url) === undefined) add('url', INVALID_URL);
   // The driver would use the database "test". The app's own client keeps its default, because the app's data is there.
-  else if (url !== undefined && client === undefined && database === undefined && !namesDatabase(url))
+  else if (url !== undefined && client === undefined && database === undefined && !databaseInUrl(url))
     add(
       'url',
       'names no database. Add the name after the host, as in mongodb://host/shop, or set the option database.',
@@ -79,21 +81,4 @@ export function checkOptions(given: unknown): MongoStoreOptions {
 
 export function isDatabaseName(name: string): boolean {
   return /^[^\0 "$./\\]{1,63}$/.test(name);
-}
-
-export function isMongoUrl(url: string): boolean {
-  return /^mongodb(\+srv)?:\/\//.test(url.trim());
-}
-
-export function namesDatabase(url: string): boolean {
-  return /^[^/]*\/\/([^/]*@)?[^/?@]*\/[^?]/.test(url.trim());
-}
-
-/** Adds a parameter to a MongoDB URL, unless the URL already has that parameter. */
-export function withUrlDefault(url: string, name: string, value: number | string): string {
-  const [address = '', query] = url.trim().split(/\?(.*)/s);
-  if ([...new URLSearchParams(query).keys()].some((key) => key.toLowerCase() === name.toLowerCase()))
-    return url;
-  const path = /^[^/]*\/\/[^/]*$/.test(address) ? '/' : '';
-  return `${address}${path}?${query ? `${query}&` : ''}${name}=${encodeURIComponent(value)}`;
 }

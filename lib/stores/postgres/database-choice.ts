@@ -8,7 +8,7 @@ import type { DataSource } from '../../jobs/transaction-types.js';
 import { defined } from '../../support/collections/defined.js';
 import type { OptionSection } from '../../support/input/option-section.js';
 import { accept, type Input, isPlainObject } from '../../support/input/reader.js';
-import { type ConnectionSettings, urlParametersOf } from './connections/connection-config.js';
+import { type ConnectionSettings, isPostgresUrl, urlParametersOf } from './connections/connection-config.js';
 import { findTlsProblems, modeOfWord } from './connections/tls-settings.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 
@@ -88,18 +88,6 @@ function readDataSource(reader: OptionSection): DataSource | InjectionToken {
 const POSTGRES_URL = 'a URL such as postgres://user@host:5432/database';
 
 /**
- * Returns true for the connection strings that `pg` accepts. These include socket paths, and URLs without a host
- * (`@/db?host=/cloudsql/…`), which the standard URL parser rejects.
- */
-function isPostgresUrl(value: string): boolean {
-  if (/^(socket:)?\/[^/]/i.test(value)) return true;
-  return (
-    /^(postgres(ql)?|pg|socket):\/\//i.test(value) &&
-    (URL.canParse(value) || URL.canParse(value.replace('@/', '@host/')))
-  );
-}
-
-/**
  * Reads a connection URL. Surrounding spaces and line breaks are removed, because `.env` files often leave them in a
  * value.
  */
@@ -126,7 +114,9 @@ function hintForUrl(url: string): string {
     return " For MongoDB, pass the option store: mongoStore({ url }), from 'nestjs-ratchet/mongodb'.";
   if (/^prisma[+:]/i.test(url))
     return ' Only Prisma can use this URL, so pass the direct URL of the database instead.';
-  return /:\/\/.*[#/?].*@/.test(url) ? ' In the password, write # as %23, / as %2F and ? as %3F.' : '';
+  return /:\/\/.*[#/?%].*@/.test(url)
+    ? ' In the password, write # as %23, / as %2F, ? as %3F and % as %25.'
+    : '';
 }
 
 /**

@@ -30,6 +30,8 @@ describe('the command line without a database', () => {
     ['status', 'Set DATABASE_URL'],
     ['status --url=', '--url needs a value'],
     ['status postgres://app:hunter2@127.0.0.1/shop', 'Pass it with --url'],
+    ['status --url postgres://app:hunter2%e0@127.0.0.1/shop', '% as %25'],
+    ['signal paid --payload {"password":hunter2}', 'payload must be valid JSON'],
     ['status --url mysql://app:hunter2@127.0.0.1/shop', '--url is not a PostgreSQL URL'],
     [
       'sql --schema a;b',

@@ -10,7 +10,7 @@ import { isStale } from '../../../store/rules/nodes.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { realTime } from '../../../support/timing/clock.js';
-import { withUrlDefault } from '../options.js';
+import { withUrlDefault } from '../url.js';
 import { DB_OPTIONS, type Database } from '../database.js';
 import type { JobDocument, NodeDocument } from '../documents.js';
 import { CODE, codeOf, isDriverError, refusalOf, toStoreError } from '../faults.js';

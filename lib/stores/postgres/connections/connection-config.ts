@@ -5,6 +5,7 @@
 import type { ClientConfig } from 'pg';
 import type { DataSource } from '../../../jobs/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
+import { requirePostgresUrlParser } from '../../../support/input/require-parsers.cjs';
 import { DataSourceUnsupportedError } from '../../../errors/store-errors.js';
 import { type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';
 
@@ -85,6 +86,21 @@ export function clientConfigOf(
   const tls = mergeTls(urlParametersOf(given), given.extra?.['ssl'] ?? given.ssl);
   if (tls?.warning) warn?.(tls.warning);
   return configOf(given, tls);
+}
+
+/** True for the URLs and socket paths that `pg` can read. */
+export function isPostgresUrl(url: string): boolean {
+  // The parser ignores the scheme, and reads any other text as the name of a database.
+  if (!/^((postgres(ql)?|pg|socket):\/\/|(socket:)?\/[^/])/i.test(url)) return false;
+  const { parse } = requirePostgresUrlParser();
+  const { address, query } = splitUrl({ url });
+  try {
+    // With the TLS parameters, the parser would read files and print warnings. `findTlsProblems` checks those parameters.
+    parse(`${address}?${withoutParameters(query, TLS_PARAMETERS)}`);
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 /** Returns the query parameters of the URL that `pg` will connect to. */
