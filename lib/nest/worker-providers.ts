@@ -16,7 +16,7 @@ import type { StoreConnection } from '../store/store.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { defined } from '../support/collections/defined.js';
 import { realTime } from '../support/timing/clock.js';
-import { Executor } from '../worker/execution/execution.js';
+import { Executor } from '../worker/execution/executor.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { assembleWorker } from '../worker/assemble-worker.js';
 import { type LateStore, RatchetRuntime, type WorkerParts } from '../worker/runtime.js';

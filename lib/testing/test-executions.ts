@@ -18,7 +18,7 @@ import { realTime, within } from '../support/timing/clock.js';
 import { ChunkCall } from '../worker/chunks/chunk-call.js';
 import type { Chunk } from '../worker/chunks/gathering.js';
 import { Breakers } from '../worker/limits/breakers.js';
-import { Executor, type RunningExecution } from '../worker/execution/execution.js';
+import { Executor, type RunningExecution } from '../worker/execution/executor.js';
 import type { HandlerTransactions, TransactionSource } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
 import { ClaimGate } from '../worker/execution/claim-gate.js';

@@ -36,7 +36,7 @@ import { Claimer } from './claiming/claimer.js';
 import type { Breakers } from './limits/breakers.js';
 import type { HoldLimit } from './execution/context.js';
 import { ClaimGate } from './execution/claim-gate.js';
-import type { Executor } from './execution/execution.js';
+import type { Executor } from './execution/executor.js';
 import type { HandlerTransactions } from './execution/handler-transactions.js';
 import type { Beater } from './heartbeat/beater.js';
 import { LateOutcomes } from './buckets/late-outcomes.js';

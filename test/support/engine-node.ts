@@ -26,7 +26,7 @@ import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { chance } from '../../lib/support/randomness.js';
 import { testLogger } from './test-logger.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
-import { Executor } from '../../lib/worker/execution/execution.js';
+import { Executor } from '../../lib/worker/execution/executor.js';
 import { assembleWorker, type WorkerInput } from '../../lib/worker/assemble-worker.js';
 import { AppBoot } from '../../lib/worker/node/app-boot.js';
 import { RatchetRuntime } from '../../lib/worker/runtime.js';

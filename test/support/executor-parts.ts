@@ -1,5 +1,5 @@
 import { EngineEvents } from '../../lib/events/engine-events.js';
-import { type ExecutorParts } from '../../lib/worker/execution/execution.js';
+import { type ExecutorParts } from '../../lib/worker/execution/executor-parts.js';
 
 /** The parts of an executor for handlers that have no steps, keep no log lines, hold no limit and begin no transaction. */
 export function plainExecutorParts(): Omit<

@@ -19,7 +19,8 @@ import { UNCONFIRMED_MS } from '../../store/rules/admission.js';
 import { Waiters } from '../../support/timing/clock.js';
 import { ChunkCall } from '../chunks/chunk-call.js';
 import type { Chunk } from '../chunks/gathering.js';
-import type { Execution, ExecutionListener, Executor } from '../execution/execution.js';
+import type { Execution, ExecutionListener } from '../execution/execution.js';
+import type { Executor } from '../execution/executor.js';
 import { logFailure, outcomeOf } from '../execution/outcome.js';
 import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from '../limits/node-limits.js';
@@ -156,13 +157,13 @@ export class RunningJobs implements ExecutionListener {
   /** Takes a slot and starts the job. The execution begins synchronously, before this method returns. */
   start(job: ClaimedJob, bufferedMs: number): void {
     const { executor, events, suspects } = this.parts;
-    const execution = executor.prepare(job, this);
+    const execution = executor.prepare(job, this, bufferedMs);
     this.#claims.set(execution, 'held');
     this.slots.take();
     this.parts.tally?.started(job.lane, job.waitedMs + bufferedMs);
     if (Suspects.is(job)) suspects.started();
     emitStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
-    execution.run(bufferedMs);
+    execution.run();
   }
 
   /** Takes one slot, starts an execution for each job of the chunk, and calls the handler once for all of them. */
@@ -176,17 +177,16 @@ export class RunningJobs implements ExecutionListener {
     const call = new ChunkCall(handler, size);
     const executions = new Set<Execution>();
     this.slots.take();
-    const prepared = jobs.map(({ job, payload, sinceMs }) => {
-      const execution = executor.prepare(job, this, call.standInFor(job, payload));
+    const members = jobs.map(({ job, payload, sinceMs }) => {
+      const execution = executor.prepare(job, this, nowMs - sinceMs, call.standInFor(job, payload));
       const waitedMs = job.waitedMs + nowMs - sinceMs;
       this.#claims.set(execution, 'held');
       this.#chunks.set(execution, executions.add(execution));
       tally?.started(job.lane, waitedMs);
       emitStarted(events, job, waitedMs, this.bucket);
-      return { execution, gatheredMs: nowMs - sinceMs };
+      return execution;
     });
-    for (const { execution, gatheredMs } of prepared) execution.run(gatheredMs);
-    const members = prepared.map(({ execution }) => execution);
+    for (const execution of members) execution.run();
     let isLate = false;
     this.#uncalledChunks.add(members);
     call.start(hooks, () => {

@@ -27,7 +27,7 @@ import {
 } from '../../jobs/job-definition.js';
 import { extrasOf, ownMetadata, tenantOf } from '../../jobs/job-extras.js';
 import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/limits.js';
-import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
+import { encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import type { TimerWait } from '../../jobs/steps.js';
@@ -39,7 +39,7 @@ import {
   type PlainContextAttribute,
 } from '../../jobs/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import { Alarm, type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
+import { type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
 import { ChildCall, keysOf, MAX_CHILDREN } from '../steps/enqueued-children.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import type { FailedStep, StepsContext, StepScope } from '../steps/step.js';
@@ -59,6 +59,7 @@ import type { ExecutionHooks } from './hooks.js';
 import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
+import type { ExecutionProgress } from './progress.js';
 import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/instance-route.js';
 import { bareKey } from '../../jobs/job-rules.js';
 
@@ -80,7 +81,7 @@ export interface ContextParts {
 }
 
 /** The members that a context needs from its `Execution`. */
-interface StepsOwner extends HoldFallback {
+export interface ContextOwner extends HoldFallback {
   readonly maxRetries: number;
   isLastAttempt(step: FailedStep | undefined): boolean;
   /**
@@ -126,11 +127,11 @@ export class ExecutionContext
   extends JobContext
   implements RecurringContext, StepsContext, StepsAwareContext, AttributeGetters
 {
-  /** The decoded payload. `Execution` sets this before it calls the handler. */
+  /** The decoded payload. This is set before the handler is called. */
   override payload: unknown = undefined;
-  /** The time at which the execution times out. `Execution` sets this when it starts the timeout. */
+  /** The time at which the execution times out. This is set when the timeout starts. */
   override deadline: Date | undefined = undefined;
-  /** The id of the execution's trace, if tracing is on. `Execution` sets this before it calls the handler. */
+  /** The id of the execution's trace, if tracing is on. This is set before the handler is called. */
   override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
   override readonly tenant: string | undefined;
@@ -140,7 +141,7 @@ export class ExecutionContext
   readonly #progress: ExecutionProgress;
   readonly #log: ExecutionLog;
   readonly #keptLog: KeptLog | undefined;
-  readonly #owner: StepsOwner;
+  readonly #owner: ContextOwner;
   /**
    * Caches the schedule data from the job's metadata. Undefined means not read yet, and null means that the job has no
    * schedule.
@@ -163,7 +164,7 @@ export class ExecutionContext
     progress: ExecutionProgress,
     log: ExecutionLog,
     kept: KeptLog | undefined,
-    owner: StepsOwner,
+    owner: ContextOwner,
   ) {
     super();
     this.#job = job;
@@ -597,76 +598,5 @@ export class NodeRunContext extends ExecutionContext {
   override enqueue<Result>(): Promise<JobHandle<Result>> {
     const fix = 'inject JobScheduler and enqueue with that';
     return Promise.reject(new NodeRunError('enqueue', this.scheduleId, fix));
-  }
-}
-
-/** The minimum time between two progress reports of one execution. */
-const REPORT_EVERY_MS = 1_000;
-
-/**
- * Keeps the last `ctx.progress()` value of one execution, and reports it at most once a second. The first value is
- * reported immediately.
- */
-export class ExecutionProgress {
-  #last: CleanJson | undefined;
-  #alarm: Alarm | undefined;
-  #pending = false;
-  #stopped = false;
-  #holdCount = 0;
-
-  constructor(
-    private readonly clock: Clock,
-    private readonly report: (value: string) => void,
-    private readonly log: ExecutionLog,
-  ) {}
-
-  /** The last progress value, as a JSON string. */
-  get last(): string | undefined {
-    return this.#last?.text;
-  }
-
-  /** True once the execution has an outcome or has lost its claim on the job. Later progress values are ignored. */
-  get stopped(): boolean {
-    return this.#stopped;
-  }
-
-  set(value: CleanJson): void {
-    if (this.#stopped) return;
-    this.#last = value;
-    if (this.#last.replaced !== undefined)
-      this.log.warn('PROGRESS_NOT_STORED', { error: this.#last.replaced });
-    if (this.#holdCount > 0 || this.#alarm?.isSet) this.#pending = true;
-    else this.#sendReport();
-  }
-
-  /**
-   * Pauses progress reports until the returned function is called. This is needed while a handler or step runs in a
-   * snapshot transaction, such as REPEATABLE READ. A report updates the job's row from outside, which would make the
-   * transaction's own write to that row fail.
-   */
-  hold(): () => void {
-    this.#holdCount += 1;
-    return () => {
-      this.#holdCount -= 1;
-      if (this.#holdCount === 0 && this.#pending && !this.#stopped && !this.#alarm?.isSet) this.#sendReport();
-    };
-  }
-
-  /**
-   * Stops progress reports permanently. They are no longer needed, because the last value is saved with the job's
-   * outcome, or this node has lost the claim.
-   */
-  stop(): void {
-    this.#stopped = true;
-    this.#alarm?.clear();
-  }
-
-  #sendReport(): void {
-    this.#pending = false;
-    if (this.#last) this.report(this.#last.text);
-    this.#alarm ??= new Alarm(this.clock, { background: true });
-    this.#alarm.set(REPORT_EVERY_MS, () => {
-      if (this.#pending && this.#holdCount === 0) this.#sendReport();
-    });
   }
 }

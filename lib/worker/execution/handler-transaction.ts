@@ -1,7 +1,7 @@
 /**
  * Commits or rolls back the transaction of one transactional handler or step. After a failure, this class finds out
  * whether the database and not the handler was the cause. `verdictOn` then decides whether that uses a retry.
- * `HandlerTransactions` creates these objects for `Execution` and `StepTransactions`.
+ * `HandlerTransactions` creates these objects for `TransactionalRunner` and `StepTransactions`.
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';

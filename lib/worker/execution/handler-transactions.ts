@@ -1,5 +1,5 @@
 /**
- * Starts the transactions of transactional handlers and steps, on connections from the app's pool. `Execution` and
+ * Starts the transactions of transactional handlers and steps, on connections from the app's pool. `TransactionalRunner` and
  * `StepTransactions` call this. The transactions must never take every connection of the pool.
  */
 import type { OnModuleInit } from '@nestjs/common';

@@ -1,5 +1,5 @@
 /**
- * Remembers which workflows this node has held because its code does not fit their recorded steps. `Execution` reports
+ * Remembers which workflows this node has held because its code does not fit their recorded steps. `SettlementMaker` reports
  * each hold, and the node's snapshot shows them to health checks and metrics. `diagnose` asks the store instead.
  */
 import type { ChangedSteps } from '../../events/ratchet-monitor.js';

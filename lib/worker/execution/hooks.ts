@@ -1,5 +1,5 @@
 /**
- * Calls the module options `context.run` and `onError` for one execution. `Execution` creates `ExecutionHooks` only if
+ * Calls the module options `context.run` and `onError` for one execution. An execution has `ExecutionHooks` only if
  * the app has set one of them. A job must never succeed unless its handler has run and succeeded, whatever `run` does,
  * and `onError` must never change a job.
  */

@@ -1,5 +1,5 @@
 /**
- * Tracks hung handlers: handlers that keep running after their signal was aborted. `Execution` registers them here.
+ * Tracks hung handlers: handlers that keep running after their signal was aborted. `Interruptions` registers them here.
  * They are logged, and listed in the node's snapshot and stats. This file also decides which job names the node stops
  * claiming, and `HandlerChanges` applies that decision.
  */

@@ -1,5 +1,5 @@
 /**
- * Checks a job's expiry before its handler is called. `Execution` calls this only for a job that has
+ * Checks a job's expiry before its handler is called. `HandlerCall` calls this only for a job that has
  * metadata, or whose definition has `expiresIn`. The age of a job is measured by the database's clock.
  */
 import { ratchetError } from '../../errors/catalogue.js';

@@ -1,5 +1,5 @@
 /**
- * Measures the timeout of one execution. `Execution` starts the watch together with the handler. The time for which Ratchet itself
+ * Measures the timeout of one execution. `Interruptions` starts the watch together with the handler. The time for which Ratchet itself
  * holds up the handler does not count.
  */
 import { Alarm, type Clock } from '../../support/timing/clock.js';

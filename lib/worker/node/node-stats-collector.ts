@@ -12,7 +12,7 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { BeatVitals } from '../../store/nodes/membership.js';
 import type { NodeVitals, PoolLoad } from '../../store/nodes/node-vitals.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';
-import type { Executor } from '../execution/execution.js';
+import type { Executor } from '../execution/executor.js';
 import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { SlotHolder } from '../buckets/running.js';

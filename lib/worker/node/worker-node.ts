@@ -13,7 +13,7 @@ import {
   emitRescued,
 } from '../maintenance/rescuer.js';
 import type { Claimer } from '../claiming/claimer.js';
-import type { Executor } from '../execution/execution.js';
+import type { Executor } from '../execution/executor.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { Beater } from '../heartbeat/beater.js';
 import { Heartbeat } from '../heartbeat/heartbeat.js';

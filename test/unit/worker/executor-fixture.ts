@@ -10,11 +10,8 @@ import {
 import { type JobContext, type JobDefinition } from '../../../lib/jobs/job-definition.js';
 import { DefaultRetryPolicy } from '../../../lib/jobs/retry-policy.js';
 import { type ClaimedJob, type ProgressReport } from '../../../lib/store/queue/exchange.js';
-import {
-  Executor,
-  type ExecutorParts,
-  type RunningExecution,
-} from '../../../lib/worker/execution/execution.js';
+import type { ExecutorParts } from '../../../lib/worker/execution/executor-parts.js';
+import { Executor, type RunningExecution } from '../../../lib/worker/execution/executor.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { plainExecutorParts } from '../../support/executor-parts.js';
 

@@ -1,0 +1,157 @@
+/**
+ * Calls the handler of one execution: checks the job's expiry, restores the app's context, decodes the payload, and invokes the
+ * method. `Execution` starts this. A handler must not start once its execution was aborted or canceled.
+ *
+ * No method here is `async`, because each extra promise would run the async context hooks for every job.
+ */
+import { StepsUnsupportedError } from '../../errors/step-errors.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { decodePayload } from '../../jobs/payload-codec.js';
+import { HASHED_KEYS_MARK, payloadVersion } from '../../jobs/steps.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { Clock } from '../../support/timing/clock.js';
+import type { JobSteps } from '../steps/job-steps.js';
+import type { FailedStep } from '../steps/step.js';
+import type { ExecutionContext } from './context.js';
+import type { Decision } from './decision.js';
+import type { ExecutionHooks } from './hooks.js';
+import type { SettlementMaker } from './outcome.js';
+import type { RetryDeadline } from './retry-deadline.js';
+import type { Runner } from './runner.js';
+import { expiryOf, timeToExpiryMs } from './stored-extras.js';
+import { whyNoSteps } from './unrunnable.js';
+
+export interface CallParts {
+  readonly job: ClaimedJob;
+  readonly handler: RegisteredHandler;
+  readonly context: ExecutionContext;
+  readonly hooks: ExecutionHooks | undefined;
+  readonly retryDeadline: RetryDeadline | undefined;
+  readonly outcome: SettlementMaker;
+  readonly decision: Pick<Decision, 'isCanceled'>;
+  readonly clock: Clock;
+  /** When the node received the job, on the monotonic clock. */
+  readonly claimedMs: number;
+}
+
+export class HandlerCall {
+  /** Why the handler must stop. Only the first abort sets this. */
+  abortReason: Error | undefined;
+  /**
+   * The state only moves forward, and can skip to `ended`.
+   *
+   * - `waiting`: the handler waits for its transaction, and its timeout has not started.
+   * - `preparing`: the job's steps are being loaded, or its payload is being decoded.
+   * - `called`: the handler's method has been called.
+   * - `ended`: the handler has ended, or will never be called.
+   */
+  #state: 'waiting' | 'preparing' | 'called' | 'ended' = 'waiting';
+  #onCalled: (() => void) | undefined;
+
+  constructor(private readonly parts: CallParts) {}
+
+  get isWaiting(): boolean {
+    return this.#state === 'waiting';
+  }
+
+  /** True if the handler has yet to be called. */
+  get isPending(): boolean {
+    return this.#state === 'waiting' || this.#state === 'preparing';
+  }
+
+  get isRunning(): boolean {
+    return this.#state === 'preparing' || this.#state === 'called';
+  }
+
+  get hasEnded(): boolean {
+    return this.#state === 'ended';
+  }
+
+  /** Calls `listener` when a pending handler has been called, or will never be called. */
+  whenCalled(listener: () => void): void {
+    this.#onCalled = listener;
+  }
+
+  markPreparing(): void {
+    this.#state = 'preparing';
+  }
+
+  markEnded(): void {
+    this.#advanceTo('ended');
+  }
+
+  /** Calls the handler in the job's restored context, unless the job has expired. */
+  start(runner: Runner): Promise<unknown> {
+    const { job, handler, hooks, context, retryDeadline } = this.parts;
+    // The hooks see the stored payload until it is decoded.
+    if (hooks) context.payload = job.payload;
+    if (job.metadata !== undefined || handler.definition.expiresInMs !== undefined) {
+      const expired = hasRecords(job, handler) ? undefined : expiryOf(job, handler, this.#sinceClaimMs());
+      if (expired) return Promise.reject(expired);
+    }
+    // The job of a chunk cannot wait for this read, because it must join the call in this tick.
+    const reading = retryDeadline?.readAhead();
+    // A chunk is decoded while it is gathered, and `context.run` is called once for all of its jobs.
+    if (handler.member) return this.#invoke(runner, handler.member.payload);
+    const call = () => (hooks ? hooks.aroundHandler(() => this.#decode(runner)) : this.#decode(runner));
+    return reading ? reading.then(call) : call();
+  }
+
+  /** Implements `ctx.isLastAttempt`: true if no retry would reach the handler, or the step, after a failure now. */
+  isLastAttempt(step: FailedStep | undefined, steps: JobSteps | undefined): boolean {
+    const { job, handler, outcome } = this.parts;
+    if (handler.ofNode) return true;
+    const delayMs = outcome.forecastDelayMs(step, steps?.isFailing);
+    if (delayMs === Infinity) return true;
+    // A retry that is due after the job has expired never reaches the handler. A job with steps does not expire.
+    return !steps && this.#sinceClaimMs() + delayMs > timeToExpiryMs(job, handler);
+  }
+
+  /** Decodes the payload and invokes the handler. If there is nothing to decode, the handler starts synchronously. */
+  #decode(runner: Runner): Promise<unknown> {
+    const { job, handler } = this.parts;
+    const { definition } = handler;
+    const version = hasRecords(job, handler) ? payloadVersion(job.version) : job.version;
+    if (!definition.schema && version >= definition.version) return this.#invoke(runner, job.payload);
+    return decodePayload(definition, job.payload, version).then((decoded) => this.#invoke(runner, decoded));
+  }
+
+  #invoke(runner: Runner, payload: unknown): Promise<unknown> {
+    const { job, handler, context, outcome, decision } = this.parts;
+    try {
+      // Validating or upcasting the payload can outlast a timeout or cancel. The handler must not start in that case.
+      if (this.abortReason) throw this.abortReason;
+      if (decision.isCanceled) return Promise.resolve();
+      const obstacle = hasRecords(job, handler) && whyNoSteps(handler);
+      if (obstacle) throw new StepsUnsupportedError('A job with recorded steps', obstacle);
+      context.payload = payload;
+      // An undo replays the handler in any case.
+      outcome.setStarted(!runner.steps?.isUndoing);
+      return runner.enclose(() => handler.invoke(payload, context));
+    } catch (error) {
+      // oxlint-disable-next-line typescript/prefer-promise-reject-errors -- whatever the handler threw
+      return Promise.reject(error);
+    } finally {
+      this.#advanceTo('called');
+    }
+  }
+
+  #advanceTo(state: 'called' | 'ended'): void {
+    if (this.hasEnded) return;
+    const wasPending = this.isPending;
+    this.#state = state;
+    if (wasPending) this.#onCalled?.();
+  }
+
+  #sinceClaimMs(): number {
+    return this.parts.clock.monotonicMs() - this.parts.claimedMs;
+  }
+}
+
+/**
+ * True if the job has recorded any steps. This can be read from the job's version, because recording the first step
+ * adds a very large number to that version. No other claimed job can have a higher version than its handler.
+ */
+export function hasRecords({ version }: ClaimedJob, { definition }: RegisteredHandler): boolean {
+  return version > definition.version && version > HASHED_KEYS_MARK;
+}
