@@ -3,7 +3,7 @@
  * finds, or else that of the calling handler or step. `Intake` calls this file for the app's writes.
  * A call that stays outside an open transaction, without `transaction: false`, must cause a warning.
  */
-import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { at } from '../support/input/shapes.js';
@@ -110,7 +110,8 @@ function ownUnlessNested(handle: unknown): OwnTransaction | undefined {
 }
 
 function tooLateForChild({ jobName }: OwnTransaction): Error {
-  return new TransactionNotActiveError(
+  return ratchetError(
+    'TRANSACTION_NOT_ACTIVE',
     `transaction of job "${jobName}"`,
     'has ended, so ctx.enqueue has saved nothing',
     'In a hook after the commit or rollback, and in work that nobody awaits, use JobScheduler instead.',
@@ -129,7 +130,8 @@ async function joinOwn<T>(own: OwnTransaction, call: JoiningCall, write: Joining
     return result;
   }
   if (!own.isAborted && (await own.committed)) return await write(false);
-  throw new TransactionNotActiveError(
+  throw ratchetError(
+    'TRANSACTION_NOT_ACTIVE',
     `transaction of job "${own.jobName}"`,
     `was rolled back or aborted, so ${call.name} has saved nothing`,
     `Await the call inside the handler or step. ${OPT_OUT}`,

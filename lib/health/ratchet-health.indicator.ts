@@ -3,13 +3,8 @@
  * dependency `@nestjs/terminus` for `RatchetHealthModule`. A check must never query the database.
  */
 
-import {
-  HealthPackageMissingError,
-  InvalidOptionError,
-  type RatchetInstances,
-  RatchetMonitor,
-  type RatchetSnapshot,
-} from '../index.js';
+import { ratchetError } from '../errors/catalogue.js';
+import { InvalidOptionError, type RatchetInstances, RatchetMonitor, type RatchetSnapshot } from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
 
 /**
@@ -227,7 +222,7 @@ abstract class HealthSessions {
  * Loads `@nestjs/terminus`. The import is dynamic and happens at boot, so that a missing package produces a clear
  * error.
  *
- * @throws HealthPackageMissingError
+ * @throws `HEALTH_PACKAGE_MISSING`
  */
 export async function loadTerminus(
   load: () => Promise<{ HealthIndicatorService: new () => HealthSessions }> = () =>
@@ -239,7 +234,8 @@ export async function loadTerminus(
   } catch (error) {
     const { code } = error as { readonly code?: unknown };
     const absent = code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND';
-    throw new HealthPackageMissingError(
+    throw ratchetError(
+      'HEALTH_PACKAGE_MISSING',
       absent ? 'is not installed' : 'could not be loaded (version 11 or 12 is required)',
       error,
     );

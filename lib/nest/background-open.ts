@@ -4,8 +4,8 @@
  * passed, so `guard` makes every earlier request fail as it would in an outage.
  */
 import { missingOptionError } from '../encryption/option-check.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { StoreClosedError } from '../errors/store-errors.js';
 import type { FencedLeases } from '../store/locks/lock-store.js';
 import type { Examination } from '../store/operations/reason-store.js';
 import { isOutage, StoreError } from '../store/faults/store-fault.js';
@@ -165,7 +165,7 @@ export class BackgroundOpen {
   }
 
   #refusal(): Error {
-    if (this.#state === 'closed') return new StoreClosedError();
+    if (this.#state === 'closed') return ratchetError('STORE_CLOSED');
     const message =
       'STORE_FAULT: The database cannot be reached: it has not been available since the app started. ' +
       'Ratchet keeps trying to connect.';

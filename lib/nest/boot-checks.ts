@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ModulesContainer } from '@nestjs/core';
-import { PackageLoadedTwiceError, PortOutsideModuleError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { RatchetEvents } from '../events/ratchet-events.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
@@ -45,7 +45,7 @@ export function guardModuleGraph(modules: ModulesContainer, core: unknown): void
     if (module.metatype === core) continue;
     for (const [token, option] of RESERVED_TOKENS) {
       if (module.providers.has(token as never))
-        throw new PortOutsideModuleError(token.name, module.name, option);
+        throw ratchetError('PORT_OUTSIDE_MODULE', token.name, module.name, option);
     }
   }
 }
@@ -60,10 +60,10 @@ copies.add(PACKAGE_FOLDER ?? 'in a bundle');
  * Throws if the process has loaded more than one copy of the package. Each copy has separate classes, and therefore
  * separate injection tokens. Without this check, Nest would only report that it cannot resolve `JobScheduler`.
  *
- * @throws PackageLoadedTwiceError with the folders of the copies.
+ * @throws `PACKAGE_LOADED_TWICE` with the folders of the copies.
  */
 export function refuseSecondCopy(): void {
-  if (copies.size > 1) throw new PackageLoadedTwiceError([...copies]);
+  if (copies.size > 1) throw ratchetError('PACKAGE_LOADED_TWICE', [...copies]);
 }
 
 function findPackageFolder(): string | undefined {

@@ -211,7 +211,7 @@ const ALLOWED_PORT_VALUES =
  * Validates the options from which Nest builds the module graph. Nest would reject invalid values too, but its errors
  * do not name the option.
  *
- * @throws InvalidOptionError with every problem that was found.
+ * @throws `INVALID_OPTION` with every problem that was found.
  */
 export function readExtras(extras: RatchetExtrasInput): InstanceIdentity & { readonly isGlobal: boolean } {
   return OptionSection.collect({ ...extras }, (options) => {

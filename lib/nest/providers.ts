@@ -13,6 +13,7 @@ import { healthToEvents } from '../cluster/coordinators/connection-health.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
 import { counted, wrongValue } from '../errors/wording.js';
 import { refuseLocalCron } from './handlers/adopted-cron.js';
@@ -74,7 +75,6 @@ import { spoolProviders } from './spool-providers.js';
 import { storeProviders } from './store-providers.js';
 import type { StoreConnection } from '../store/store.js';
 import { unlessMissing } from '../store/missing-part.js';
-import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import type { Transactions } from '../store/transactions/transactions.js';
 import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
@@ -525,7 +525,7 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
     transactions ?? {
       isOpen: (handle) => handle !== undefined && handle !== null,
       join() {
-        throw new StoreCapabilityError(name, 'the option transaction', 'transactions');
+        throw ratchetError('STORE_UNSUPPORTED', name, 'the option transaction', 'transactions');
       },
       close: () => Promise.resolve(),
     }

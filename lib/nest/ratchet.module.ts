@@ -98,7 +98,7 @@ export class RatchetModule extends ConfigurableModuleClass {
    * Configures Ratchet. Call this in the root module, once for each instance.
    *
    * @param options - The {@link RatchetModuleOptions}. Numbers, booleans and durations may also be strings.
-   * @throws InvalidOptionError with a list of all invalid options. Most options are checked at boot. The call itself
+   * @throws `INVALID_OPTION` with a list of all invalid options. Most options are checked at boot. The call itself
    * throws if the module cannot be built, for example if `options` is missing or `coordinator` is not a provider.
    */
   static override forRoot(
@@ -119,7 +119,7 @@ export class RatchetModule extends ConfigurableModuleClass {
    * Configures Ratchet with options that are created at boot, for example from a `ConfigService`. Pass
    * `{ useFactory, inject, imports }`, or pass a `RatchetOptionsFactory` as `useClass` or `useExisting`.
    *
-   * @throws InvalidOptionError with a list of all invalid options, as {@link RatchetModule.forRoot} does.
+   * @throws `INVALID_OPTION` with a list of all invalid options, as {@link RatchetModule.forRoot} does.
    */
   static override forRootAsync(
     options: ConfigurableModuleAsyncOptions<

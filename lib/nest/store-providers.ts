@@ -5,10 +5,9 @@
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { optionalTransactions } from '../jobs/job-hooks.js';
 import { withInstanceName } from '../errors/instance-error.js';
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
@@ -117,7 +116,7 @@ function backgroundOpen(
 }
 
 export function missingLimits(): LimitStore {
-  return missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits'));
+  return missingPart(LimitStore, () => ratchetError('LIMITS_UNSUPPORTED', 'RatchetLimits'));
 }
 
 function storeContext(
@@ -202,7 +201,7 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
 /** Rejects the module options that need something that the store lacks. */
 function requireSupport(store: StoreConnection, options: ResolvedOptions): void {
   const refuse = (option: string, lack: string): never => {
-    throw new StoreCapabilityError(store.name, `the module option ${option}`, lack);
+    throw ratchetError('STORE_UNSUPPORTED', store.name, `the module option ${option}`, lack);
   };
   if (options.transaction && !store.transactions && !optionalTransactions.has(options.transaction))
     refuse('transaction', 'transactions');
@@ -219,5 +218,5 @@ function missing<Part extends object>(
   feature: string,
   part: string,
 ): Part {
-  return missingPart(port, () => new StoreCapabilityError(name, feature, part));
+  return missingPart(port, () => ratchetError('STORE_UNSUPPORTED', name, feature, part));
 }

@@ -3,7 +3,7 @@
  * test may call `compile()` without `init()`, and may pass a mock as `transaction`. Nothing here may start a timer or
  * depend on real time.
  */
-import { ClaimLostError } from '../errors/execution-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
@@ -28,7 +28,6 @@ import { type Treatments, withMembers, withTreatments } from '../support/with-me
 import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
 import { registerSchedules } from './job-source.js';
 import type { MockTransaction, MockTransactions } from './mock-transactions.js';
-import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { bareKey } from '../jobs/job-rules.js';
 import { tenantInText } from '../jobs/job-extras.js';
 
@@ -61,7 +60,7 @@ function privateConnection(
   handlers.watch({ added: forget, removed: forget });
   let registering: Promise<void> | undefined;
   const register = () => (registering ??= registerSchedules(schedules, handlers, events));
-  const refuse = (what: string) => () => Promise.reject(new TestingNeedsDatabaseError(what));
+  const refuse = (what: string) => () => Promise.reject(ratchetError('TESTING_NEEDS_DATABASE', what));
   return withMembers<StoreConnection>(store, {
     // Unlike the other methods, `insert` does not first save the handlers' limits to the store. A provider may enqueue
     // while Nest is still creating other providers, and not all handlers can be found at that time.
@@ -321,6 +320,7 @@ function requireInserted(jobs: readonly NewJob[], inserted: readonly Inserted[])
     const result = inserted[index];
     if (result?.outcome === 'held')
       throw new BusinessKeyHeldError(bareKey(businessKey), result.holder, false);
-    if (result?.outcome === 'fenced') throw new ClaimLostError(parent?.id ?? '', parent?.claimSeq ?? '');
+    if (result?.outcome === 'fenced')
+      throw ratchetError('CLAIM_LOST', parent?.id ?? '', parent?.claimSeq ?? '');
   }
 }

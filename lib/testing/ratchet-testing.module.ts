@@ -6,6 +6,7 @@
 import { type DynamicModule, type FactoryProvider, Module, type Provider } from '@nestjs/common';
 import { ModulesContainer } from '@nestjs/core';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { optionalTransactions } from '../jobs/job-hooks.js';
 import { JobMaker } from '../client/job-maker.js';
 import { Intake } from '../client/intake/intake.js';
@@ -61,7 +62,6 @@ import { type MockTransactionOption, MockTransactions, readMockTransaction } fro
 import { ImmediateIntake, privateStore } from './private-store.js';
 import { RatchetTester } from './ratchet-tester.js';
 import { readScheduleFilter, type SchedulesOption } from './test-schedules.js';
-import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { getRatchetToken } from '../nest/instances/instance-tokens.js';
 
 /**
@@ -133,8 +133,8 @@ export class RatchetTestingModule {
   /**
    * Creates the module. Most options are validated when the module is compiled.
    *
-   * @throws InvalidOptionError if an option is invalid.
-   * @throws TestingNeedsDatabaseError if an option needs a database, such as `dataSource`.
+   * @throws `INVALID_OPTION` if an option is invalid.
+   * @throws `TESTING_NEEDS_DATABASE` if an option needs a database, such as `dataSource`.
    */
   static forRoot(options?: TestingOptionsInput): DynamicModule;
   /**
@@ -190,14 +190,14 @@ const MODULE_ONLY_OPTIONS: readonly string[] = [
 /**
  * Validates the options in the same way as `RatchetModule`, and adds a memory store.
  *
- * @throws InvalidOptionError, TestingNeedsDatabaseError
+ * @throws `INVALID_OPTION`, `TESTING_NEEDS_DATABASE`
  */
 function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): ResolvedOptions {
   const settings: Record<string, unknown> = {};
   for (const [key, value] of Object.entries<unknown>(options)) {
     if (optionalTransactions.has(value as object)) continue;
     if (DATABASE_OPTIONS.includes(key) && value !== undefined) {
-      throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
+      throw ratchetError('TESTING_NEEDS_DATABASE', `RatchetTestingModule.forRoot: ${key}`);
     }
     if (!MODULE_ONLY_OPTIONS.includes(key)) settings[key] = value;
   }
@@ -299,9 +299,9 @@ function mockHandlerTransactions(
   return new HandlerTransactions({ store, handlers, events, debug, worker: false, clock: realTime });
 }
 
-/** Provides a store class whose methods all fail with `TestingNeedsDatabaseError`. */
+/** Provides a store class whose methods all fail with `TESTING_NEEDS_DATABASE`. */
 function needsDatabase(port: abstract new () => object): FactoryProvider {
   return factoryProvider(port, [], () =>
-    missingPart<object>(port, (method) => new TestingNeedsDatabaseError(`${port.name}.${method}`)),
+    missingPart<object>(port, (method) => ratchetError('TESTING_NEEDS_DATABASE', `${port.name}.${method}`)),
   );
 }

@@ -9,7 +9,7 @@ import { readPayload } from '../../admin/operator/signal-action.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
 import { versionOn } from '../../client/reasons/nodes.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
-import { InvalidActionError } from '../../errors/control-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { showValue } from '../../errors/wording.js';
 import { makeDefinition } from '../../jobs/define-job.js';
@@ -191,7 +191,7 @@ async function payloadOf({ flags, throwUsageError }: CommandContext, maxBytes: n
   const file = flags.text('payloadFile');
   if (file && flags.has('payload')) throwUsageError('--payload cannot be combined with --payload-file.');
   const text = file ? await readText(file, maxBytes) : flags.text('payload');
-  return readInput(text, 'payload', (...fault) => new InvalidActionError(...fault), readPayload);
+  return readInput(text, 'payload', (...fault) => ratchetError('INVALID_ACTION', ...fault), readPayload);
 }
 
 async function readText(file: string, maxBytes: number): Promise<string> {

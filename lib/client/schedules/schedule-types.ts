@@ -51,7 +51,7 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
     /**
      * What to do if a schedule with this id already exists:
      *
-     * - `'reject'` throws `RecurringScheduleExistsError`.
+     * - `'reject'` throws `RECURRING_SCHEDULE_EXISTS`.
      * - `'keep'` leaves the existing schedule unchanged.
      * - `'replace'` applies the new settings. The next due time stays the same unless the timing changes, so calling
      *   `create` at every boot causes no extra run.

@@ -2,7 +2,7 @@
  * Declares the optional part of a store for cluster-wide limits. The worker uses it for admissions, which are claims of
  * jobs that need a permit from a limit. `RatchetLimits` uses it to list and change limits.
  */
-import { DuplicateLimitError } from '../../errors/limit-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
@@ -387,7 +387,7 @@ export const LIMITS_LANE = '#limits';
 /**
  * Collects the limits that the handlers use, with one entry for each limit name.
  *
- * @throws DuplicateLimitError if two different limits have the same name.
+ * @throws `DUPLICATE_LIMIT` if two different limits have the same name.
  */
 export function declaredLimits(
   handlers: readonly Pick<RegisteredHandler, 'definition' | 'owner'>[],
@@ -411,7 +411,8 @@ export function declaredLimits(
         jobs: [],
         queues: [],
       };
-      if (!areSameLimit(first.limit, limit)) throw new DuplicateLimitError(limit.name, first.owner, owner);
+      if (!areSameLimit(first.limit, limit))
+        throw ratchetError('DUPLICATE_LIMIT', limit.name, first.owner, owner);
       first.jobs.push({ name: definition.name, shared: sharedKeysOf(definition, limit) });
       const queue = queueRuleOf(definition);
       if (queue?.limit === limit.name) first.queues.push({ job: definition.name, ...queue });

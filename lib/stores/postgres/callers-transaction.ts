@@ -5,7 +5,7 @@
  * To mark a transaction, Ratchet puts a unique string into a setting that disappears when the transaction ends. Every
  * write must check for that string, so that nothing is written after a commit or rollback.
  */
-import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
+import { endedTransactionError } from '../../errors/inactive-transaction.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { NOTE_ROLE, READ_ROLE } from './handler-role.js';
 import { StoreError } from '../../store/faults/store-fault.js';
@@ -147,7 +147,7 @@ export async function reachedBy(session: PostgresSession, transaction: StoreTran
   return false;
 }
 
-/** @throws TransactionNotActiveError if the transaction or savepoint that Ratchet joined has ended. */
+/** @throws `TRANSACTION_NOT_ACTIVE` if the transaction or savepoint that Ratchet joined has ended. */
 export async function requireInside(session: PostgresSession, transaction: StoreTransaction): Promise<void> {
   if (transaction.mark === undefined) return;
   const [row] = await session.app(
@@ -155,14 +155,14 @@ export async function requireInside(session: PostgresSession, transaction: Store
     [transaction.mark],
     transaction,
   );
-  if (row?.['inside'] !== 'true') throw TransactionNotActiveError.ended();
+  if (row?.['inside'] !== 'true') throw endedTransactionError();
 }
 
 /**
  * Sends a write that only takes effect while the caller's transaction is still open. Once that transaction has ended,
  * the parameter at position `guardedParameter` becomes null. The statement must write nothing in that case.
  *
- * @throws TransactionNotActiveError if no rows were returned because the transaction has ended.
+ * @throws `TRANSACTION_NOT_ACTIVE` if no rows were returned because the transaction has ended.
  */
 export async function writeInside(
   session: PostgresSession,

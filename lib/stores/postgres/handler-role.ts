@@ -8,7 +8,7 @@
  * settings.
  */
 import { randomUUID } from 'node:crypto';
-import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
+import { endedTransactionError } from '../../errors/inactive-transaction.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { asTextStatement } from './connections/client-statements.js';
 import { quoteLiteral, type Row } from './sql.js';
@@ -144,7 +144,7 @@ export class HandlerRoles {
     const result = row?.['result'];
     // A missing result means that the transaction or savepoint ended during the call, which discarded its local
     // settings.
-    if (typeof result !== 'string' || !result.startsWith(id)) throw TransactionNotActiveError.ended();
+    if (typeof result !== 'string' || !result.startsWith(id)) throw endedTransactionError();
     return JSON.parse(result.slice(id.length)) as Row[];
   }
 }

@@ -2,7 +2,7 @@
  * Implements `JobRecords` for PostgreSQL with the code in insert/, query/, control/ and history/.
  * postgres-job-store.ts calls this file.
  */
-import { TravelRefusedError } from '../../errors/store-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { hasStatedKey } from '../../store/jobs/new-job.js';
@@ -92,7 +92,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
 
     now: () => session.now(),
     travel(offsetMs) {
-      if (isProduction()) throw new TravelRefusedError();
+      if (isProduction()) throw ratchetError('TRAVEL_REFUSED');
       session.offsetMs = offsetMs;
     },
   };

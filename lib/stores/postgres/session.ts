@@ -6,7 +6,7 @@
  */
 import type { ClientConfig } from 'pg';
 import { isRatchetError } from '../../errors/catalogue.js';
-import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
+import { endedTransactionError } from '../../errors/inactive-transaction.js';
 import { showValue } from '../../errors/wording.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
@@ -224,7 +224,7 @@ export class PostgresSession {
   ): Promise<Row[]> {
     if (transaction?.mark === undefined) return this.app(plain, parameters, transaction);
     const rows = await this.app(marked, [...parameters, transaction.mark], transaction);
-    if (rows.some(({ id }) => id === null)) throw TransactionNotActiveError.ended();
+    if (rows.some(({ id }) => id === null)) throw endedTransactionError();
     return rows;
   }
 

@@ -3,9 +3,9 @@
  * the code for steps call this. For a failure, this file only gathers the facts and reports the result, because
  * `verdictOn` alone decides about retries. The file also has the logger for lines about one execution.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import { ClaimLostError } from '../../errors/execution-errors.js';
 import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { failedStepPrefix, HELD_PREFIX, heldText, type StepsChange } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
@@ -367,7 +367,7 @@ export class SettlementMaker implements StepsOutcome {
     if (!('error' in end) && !isTransactional)
       return { jobId, claimSeq, outcome: snoozeMs === undefined ? 'succeeded' : 'snoozed' };
     // A transactional handler that returns late counts as failed, because all of its writes were rolled back.
-    const error = 'error' in end ? end.error : new ClaimLostError(jobId, claimSeq);
+    const error = 'error' in end ? end.error : ratchetError('CLAIM_LOST', jobId, claimSeq);
     return { jobId, claimSeq, outcome: 'failed', error: this.errorOf(error) };
   }
 

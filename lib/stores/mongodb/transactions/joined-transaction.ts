@@ -4,7 +4,7 @@
  * commit and the abort wait for Ratchet's calls, and Ratchet's commands are refused once their transaction has ended.
  */
 import type { ClientSession, WriteConcernSettings } from 'mongodb';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../../../errors/catalogue.js';
 import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
 import type { JoinedCall } from '../../../store/transactions/transactions.js';
 import { at } from '../../../support/input/shapes.js';
@@ -173,8 +173,9 @@ function watchEnds(session: ClientSession): void {
   };
 }
 
-function hasEnded(): TransactionNotActiveError {
-  return new TransactionNotActiveError(
+function hasEnded(): RatchetErrorOf<'TRANSACTION_NOT_ACTIVE'> {
+  return ratchetError(
+    'TRANSACTION_NOT_ACTIVE',
     'session',
     'has already ended the transaction of this call',
     'Make the call inside the transaction, and await it before the commit.',

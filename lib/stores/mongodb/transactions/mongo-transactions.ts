@@ -5,7 +5,6 @@
 import type { ClientSession } from 'mongodb';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { ratchetError } from '../../../errors/catalogue.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
 import type {
   TransactionContext,
@@ -55,7 +54,8 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     if (handle instanceof JoinedTransaction) return this.#requireOwn(handle).join();
     if (isEntityManager(handle)) return this.join(transactionOf(handle));
     if (!isSession(handle) || !handle.inTransaction())
-      throw new TransactionNotActiveError(
+      throw ratchetError(
+        'TRANSACTION_NOT_ACTIVE',
         isSession(handle) ? 'session' : 'value',
         isSession(handle) ? 'has no active transaction' : 'is not a MongoDB session',
         'Pass the session that session.withTransaction() or connection.transaction() gives to its callback, or a ' +
@@ -118,7 +118,8 @@ function isEntityManager(value: unknown): value is MikroOrmHandle {
 function transactionOf(em: MikroOrmHandle): unknown {
   const transaction = em.getTransactionContext();
   if (transaction) return transaction;
-  throw new TransactionNotActiveError(
+  throw ratchetError(
+    'TRANSACTION_NOT_ACTIVE',
     'MikroORM EntityManager',
     'has no active transaction',
     'Pass the em that em.transactional() gives to its callback. To work without a transaction, pass transaction: false.',

@@ -3,9 +3,9 @@
  * transaction's connection, because `raw()` would rewrite the SQL, and `postProcessResponse` would change the results.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import type { KnexHandle } from '../../../jobs/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
@@ -44,7 +44,7 @@ export const knex: Client = {
       async query(text, parameters, firstInsert) {
         // The client of a transaction always returns the same connection, and that connection needs no release.
         connection ??= await client.acquireConnection();
-        if (isCompleted()) throw TransactionNotActiveError.ended();
+        if (isCompleted()) throw endedTransactionError();
         return queryOn(connection, text, parameters, firstInsert);
       },
       onEnd: (listener) => whenEnded(connection, listener),

@@ -2,7 +2,7 @@
  * The adapter for pg-promise, used by `any-client.ts`. The app passes the `t` of `db.tx()`. The database object and
  * plain tasks have the same methods as `t`, but are not inside a transaction.
  */
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import type { Client, ClientRows } from './client.js';
 import { hasMethods } from '../../../support/input/shapes.js';
 import { pg } from './pg.js';
@@ -31,7 +31,7 @@ export const pgPromise: Client = {
       needsSeparateMark: ctx.txLevel !== 0,
       async query(text, values) {
         // After a nested transaction has ended, its handle would send statements into the outer transaction.
-        if (ctx.finish) throw TransactionNotActiveError.ended();
+        if (ctx.finish) throw endedTransactionError();
         // With `{ text, values }`, the server binds the values, and pg-promise does not format the SQL.
         return handle.query({ text, values });
       },

@@ -3,9 +3,9 @@
  * client of an interactive transaction. Prisma does not report when a transaction ends, so this adapter has no `onEnd`.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import type { PrismaHandle } from '../../../jobs/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { accept, isPlainObject } from '../../../support/input/reader.js';
 import type { Duration } from '../../../support/input/values.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -97,7 +97,7 @@ export const prisma: Client = {
         // Check that the nested transaction is still open. Otherwise Prisma would silently run the statement in the
         // outer transaction.
         if (Array.isArray(openScopes) && !openScopes.includes(at(scope, 'scopeId')))
-          throw TransactionNotActiveError.ended();
+          throw endedTransactionError();
         const rows = (await tx.$queryRawUnsafe(text, ...parameters)) as ClientRows;
         // Prisma rolls back a nested transaction with two statements, and Ratchet's first statement may run between the
         // two. After one more round trip, `openScopes` shows whether that rollback has happened.

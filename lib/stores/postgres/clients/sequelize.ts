@@ -3,7 +3,7 @@
  * connection, because `sequelize.query()` would rewrite the `$` in the SQL, and its log would show job payloads.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
@@ -82,7 +82,7 @@ export const sequelize: Client = {
       database,
       async query(text, parameters, firstInsert) {
         // The connection of an ended transaction is back in the pool, and may be in another transaction.
-        if (hasEnded(transaction)) throw TransactionNotActiveError.ended();
+        if (hasEnded(transaction)) throw endedTransactionError();
         return queryOn(connection, text, parameters, firstInsert);
       },
       onEnd: (listener) => whenEnded(connection, listener),

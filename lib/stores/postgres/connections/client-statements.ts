@@ -3,10 +3,10 @@
  * arrays, JSON, numbers and errors differently, but all treat strings alike. So every parameter is sent as text and
  * cast by the server, and every error is converted to the form that pg uses.
  */
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import type { ClientTransaction, FirstInsertOptions } from '../clients/client.js';
 import { at } from '../../../support/input/shapes.js';
 import { describeError } from '../../../errors/describe-error.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { TransactionFault } from '../../../store/transactions/transactions.js';
 import type { Row } from '../sql.js';
 import { lacksResources } from './classify-fault.js';
@@ -43,9 +43,7 @@ export async function sendThrough(
     return await transaction.query(statement.text, statement.values, firstInsert);
   } catch (thrown) {
     const error = driverErrorOf(thrown);
-    throw TRANSACTION_ENDED.test(`${error.code ?? ''} ${error.message}`)
-      ? TransactionNotActiveError.ended()
-      : error;
+    throw TRANSACTION_ENDED.test(`${error.code ?? ''} ${error.message}`) ? endedTransactionError() : error;
   }
 }
 

@@ -3,7 +3,7 @@
  * caches their plans. `JobInserter` calls this file, and `transactions/` uses it to mark a transaction and insert its
  * first job in one round trip. The functions decide about the keys, and this file only decodes their replies.
  */
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { showValue } from '../../../errors/wording.js';
 import { bareKey } from '../../../jobs/job-rules.js';
 import type { JobStatus } from '../../../jobs/job-status.js';
@@ -138,7 +138,7 @@ async function send(
   const [row = {}] = await (transaction?.mark === undefined
     ? session.app(make, values, transaction)
     : session.app(ifMarked, [...parameters, transaction.mark], transaction));
-  if (row['result'] === 'ended') throw TransactionNotActiveError.ended();
+  if (row['result'] === 'ended') throw endedTransactionError();
   return row;
 }
 

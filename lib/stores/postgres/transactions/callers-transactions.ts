@@ -4,9 +4,9 @@
  * client that starts the transactions of transactional handlers. TypeORM has its own code path, and `ClientCalls`
  * serves all other clients.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
+import { notATransactionError } from '../../../errors/inactive-transaction.js';
 import { clientOf } from '../clients/any-client.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
@@ -71,7 +71,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
    * Joins the transaction that `handle` is in at the moment of the call. This method must stay synchronous, because
    * after an `await` the handle could be in another transaction.
    *
-   * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
+   * @throws `TRANSACTION_NOT_ACTIVE`, `TRANSACTION_RELEASED`, `FOREIGN_TRANSACTION`
    */
   join(handle: unknown, job?: NewJob): JoinedCall<StoreTransaction> {
     const client = clientOf(handle);
@@ -80,13 +80,13 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       return this.#joinTypeOrm(joined, job);
     }
     const opened = client.open(handle);
-    if (!opened) throw TransactionNotActiveError.root(client.name, client.transactionHint);
+    if (!opened) throw notATransactionError(client.name, client.transactionHint);
     // With these clients, the handle does not show whether it belongs to a handler's transaction.
     return this.#clients.join(client, handle, opened, openHandlerTransactions.size > 0 ? undefined : job);
   }
 
   setUpError(owners: readonly string[]): Error {
-    return new TransactionalNeedsDataSourceError(owners);
+    return ratchetError('TRANSACTIONAL_NEEDS_DATA_SOURCE', owners);
   }
 
   /** Removes Ratchet's listeners from the app's database clients. */

@@ -9,8 +9,9 @@
  * mark.
  */
 import { randomBytes } from 'node:crypto';
+import { isRatchetError, ratchetError } from '../../../errors/catalogue.js';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import type { Client, ClientTransaction } from '../clients/client.js';
-import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { sendThrough } from '../connections/client-statements.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { SELECT_LAST_WRITER, type UncheckedTransaction } from '../callers-transaction.js';
@@ -91,7 +92,7 @@ export class ClientCalls {
         // The write is already done, so the call must not fail if the app committed before this query ran. Any other
         // error is rethrown, because it has aborted the transaction. The app's COMMIT would then roll back, and still
         // look like a success.
-        if (!(error instanceof TransactionNotActiveError)) throw error;
+        if (!isRatchetError(error, 'TRANSACTION_NOT_ACTIVE')) throw error;
       }
     };
     return {
@@ -187,24 +188,24 @@ export class ClientCalls {
     if (await within(realTime, REPLY_WAIT_MS, reply)) return reply;
     if (id !== undefined) await Promise.race([reply, new Promise((resolve) => this.watch.add(id, resolve))]);
     return inTime(realTime, id === undefined ? STATEMENT_GUARD_MS : REPLY_WAIT_MS, reply, () =>
-      TransactionNotActiveError.ended(),
+      endedTransactionError(),
     );
   }
 
   /**
-   * @throws TransactionNotActiveError if the app's transaction object had a different id in an earlier call. That means
+   * @throws `TRANSACTION_NOT_ACTIVE` if the app's transaction object had a different id in an earlier call. That means
    * that the original transaction has ended, and its connection is being reused.
    */
   #requireSameTransaction({ scope }: ClientTransaction, id: string | undefined): void {
     if (!scope) return;
-    if ((this.#idOfScope.get(scope) ?? id) !== id) throw TransactionNotActiveError.ended();
+    if ((this.#idOfScope.get(scope) ?? id) !== id) throw endedTransactionError();
     this.#idOfScope.set(scope, id);
   }
 
   async #requireSameDatabase({ name }: Client, { opened, transaction }: Marked): Promise<void> {
     if (this.#checkedDatabases.has(opened.database)) return;
     if (!(await this.store.reachedBy(transaction)))
-      throw new ForeignTransactionError(`database of that ${name}`);
+      throw ratchetError('FOREIGN_TRANSACTION', `database of that ${name}`);
     this.#checkedDatabases.add(opened.database);
   }
 }

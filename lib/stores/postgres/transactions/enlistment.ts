@@ -4,7 +4,7 @@
  * one.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { lostTransactionError } from '../../../errors/inactive-transaction.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { JoinedTransaction } from './joined-transactions.js';
@@ -49,10 +49,10 @@ export class Enlistment {
     if (!runner?.isTransactionActive) {
       throw runner?.isReleased
         ? ratchetError('TRANSACTION_RELEASED')
-        : new TransactionNotActiveError(describe(given));
+        : ratchetError('TRANSACTION_NOT_ACTIVE', describe(given));
     }
     // When a connection is lost, TypeORM releases the runner, but leaves `isTransactionActive` set.
-    if (runner.isReleased) throw TransactionNotActiveError.cutOff();
+    if (runner.isReleased) throw lostTransactionError();
     const source = dataSourceOf(runner);
     if (source && source.options.type !== 'postgres')
       throw ratchetError('FOREIGN_TRANSACTION', nameOf(source));

@@ -5,11 +5,11 @@
  * that mark is still set. If possible, the statement that sets the mark also inserts the first job.
  */
 import { randomUUID } from 'node:crypto';
+import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { discardOnRelease, isInTransaction, pg, type PgClient } from '../clients/pg.js';
 import type { InsertFirst } from '../insert/insert-one.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
-import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { TransactionBoundaries } from './after-commit.js';
 import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
@@ -58,7 +58,7 @@ export class JoinedTransactions implements TransactionBoundaries {
    * @throws `TRANSACTION_NOT_ACTIVE` if the transaction is being rolled back.
    */
   of(runner: QueryRunnerShape, wasWatched: boolean, job?: NewJob): JoinedTransaction {
-    if (wasWatched && this.#rollingBack.has(runner)) throw TransactionNotActiveError.ended();
+    if (wasWatched && this.#rollingBack.has(runner)) throw endedTransactionError();
     const known = wasWatched ? this.#current.get(runner) : undefined;
     if (known) return known;
     const joined = new JoinedTransaction(
@@ -231,7 +231,7 @@ export class JoinedTransaction implements StoreTransaction {
    */
   async requireOpen(): Promise<void> {
     await this.#marked;
-    if (this.#rolledBack) throw TransactionNotActiveError.ended();
+    if (this.#rolledBack) throw endedTransactionError();
   }
 }
 

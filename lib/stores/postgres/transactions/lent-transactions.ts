@@ -5,15 +5,10 @@
  * roll back.
  */
 import { randomUUID } from 'node:crypto';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { clientOf } from '../clients/any-client.js';
 import type { ClientTransaction, HandlerTransactionSource } from '../clients/client.js';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
-import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
-import {
-  TransactionBrokenError,
-  TransactionCutOffError,
-  TransactionOverError,
-} from '../../../errors/execution-errors.js';
 import { withFullStop } from '../../../errors/wording.js';
 import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
@@ -96,7 +91,8 @@ export class LentTransactions implements TransactionSource {
       }
       this.#discardedPids.clear();
       this.#reaches ||= await store.reachedBy(transaction);
-      if (!this.#reaches) throw new ForeignTransactionError('database of the option handlerTransactions');
+      if (!this.#reaches)
+        throw ratchetError('FOREIGN_TRANSACTION', 'database of the option handlerTransactions');
       return transaction;
     } catch (error) {
       loan.decide(false);
@@ -210,8 +206,8 @@ class LentTransaction implements BegunTransaction {
     if (own.hasEscapingQueries) parts.logger.warn('PRISMA_EXTENSION_ESCAPES');
     this.#own = own;
     const requireOpen = (statement: unknown): void => {
-      if (!this.#isOpen) throw this.#reason ?? new TransactionOverError(owner, statement);
-      if (loan.isLost()) throw new TransactionCutOffError(owner);
+      if (!this.#isOpen) throw this.#reason ?? ratchetError('TRANSACTION_OVER', owner, statement);
+      if (loan.isLost()) throw ratchetError('TRANSACTION_CUT_OFF', owner);
     };
     this.handle = parts.source.guard?.(loan.handle, requireOpen) ?? loan.handle;
   }
@@ -265,7 +261,7 @@ class LentTransaction implements BegunTransaction {
       await this.#job?.close();
     }
     this.#isOpen = false;
-    if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
+    if (this.#ending) throw this.#reason ?? ratchetError('TRANSACTION_CUT_OFF', this.owner);
     const { timeoutMs = Infinity } = source;
     if (realTime.monotonicMs() - this.#beganMs < timeoutMs) return;
     const problem =
@@ -295,7 +291,7 @@ class LentTransaction implements BegunTransaction {
     } catch (error) {
       return { inDoubt: error };
     }
-    throw new TransactionBrokenError(this.owner);
+    throw ratchetError('TRANSACTION_BROKEN', this.owner);
   }
 
   end(reason?: Error): Promise<void> {
