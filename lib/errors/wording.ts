@@ -199,7 +199,8 @@ export function asSentence(clause: string): string {
 export function nearest(word: unknown, candidates: readonly string[]): string | undefined {
   // The word is often an argument that was just rejected, so it can have any type.
   if (typeof word !== 'string') return undefined;
-  const limit = Math.max(1, Math.floor(word.length / 3));
+  // More than four edits make another word, however long the word is.
+  const limit = Math.min(4, Math.max(1, Math.floor(word.length / 3)));
   let best: { candidate: string; distance: number } | undefined;
   for (const candidate of candidates) {
     const distance = editDistance(word.toLowerCase(), candidate.toLowerCase());
