@@ -9,7 +9,6 @@ import { factoryProvider } from '../ports.js';
 import { StreamEnds } from '../stream-ends.js';
 import { refuseDependencyCycle } from './dependency-cycle.js';
 import { InstanceDirectory } from './instance-directory.js';
-import { drainTogether } from './joint-shutdown.js';
 import { RatchetInstances } from './ratchet-instances.js';
 
 /**
@@ -39,9 +38,8 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
 
   async onModuleDestroy(): Promise<void> {
     for (const entry of this.directory.entries) entry.get(StreamEnds).limitWaits();
-    const drains = this.#boots().flatMap((boot) => boot.beforeShutdown() ?? []);
-    if (drains.length > 0) drainTogether(this.directory);
-    await Promise.all(drains);
+    // All instances drain at the same time, so that their timeouts do not add up.
+    await Promise.all(this.#boots().flatMap((boot) => boot.beforeShutdown() ?? []));
   }
 
   #boots(): AppBoot[] {
