@@ -83,6 +83,20 @@ describeWithTransactions.each(clients)('a transactional handler, with %s', (clie
 });
 
 describeWithTransactions('a transactional handler', () => {
+  it('runs its deferred functions before its failure is decided, so that a retry cannot overtake them', async () => {
+    const order: string[] = [];
+    const { scheduler, ended } = await fixture.boot(
+      handlerOf((ctx) => {
+        ctx.defer(async () => order.push(`cleanup while ${(await scheduler.get(ctx.jobId))?.status}`));
+        throw new Error('no');
+      }),
+      { options: { maxRetries: 0, onError: () => void order.push('failure') } },
+    );
+    const { id } = await scheduler.enqueue(Work, { text: 'one' });
+    await ended(id);
+    expect(order).toEqual(['cleanup while running', 'failure']);
+  });
+
   it('commits its rows when it snoozes, and runs again after the snooze', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
