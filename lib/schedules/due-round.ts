@@ -316,6 +316,6 @@ function untilNext(
   passedMs: number,
 ): number | undefined {
   const advanced = firings.flatMap(({ advanceTo }) => (advanceTo ? [advanceTo.getTime()] : []));
-  const next = advanced.reduce((least, at) => Math.min(least, at - now.getTime()), nextInMs);
+  const next = advanced.reduce((earliest, at) => Math.min(earliest, at - now.getTime()), nextInMs);
   return next === Infinity ? undefined : Math.max(0, next - passedMs);
 }

@@ -169,7 +169,7 @@ export class MockTransaction implements AppTransaction {
 
   async #end(): Promise<void> {
     this.#isOpen = false;
-    this.arrival.tell();
+    this.arrival.notify();
     this.onEnd();
     const how = this.#isCommitted ? 'commit' : 'rollback';
     for (const listener of this.listeners[how]) {

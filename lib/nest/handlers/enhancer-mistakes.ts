@@ -32,14 +32,14 @@ export interface Consumer {
   createContext(...parameters: unknown[]): ExecutionContext;
 }
 
-const TELLING_CALLS = ['switchToHttp', 'getType', 'getArgs'] as const;
+const LOGGED_CALLS = ['switchToHttp', 'getType', 'getArgs'] as const;
 
 /** Returns a copy of the consumer for one run. `calls` shows whether the enhancers of that run expect an HTTP request. */
-export function withCallLog<T extends Consumer>(nest: T): T & { calls: (typeof TELLING_CALLS)[number][] } {
-  const calls: (typeof TELLING_CALLS)[number][] = [];
+export function withCallLog<T extends Consumer>(nest: T): T & { calls: (typeof LOGGED_CALLS)[number][] } {
+  const calls: (typeof LOGGED_CALLS)[number][] = [];
   const createContext = (...parameters: unknown[]): ExecutionContext => {
     const context = nest.createContext(...parameters);
-    for (const name of TELLING_CALLS) {
+    for (const name of LOGGED_CALLS) {
       const original: () => unknown = context[name].bind(context);
       const value = (): unknown => {
         calls.push(name);

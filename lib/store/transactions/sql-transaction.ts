@@ -23,7 +23,7 @@ export interface StoreTransaction {
    * writing. With such a client, each call to Ratchet tags the transaction with a new `mark` string. `spentMarks` is
    * the range of old tags that the store may forget. The range includes `from` and excludes `before`.
    */
-  readonly unheard?: { readonly spentMarks: readonly [from: string, before: string] };
+  readonly unreported?: { readonly spentMarks: readonly [from: string, before: string] };
   /**
    * True if the client keeps changes in memory until the commit, so the database cannot count the transaction's writes.
    */

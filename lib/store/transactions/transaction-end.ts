@@ -44,7 +44,7 @@ export class TransactionEnd implements JobArrival {
 
   get isOver(): boolean {
     if (this.#view && this.#view.isOpen?.() !== false) return false;
-    this.tell();
+    this.notify();
     return true;
   }
 
@@ -52,7 +52,7 @@ export class TransactionEnd implements JobArrival {
    * Marks the transaction as ended. This also drops the reference to the connection, so that a job handle does not keep
    * the connection in memory.
    */
-  tell(): void {
+  notify(): void {
     this.#view = undefined;
     this.#brought = undefined;
   }

@@ -69,8 +69,8 @@ export async function enlist(
   session: PostgresSession,
   transaction: UncheckedTransaction,
 ): Promise<{ readonly isolation: string; readonly id?: string }> {
-  if (transaction.unheard) {
-    const marks = [transaction.mark, ...transaction.unheard.spentMarks];
+  if (transaction.unreported) {
+    const marks = [transaction.mark, ...transaction.unreported.spentMarks];
     const [row] = await (transaction.isUnchecked
       ? session.app(markAndIdentify, [...marks, session.schemaName], transaction)
       : session.app(markClientCall, marks, transaction));
@@ -200,8 +200,8 @@ export async function withCommitGuard<T>(
   transaction: StoreTransaction,
   work: () => Promise<T>,
 ): Promise<T> {
-  const { mark, unheard } = transaction;
-  if (mark === undefined || !unheard) return work();
+  const { mark, unreported } = transaction;
+  if (mark === undefined || !unreported) return work();
   const name = `ratchet_${mark.replace(/\W/g, '')}`;
   const runIf = (condition: string, command: string): Promise<unknown> => {
     const block = `begin if ${condition} then execute ${quoteLiteral(command)}; end if; end`;

@@ -25,11 +25,11 @@ const AFTER_FAULTS: RetryPace = { firstMs: 100, maxMs: 3_500, jitter: 0.5 };
 
 /** Returns the delay after `failures` failures in a row. The first failure is 1. */
 export function retryDelayMs(
-  { firstMs, maxMs: mostMs, jitter }: RetryPace,
+  { firstMs, maxMs, jitter }: RetryPace,
   failures: number,
   random: () => number = () => chance.random(),
 ): number {
-  return Math.min(mostMs, firstMs * 2 ** Math.min(failures - 1, 30)) * (1 - jitter * (1 - random()));
+  return Math.min(maxMs, firstMs * 2 ** Math.min(failures - 1, 30)) * (1 - jitter * (1 - random()));
 }
 
 /** Returns the delay before a failed database statement is retried, after `failures` failures in a row. */

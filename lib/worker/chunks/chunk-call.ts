@@ -90,7 +90,7 @@ export class ChunkCall {
     if (this.size < this.handler.chunk.size && context.failures === 0)
       logOf(context).warn('CHUNK_WITHOUT_RETRIES', { handler: this.handler.owner });
     const around = (call: () => unknown): unknown => {
-      const callAndTell = (): unknown => {
+      const callAndNotify = (): unknown => {
         try {
           return call();
         } finally {
@@ -98,8 +98,8 @@ export class ChunkCall {
         }
       };
       return hooks
-        ? runInSavedContext(hooks, this.#withTenant(saved, hooks.tenant), context, callAndTell)
-        : callAndTell();
+        ? runInSavedContext(hooks, this.#withTenant(saved, hooks.tenant), context, callAndNotify)
+        : callAndNotify();
     };
     void runInJob(context, () => this.#run(context, around).then(onCalled));
   }

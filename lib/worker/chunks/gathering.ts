@@ -142,7 +142,7 @@ export class Gathering {
       this.markDue(chunk);
     } else if (handler.chunk.waitMs === 0 || keepsOthersOut(job, chunk)) this.markDue(chunk);
     else this.#shortenWait(chunk, job, sinceMs);
-    this.#makeRoom(handler);
+    this.#freeCapacity(handler);
     return chunk;
   }
 
@@ -154,10 +154,10 @@ export class Gathering {
   /** Returns how many more jobs the open chunks of a handler can take. */
   missing(handler: HandlerWithChunk): number {
     let missing = 0;
-    const room = Math.max(0, this.#roomOf(handler));
+    const capacity = Math.max(0, this.#capacityOf(handler));
     for (const { jobs, size } of this.#chunksOf(handler).open.values()) {
       missing += size - jobs.length;
-      if (missing >= room) return room;
+      if (missing >= capacity) return capacity;
     }
     return missing;
   }
@@ -180,7 +180,7 @@ export class Gathering {
     if (this.#earlierWaitEndsMs.size > 0)
       for (const { job } of chunk.jobs) this.#earlierWaitEndsMs.delete(job.id);
     this.#remove(chunk);
-    this.#makeRoom(chunk.handler);
+    this.#freeCapacity(chunk.handler);
   }
 
   /** Removes and returns the jobs that `which` selects. */
@@ -244,14 +244,14 @@ export class Gathering {
     this.onDue();
   }
 
-  #roomOf(handler: HandlerWithChunk): number {
+  #capacityOf(handler: HandlerWithChunk): number {
     const { jobs, bytes } = this.#chunksOf(handler);
     return bytes >= MAX_GATHERED_BYTES ? 0 : Math.max(MAX_GATHERED_JOBS, 2 * handler.chunk.size) - jobs;
   }
 
   /** Makes the fullest chunks of a handler due, if the handler has too many jobs and none of them is about to start. */
-  #makeRoom(handler: HandlerWithChunk): void {
-    if (this.#roomOf(handler) > 0 || this.#due.some((chunk) => chunk.handler === handler)) return;
+  #freeCapacity(handler: HandlerWithChunk): void {
+    if (this.#capacityOf(handler) > 0 || this.#due.some((chunk) => chunk.handler === handler)) return;
     const { open, jobs } = this.#chunksOf(handler);
     let left = jobs * EARLY_SHARE;
     for (const chunk of [...open.values()].sort((one, other) => other.jobs.length - one.jobs.length)) {

@@ -56,7 +56,7 @@ async function runPastJobs(shape: LimitShape, beforeJobs?: (limited: Limited) =>
   for (let first = 0; first < PAST_JOBS; first += JOBS_AT_ONCE) {
     await scene.jobs.insert(
       Array.from({ length: JOBS_AT_ONCE }, (_, no) =>
-        scene.node.job({ limits: limited.turns(`past ${first + no}`) }),
+        scene.node.job({ limits: limited.permits(`past ${first + no}`) }),
       ),
     );
     await succeed(await limited.admitAll({ want: JOBS_AT_ONCE }));
@@ -195,7 +195,7 @@ describe('behind an old snapshot', () => {
     async (_, isEarly) => {
       let late = '';
       const enqueueInTransaction = async (limited: Limited): Promise<void> => {
-        const job = scene.node.job({ limits: limited.turns('late') });
+        const job = scene.node.job({ limits: limited.permits('late') });
         late = job.id;
         await client.query('begin');
         await scene.jobs.insert([job], transactionOf(client));

@@ -44,7 +44,7 @@ describe('an admission that finds a single new job', () => {
       await limited.admitAll();
       await created.database.query('alter table ratchet.line add check (false) not valid');
       const [id] = await limited.insert(1, 'a');
-      const { turns } = limited.turns('a');
+      const { turns } = limited.permits('a');
       expect((await limited.admit()).claimed).toMatchObject([{ id, begun: true, executions: 1, turns }]);
       expect(await created.database.query('select from ratchet.line_change')).toEqual([]);
     },
@@ -73,7 +73,7 @@ describe('an admission that finds a single new job', () => {
 
   it('leaves the job if it is reserved for other nodes', async () => {
     const limited = await quietBucket();
-    const turns = [...limited.turns('a').turns, { limit: FEATURE_LIMIT, key: 'new', rateKey: 'new' }];
+    const turns = [...limited.permits('a').turns, { limit: FEATURE_LIMIT, key: 'new', rateKey: 'new' }];
     await limited.insert(1, 'a', { limits: { turns, order: 'kept' } });
     expect(await claimedIds(limited)).toEqual([]);
   });

@@ -178,7 +178,7 @@ export class LimitTable extends LimitView {
           const quotas = (limits?.turns ?? []).flatMap((permit) =>
             this.quotas(permit, declaredOf(permit.limit)),
           );
-          for (const { id, capacity: room } of quotas) free.set(id, room);
+          for (const { id, capacity } of quotas) free.set(id, capacity);
           const isLanePaused = this.cluster.pausedLanes.has(lane);
           const needs = { count: 1, permits: quotas.map(({ id }) => id) };
           return { job, ...needs, priority: job.priority, dueMs: ageMs(scheduledAt, now), isLanePaused };

@@ -182,7 +182,7 @@ export function insertFirst(
   // Only a reply without `explains` names the writer. A rejected job then gets no reply, and is sent again.
   const json = encode(session, job, '');
   if (!session.encoding.certainlyHolds(json)) return undefined;
-  const spentMarks = transaction.unheard?.spentMarks ?? ['', ''];
+  const spentMarks = transaction.unreported?.spentMarks ?? ['', ''];
   const marks = [transaction.mark, ...spentMarks, busyMarks.join(' ')];
   const parameters = [json, realTime.monotonicMs(), ...marks, expectedId ?? null, null];
   return session.app(markAndInsert, parameters, transaction).then(([row]) => {

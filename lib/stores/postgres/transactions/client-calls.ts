@@ -79,7 +79,7 @@ export class ClientCalls {
     let inserted: FirstInsertResult['inserted'];
     let writer: string | undefined;
     const watch = (id: string): void => {
-      this.watch.add(id, () => end.tell());
+      this.watch.add(id, () => end.notify());
       const notify = (committed: boolean): void => {
         if (committed) for (const listener of listeners) listener();
       };
@@ -132,7 +132,7 @@ export class ClientCalls {
       mark,
       defersWrites,
       isUnchecked,
-      unheard: { spentMarks: [this.#prefix, oldest?.transaction.mark ?? mark] },
+      unreported: { spentMarks: [this.#prefix, oldest?.transaction.mark ?? mark] },
       onReadOnly: () => {
         // The pool closes the connection later, so that the app's transaction on it is not disturbed.
         if (!opened.discardOnRelease?.()) this.logger.warn('CONNECTION_READ_ONLY', { client: name });

@@ -19,7 +19,7 @@ import { READ_ONLY_COLUMN, type Row } from '../sql.js';
 import { classifyFault, isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
 import { borrowRunner, discardRunner, run } from '../connections/data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';
-import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
+import type { StartedTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 
 /** The maximum wait for a rollback. After this time, the connection of a DataSource is closed. */
 export const ROLLBACK_MS = 5_000;
@@ -60,7 +60,7 @@ export class DataSourceTransactions implements TransactionSource {
     return known.find((size) => Number.isInteger(size) && size > 0) ?? DEFAULT_POOL_SIZE;
   }
 
-  async begin({ owner, isolation, wanted }: SourceRequest): Promise<BegunTransaction | undefined> {
+  async begin({ owner, isolation, wanted }: SourceRequest): Promise<StartedTransaction | undefined> {
     const { runner, client, session } = await borrowRunner(this.dataSource);
     try {
       requireInternals(runner as Partial<Runner>);
@@ -126,7 +126,7 @@ const ending = new AsyncLocalStorage<DataSourceTransaction>();
  * - `committed`, `over`: The transaction is ending, and the entity subscribers are being notified.
  * - `gone`: The connection has been released, and other code may be using it.
  */
-class DataSourceTransaction implements BegunTransaction {
+class DataSourceTransaction implements StartedTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: EntityManager;

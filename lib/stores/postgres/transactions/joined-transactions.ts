@@ -120,7 +120,7 @@ export class JoinedTransactions implements TransactionBoundaries {
       if (outer) this.#levels.set(runner, outer);
       return;
     }
-    this.#ends.get(runner)?.tell();
+    this.#ends.get(runner)?.notify();
     this.#ends.delete(runner);
   }
 

@@ -27,7 +27,7 @@ import {
 import { driverErrorOf, sendThrough } from '../connections/client-statements.js';
 import { CANCEL_AFTER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
-import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
+import type { StartedTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 import type { TransactionStatements } from './transaction-statements.js';
 
 const CONNECT_MS = 10_000;
@@ -74,7 +74,7 @@ export class LentTransactions implements TransactionSource {
     return [...this.#borrowers].filter(({ sinceMs }) => nowMs - sinceMs >= QUEUED_AFTER_MS).length;
   }
 
-  async begin({ owner, isolation, wanted }: SourceRequest): Promise<BegunTransaction | undefined> {
+  async begin({ owner, isolation, wanted }: SourceRequest): Promise<StartedTransaction | undefined> {
     const { outsideClient, store } = this.parts;
     const isClaimHeld = (): Promise<boolean> =>
       wanted({ query: (text, parameters) => outsideClient.query({ text }, parameters) });
@@ -174,7 +174,7 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
   }
 }
 
-class LentTransaction implements BegunTransaction {
+class LentTransaction implements StartedTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: unknown;

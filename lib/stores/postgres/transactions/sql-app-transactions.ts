@@ -13,7 +13,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { TransactionStatements } from './transaction-statements.js';
 
 export interface TransactionSource extends TransactionPool {
-  begin(request: SourceRequest): Promise<BegunTransaction | undefined>;
+  begin(request: SourceRequest): Promise<StartedTransaction | undefined>;
 }
 
 export interface SourceRequest extends AppTransactionRequest {
@@ -28,14 +28,14 @@ export interface SourceRequest extends AppTransactionRequest {
  * A transaction that a `TransactionSource` has begun for a handler. The store sets a unique value (`mark`) inside the
  * transaction. If that value is gone later, the store knows that the handler has ended the transaction by accident.
  */
-export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
+export type StartedTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
 
 /**
  * The open transactions of handlers and steps in this process. A handler may have changed its database role, and a
  * statement that names Ratchet's schema would then abort the transaction. So a call that may be in one of these
  * transactions must read the role with a separate statement first (see ../handler-role.ts).
  */
-export const openHandlerTransactions = new Set<BegunTransaction>();
+export const openHandlerTransactions = new Set<StartedTransaction>();
 
 export function sqlAppTransactions(
   store: TransactionStatements,

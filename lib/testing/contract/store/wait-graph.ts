@@ -17,7 +17,7 @@ export async function makeCycle(
   const limited = await Limited.declare(scene, ORDERED);
   await limited.insert(1, 'a');
   const parent = await limited.admitOne();
-  const { children } = await awaitChildren(scene, parent, 1, { limits: limited.turns('a') });
+  const { children } = await awaitChildren(scene, parent, 1, { limits: limited.permits('a') });
   return { parentId: parent.id, childId: required(children[0], 'a child').id };
 }
 

@@ -19,7 +19,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
     const [id] = await limited.insert(1, 'a', { limitKey: 'a', payload: JSON.stringify(payload) });
     expect(await scene.node.claim()).toEqual([]);
     const job = await limited.admitOne();
-    const { turns: permits } = limited.turns('a');
+    const { turns: permits } = limited.permits('a');
     expect(job).toMatchObject({ id, begun: true, executions: 1, payload, turns: permits, limitKey: 'a' });
     expect((await scene.node.settle(job, SUCCEEDED)).recorded).toEqual([id]);
     const { nextDueInMs, pendingInMs, ...answer } = await limited.admit();
@@ -226,7 +226,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
             scene.node.job({ businessKey, onConflict: 'replace', ...overrides }),
           ),
         );
-      const withLimits = { limits: limited.turns() };
+      const withLimits = { limits: limited.permits() };
       const results = [
         await replace(withLimits),
         await replace(),
@@ -248,7 +248,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
   it('a job that is released with limits counts no execution, and can then be claimed only by admit', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const job = await scene.node.claimOne();
-    const limits = { ...limited.turns(), name: JOB_NAME, version: 1, lane: LANE, priority: job.priority };
+    const limits = { ...limited.permits(), name: JOB_NAME, version: 1, lane: LANE, priority: job.priority };
     await scene.node.settle(job, { outcome: 'released', limits });
     expect(await scene.node.claim()).toEqual([]);
     expect(await limited.admitOne()).toMatchObject({ id: job.id, executions: 1 });

@@ -12,7 +12,7 @@ function debouncing(scene: Scene): { limited: Limited; call: (key: string, no: n
   const name = JOB_NAME + DEBOUNCE_SUFFIX;
   const limited = new Limited(scene, [{ name, concurrency: 1, isKeyed: true, order: 'kept' }]);
   const call = (key: string, no: number): NewJob =>
-    scene.node.job({ debounce, delayMs: HOUR_MS, limits: limited.turns(key), payload: String(no) });
+    scene.node.job({ debounce, delayMs: HOUR_MS, limits: limited.permits(key), payload: String(no) });
   return { limited, call };
 }
 
@@ -166,7 +166,7 @@ export function describeDebounce({ it, expect }: Cases): void {
       // This job gets its key at its first claim, so a call is still merged into the paused job.
       const later = await node.claimOne();
       await mergeAt('before its success');
-      await node.settle(later, { outcome: 'released', limits: { ...later, ...limited.turns('a') } });
+      await node.settle(later, { outcome: 'released', limits: { ...later, ...limited.permits('a') } });
       await node.settle(await limited.admitOne(), { outcome: 'succeeded', drop: true });
       await mergeAt('after its success');
       await jobs.control({ kind: 'resume' }, {});

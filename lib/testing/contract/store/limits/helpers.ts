@@ -64,7 +64,7 @@ export class Limited {
     return new Limited(scene, this.shapes);
   }
 
-  turns(key = ''): JobPermits {
+  permits(key = ''): JobPermits {
     const permits = this.shapes.map(({ name = LIMIT, isKeyed }) => {
       const own = isKeyed ? key : '';
       return { limit: name, key: own, rateKey: own };
@@ -74,7 +74,7 @@ export class Limited {
 
   async insert(count: number, key = '', overrides: Partial<NewJob> = {}): Promise<string[]> {
     const jobs = Array.from({ length: count }, () =>
-      this.scene.node.job({ limits: this.turns(key), ...overrides }),
+      this.scene.node.job({ limits: this.permits(key), ...overrides }),
     );
     await this.scene.jobs.insert(jobs);
     return jobs.map(({ id }) => id);

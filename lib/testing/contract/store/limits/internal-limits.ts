@@ -22,7 +22,7 @@ export function describeInternalLimits({ it, expect }: Cases): void {
     const old = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
     const reserved: string[] = [];
     for (const key of ['a', 'b', 'c'])
-      reserved.push(...(await old.insert(1, key, { limits: reserveFor(['context'], old.turns(key)) })));
+      reserved.push(...(await old.insert(1, key, { limits: reserveFor(['context'], old.permits(key)) })));
     await old.insert(1, 'a');
     const plain = await old.insert(1, 'd');
     expect(await old.admitIds({ want: 1 })).toEqual(plain);
