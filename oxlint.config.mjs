@@ -301,8 +301,6 @@ export default {
         'typescript/no-unsafe-assignment': 'off',
         'typescript/no-unsafe-member-access': 'off',
         'typescript/only-throw-error': 'off',
-        // These names are deprecated, and must keep working.
-        'typescript/no-deprecated': ['error', { allow: ['retry', 'cancelByTag'] }],
       },
     },
     {

@@ -86,7 +86,6 @@ export type {
   JobErrorHook,
 } from './jobs/job-hooks.js';
 export type { JobTags } from './jobs/job-tags.js';
-export type { RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';
 export {
   type ConcurrencyLimit,

@@ -25,7 +25,6 @@ import type { AllTags } from '../jobs/job-tags.js';
 import { encodeMetadata, encodePayload, encodePayloadNow, payloadText } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
 import type { JobOverrides } from '../settings/job-overrides.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -62,7 +61,6 @@ const ENQUEUE_RULES = {
   tags: JOB_RULES.tags,
   ...pick(JOB_RULES, PLAIN_ATTRIBUTES),
   backoff: JOB_RULES.backoff,
-  retry: readRetry,
   timeout: JOB_RULES.timeout,
   expiresIn: JOB_RULES.expiresIn,
   metadata: accept.anything,
@@ -223,18 +221,13 @@ export class JobMaker {
     const given = itemsOf(name, items);
     const { payloadBytes } = this.options;
     const common = this.#settings(definition, shared, ['transaction', 'durability']);
-    // Retries can be configured in two forms: `retry`, or `maxRetries` and `backoff`. The retry settings for the whole
-    // call are parsed first, so that a single job can override them in either form. All other options are merged before
-    // parsing.
-    const { maxRetries, backoff } = common;
-    const inherited = { ...this.#defaultSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
     const ids = given.map((_, index) => batch?.idOf(batch.first + index) ?? newId());
     for (const [index, id] of ids.entries()) {
       const itemPath = `items[${index}]`;
       const item = itemOf(name, given[index], itemPath, shared);
       const settings = item.options
-        ? this.#settings(definition, item.options, [], `${itemPath}.options`, inherited)
+        ? this.#settings(definition, item.options, [], `${itemPath}.options`)
         : common;
       const root = batch ? `payloads[${batch.first + index}]` : `${itemPath}.payload`;
       const payload = definition.schema
@@ -307,20 +300,20 @@ export class JobMaker {
     options: unknown,
     allow: readonly string[],
     path?: string,
-    defaults = this.#defaultSettings(definition),
   ): EnqueueSettings {
+    const defaults = this.#defaultSettings(definition);
     if (options === undefined) return defaults;
     const prefix = path ? `${path}.` : '';
     const read = (input: Input): EnqueueSettings => {
       const given = input.fields(ENQUEUE_RULES, { also: allow, onUnknown: refuseWithHint });
-      const { delay, timeout, expiresIn, retry, metadata, idempotencyKey, ...sameName } = given;
+      const { delay, timeout, expiresIn, metadata, idempotencyKey, ...sameName } = given;
       if (given.runAt && delay !== undefined)
         input.at('runAt').refuse('cannot be combined with delay. Pass only one of them.');
       if (given.onConflict && !given.businessKey) input.at('onConflict').refuse('needs a businessKey.');
       if (definition.debounce) refuseForDebounce(input, given);
       // `Object.assign` is faster than a spread here, because V8 is slow to add keys to an object that a spread has
       // cloned.
-      const settings: Mutable<EnqueueSettings> = Object.assign({}, defaults, sameName, retry);
+      const settings: Mutable<EnqueueSettings> = Object.assign({}, defaults, sameName);
       const orderKey = allow.includes('orderKey') ? input.at('orderKey') : undefined;
       if (orderKey?.value !== undefined) settings.orderKey = readLimitKey(orderKey);
       if (delay) settings.delayMs = delay;
@@ -451,9 +444,6 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
   const common: Record<string, unknown> = { ...shared };
   delete common['transaction'];
   delete common['durability'];
-  delete common['retry'];
-  delete common['maxRetries'];
-  delete common['backoff'];
   if (own['delay'] !== undefined || own['runAt'] !== undefined) {
     delete common['delay'];
     delete common['runAt'];

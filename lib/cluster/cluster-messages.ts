@@ -14,7 +14,6 @@ import type {
   Availability,
   ClusterCoordinator,
   ClusterSignal,
-  JobSignal,
   Wakeup,
   WakeupHint,
 } from '../store/nodes/cluster-coordinator.js';
@@ -69,7 +68,7 @@ export class ClusterMessages {
     });
   }
 
-  signal(signal: Omit<JobSignal, 'source'>): void {
+  signal(signal: Omit<ClusterSignal, 'source'>): void {
     const stamped = { ...signal, source: this.source };
     inOwnContext(() => {
       this.#signalListeners.emit(stamped);

@@ -23,7 +23,6 @@ import {
 } from './limits.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
-import { readRetry } from './retry-option.js';
 import { sortLimits } from './permits.js';
 import { instanceField, readInstanceName } from './instance-route.js';
 
@@ -36,7 +35,6 @@ const POLICY_RULES = {
   priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, "'lowest', 'low', 'normal', 'high' or 'critical'")),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
-  retry: readRetry,
   timeout: accept.durationIn(1, Infinity, `a positive duration of at most 100 years (${DURATION_FORMS})`),
   expiresIn: JOB_RULES.expiresIn,
   debounce: readDebounce,
@@ -91,7 +89,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
   const name = readInput(givenName, 'name', refusal, readJobName);
   return readInput(givenPolicy, 'policy', refusal, (input) => {
     const policy = input.fields(POLICY_RULES, { refuseUndefined: 'unknown keys' });
-    const { maxRetries, backoff } = { ...policy, ...policy.retry };
+    const { maxRetries, backoff } = policy;
     const version = policy.version ?? 1;
     if (policy.upcast && version === 1) {
       input

@@ -8,7 +8,6 @@ import type { Backoff } from './backoff.js';
 import type { PlainAttributes } from './job-attributes.js';
 import type { JobStatus } from './job-status.js';
 import type { JobPriority } from './priority.js';
-import type { WithRetry } from './retry-option.js';
 import type { StoredResult } from './recorded.js';
 
 /** An idempotency key with its own expiry. */
@@ -56,7 +55,7 @@ export type EnqueueWhen =
  *
  * @inline
  */
-export interface EnqueueOverrides extends PlainAttributes, WithRetry {
+export interface EnqueueOverrides extends PlainAttributes {
   /** How urgent the job is. @defaultValue the definition's `priority` */
   priority?: JobPriority | undefined;
   /** The lane (queue) in which the job runs. @defaultValue the definition's `lane` */

@@ -16,7 +16,6 @@ import type { JobLimit, LimitDefinition, LimitPolicy } from './limits.js';
 import type { JobPriority } from './priority.js';
 import type { Recorded } from './recorded.js';
 import type { Recurrence } from './recurrence.js';
-import type { WithRetry } from './retry-option.js';
 import type {
   SignalDefinition,
   SignalWait,
@@ -39,7 +38,7 @@ import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
  *
  * @typeParam Payload - The payload that the `key` functions of the job's limits receive.
  */
-export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Payload> {
+export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
   /**
    * Up to ten shared limits from `defineLimit`.
    *

@@ -16,13 +16,12 @@ import type { JobContext, JobDefinition } from './job-definition.js';
 import { ownMetadata, tenantOf, withTenant } from './job-extras.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
-import type { WithRetry } from './retry-option.js';
 import { payloadVersion } from './steps.js';
 import { bareKey } from './job-rules.js';
 import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
 
 /** The settings of the job that calls an `@OnJobFailure` method. */
-export interface JobFailurePolicy extends WithRetry {
+export interface JobFailurePolicy {
   /** The lane in which the method runs. @defaultValue the lane of the failed job's definition */
   lane?: string | undefined;
   /**
@@ -94,7 +93,6 @@ const POLICY_KEYS: readonly string[] = [
   'lane',
   'maxRetries',
   'backoff',
-  'retry',
   'timeout',
   'keepLogs',
 ] satisfies (keyof JobFailurePolicy)[];

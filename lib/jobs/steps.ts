@@ -11,7 +11,6 @@ import type { Backoff } from './backoff.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { readLimitKey } from './limits.js';
 import type { Recorded } from './recorded.js';
-import type { WithRetry } from './retry-option.js';
 import type { Transactional } from './transactional.js';
 import { instanceField, readInstanceName } from './instance-route.js';
 
@@ -73,7 +72,7 @@ export interface TransactionalStepContext<Transaction = DeclaredTransaction> ext
 }
 
 /** The options of `ctx.step`. */
-export interface StepOptions<Result = unknown, Step = StepContext> extends WithRetry {
+export interface StepOptions<Result = unknown, Step = StepContext> {
   /** How many times this step is retried after a failure. @defaultValue the job's `maxRetries` */
   maxRetries?: number | undefined;
   /** The delay before a retry of this step. @defaultValue the job's `backoff` */

@@ -11,7 +11,6 @@ import type { RatchetWarningCode } from '../support/warnings/catalogue.js';
 import type { Backoff } from '../jobs/backoff.js';
 import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
-import type { WithRetry } from '../jobs/retry-option.js';
 import type { ScheduleOverride } from '../schedules/schedule-overrides.js';
 import type { JobOverride, ConfiguredLimit } from '../settings/job-overrides.js';
 import type { ArchiveJobs } from './archive-option.js';
@@ -19,7 +18,7 @@ import type { LaneOptions } from './lane-options.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
 
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
-export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
+export interface RatchetSettings<Ambient = DefaultAmbient> {
   /**
    * Whether this process runs jobs: `true`, `'drain'` or `false`. Every process can enqueue jobs. See
    * docs/clustering.md#worker-modes.

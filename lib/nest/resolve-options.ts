@@ -24,7 +24,6 @@ import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
-import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import type { Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
@@ -291,7 +290,6 @@ function readEngine(
     ...readLanes(reader, concurrency, defaultBufferSize(maxCrashRedeliveries)),
     maxRetries: reader.whole('maxRetries', DEFAULTS.maxRetries, 0, JOB_LIMITS.maxRetries),
     backoff: reader.get('backoff', readBackoff) ?? DEFAULTS.backoff,
-    ...reader.get('retry', readRetry),
     timeoutMs: reader.has('timeout') ? reader.duration('timeout', 0, '1ms') : undefined,
     priorityBoostMs: readBoost(reader),
     poll: reader.section('poll', readPoll),

@@ -21,12 +21,11 @@ import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { type JobPriority, rankOf } from '../jobs/priority.js';
 import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
-import { readRetry, type WithRetry } from '../jobs/retry-option.js';
 import { readScheduleDate, resolveDates } from './schedule-dates.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 
 /** The options of a recurring schedule, for both `@Recurring` and `RecurringScheduler.create`. */
-export interface ScheduleOptions extends WithRetry {
+export interface ScheduleOptions {
   /**
    * A display name.
    *
@@ -161,7 +160,6 @@ export const SCHEDULE_RULES = {
   lane: JOB_RULES.lane,
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
-  retry: readRetry,
   timeout: JOB_RULES.timeout,
   tags: JOB_RULES.tags,
   misfire: readMisfire,
@@ -172,18 +170,13 @@ export const SCHEDULE_RULES = {
 type ScheduleFields = ReadFields<typeof SCHEDULE_RULES>;
 
 /** The validated {@link ScheduleOptions}, before defaults are applied. */
-export interface ReadScheduleOptions extends Omit<ScheduleFields, 'retry' | 'timeout' | 'jitter'> {
+export interface ReadScheduleOptions extends Omit<ScheduleFields, 'timeout' | 'jitter'> {
   readonly timeoutMs?: number;
   readonly jitterMs?: number;
 }
 
-export function scheduleOptionsOf({
-  retry,
-  timeout,
-  jitter,
-  ...sameName
-}: ScheduleFields): ReadScheduleOptions {
-  return { ...sameName, ...retry, timeoutMs: timeout, jitterMs: jitter };
+export function scheduleOptionsOf({ timeout, jitter, ...sameName }: ScheduleFields): ReadScheduleOptions {
+  return { ...sameName, timeoutMs: timeout, jitterMs: jitter };
 }
 
 /**

@@ -17,7 +17,6 @@ import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { LIMIT_RULES, type LimitDefinition, limitOf, MAX_BREAKER_FAILURES } from '../jobs/limits.js';
 import type { JobPriority } from '../jobs/priority.js';
-import { readRetry } from '../jobs/retry-option.js';
 import { defined } from '../support/collections/defined.js';
 import { type OptionSection, optionRefusal } from '../support/input/option-section.js';
 import { accept, Input, isPlainObject, type ReadFields, type RulesFor } from '../support/input/reader.js';
@@ -37,13 +36,6 @@ export interface JobOverride extends ConfiguredLimit {
   maxRetries?: number | string | undefined;
   /** A field that you leave out keeps its value from the definition, or else from the module. */
   backoff?: { [Key in keyof Backoff]?: Backoff[Key] | (string & {}) } | undefined;
-  /** @deprecated Use `maxRetries`, which is one less than `attempts`, and `backoff`. */
-  retry?:
-    | number
-    | string
-    | false
-    | { attempts?: number | string | undefined; backoff?: JobOverride['backoff'] }
-    | undefined;
   timeout?: number | string | undefined;
   /** The process that enqueues a job chooses its lane, so that process needs this override too. */
   lane?: string | undefined;
@@ -213,22 +205,9 @@ function readJob(job: OptionSection, name: string) {
     );
   // A backoff stays an `Input`, because its fields can only be checked against each other after the merge.
   const readPartial = (input: Input): Input | undefined => someOf(BACKOFF_RULES)(input) && input;
-  const own = {
+  return {
     maxRetries: job.get('maxRetries', JOB_RULES.maxRetries),
     backoff: job.get('backoff', readPartial),
-  };
-  const retry = job.get('retry', (input): Partial<typeof own> => {
-    const { value } = input;
-    const { maxRetries } = readRetry(
-      input.with(isPlainObject(value) ? { ...value, backoff: undefined } : value),
-    );
-    return defined({ maxRetries, backoff: readPartial(input.at('backoff').orEmpty()) });
-  });
-  for (const key of Object.keys(defined(own)))
-    if (retry && key in retry) job.refuse('retry', `cannot be combined with ${key}. Pass only one of them.`);
-  return {
-    ...own,
-    ...retry,
     timeout: job.get('timeout', JOB_RULES.timeout),
     // A value from an environment file can end with a space or a carriage return.
     lane: job.get('lane', (input) => JOB_RULES.lane(input.with(JOB_RULES.lane(input).trim()))),

@@ -29,7 +29,6 @@ export {
   ClusterCoordinator,
   type ClusterSignal,
   type CoordinatorHealth,
-  type JobSignal,
   type Wakeup,
   type WakeupHint,
   type Availability,

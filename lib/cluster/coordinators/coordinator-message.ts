@@ -10,7 +10,6 @@ import type { PriorityRank } from '../../jobs/priority.js';
 import type {
   Availability,
   ClusterSignal,
-  JobSignal,
   Wakeup,
   WakeupHint,
 } from '../../store/nodes/cluster-coordinator.js';
@@ -96,12 +95,11 @@ export function readMessage(value: unknown): CoordinatorMessage | undefined {
     if (!isText(lane, JOB_LIMITS.laneLength) || !isText(group, ID_LENGTH)) return undefined;
     return { kind, source, lane, group, hasFreeSlots: hasFreeSlots === true };
   }
-  if (kind === 'hungry') return isText(lane, JOB_LIMITS.laneLength) ? { kind, source, lane } : undefined;
   if (!isSignalKind(kind) || !isText(jobId, ID_LENGTH)) return undefined;
   return { kind, source, jobId, ...(isText(claimSeq, ID_LENGTH) ? { claimSeq } : {}) };
 }
 
-function isSignalKind(kind: unknown): kind is JobSignal['kind'] {
+function isSignalKind(kind: unknown): kind is ClusterSignal['kind'] {
   return kind === 'cancel' || kind === 'awaited' || kind === 'ended';
 }
 
@@ -179,7 +177,7 @@ export class PendingMessages {
 }
 
 function keyOf(signal: Notice): string {
-  if (signal.kind === 'hungry' || signal.kind === 'availability') return `${signal.kind} ${signal.lane}`;
+  if (signal.kind === 'availability') return `${signal.kind} ${signal.lane}`;
   return `${signal.kind} ${signal.jobId} ${signal.claimSeq ?? ''}`;
 }
 

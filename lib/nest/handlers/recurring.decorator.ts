@@ -260,7 +260,6 @@ const JOB_ONLY_OPTIONS = [
   'lane',
   'maxRetries',
   'backoff',
-  'retry',
   'misfire',
   'keepLogs',
   'limits',

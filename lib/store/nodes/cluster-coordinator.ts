@@ -44,28 +44,13 @@ export interface Wakeup extends WakeupHint {
  * - `awaited`: a caller has been waiting for the job's result for a while.
  * - `ended`: a job that was announced as `awaited` has ended.
  */
-export interface JobSignal {
+export interface ClusterSignal {
   readonly kind: 'cancel' | 'awaited' | 'ended';
   /** The sender's node id, for diagnostics only. */
   readonly source: string;
   readonly jobId: string;
   readonly claimSeq?: string;
 }
-
-/**
- * Announces that a node has free slots in a lane, but found no due jobs.
- *
- * @deprecated No node sends this signal or reacts to it. A coordinator still delivers it.
- */
-export interface HungrySignal {
-  readonly kind: 'hungry';
-  /** The sender's node id, for diagnostics only. */
-  readonly source: string;
-  readonly lane: string;
-}
-
-// oxlint-disable-next-line typescript/no-deprecated -- an app may send this signal
-export type ClusterSignal = JobSignal | HungrySignal;
 
 /**
  * Announces whether a node has free slots in a lane. The nodes use these announcements to decide which node claims

@@ -91,12 +91,11 @@ export function describeMessages(bench: CoordinatorBench): void {
       },
       { kind: 'ended', source: 'a', jobId: '01890a5d-ac96-774b-bcce-b302099a8058' },
       { kind: 'awaited', source: 'a', jobId: '01890a5d-ac96-774b-bcce-b302099a8059' },
-      { kind: 'hungry', source: 'a', lane: 'mail' },
     ];
     for (const signal of signals) a.coordinator.publish(signal);
     await bench.waitForDelivery(a, b, c);
     const inOrder = (received: readonly ClusterSignal[]): ClusterSignal[] =>
-      [...received].sort((one, other) => keyOf(one).localeCompare(keyOf(other)));
+      [...received].sort((one, other) => one.jobId.localeCompare(other.jobId));
     expect(inOrder(b.signals)).toEqual(signals);
     expect(inOrder(c.signals)).toEqual(signals);
     expect(a.signals).toEqual([]);
@@ -132,7 +131,7 @@ export function describeMessages(bench: CoordinatorBench): void {
     const received: string[] = [];
     const lane = bench.lane();
     b.coordinator.registerWakeupListener((wakeup) => void received.push(wakeup.lane));
-    b.coordinator.registerSignalListener((signal) => void received.push(keyOf(signal)));
+    b.coordinator.registerSignalListener((signal) => void received.push(signal.jobId));
     const off = b.coordinator.registerWakeupListener(() => void received.push('unregistered'));
     off();
     a.coordinator.publish({ kind: 'cancel', source: 'a', jobId: 'j' });
@@ -178,8 +177,6 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 }
-
-const keyOf = (signal: ClusterSignal): string => (signal.kind === 'hungry' ? signal.lane : signal.jobId);
 
 const STATES = ['none', 'connected', 'connecting', 'down'];
 

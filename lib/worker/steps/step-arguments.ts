@@ -16,7 +16,6 @@ import {
 } from '../../support/input/reader.js';
 import { DURATION_WORDS, durationMs } from '../../support/input/values.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
-import { readRetry } from '../../jobs/retry-option.js';
 import {
   readStepInput,
   SIGNAL_RULES,
@@ -45,7 +44,6 @@ const STEP_RULES = {
   transactional: (input) => (input.value === false ? undefined : readTransactional(input)),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
-  retry: readRetry,
 } satisfies RulesFor<TransactionalStepOptions>;
 
 export function readStep(
@@ -57,9 +55,7 @@ export function readStep(
 ): Step {
   const given =
     options === undefined ? {} : readStepInput(call, 'options', options, (input) => input.fields(STEP_RULES));
-  const { compensate, compensateAlways, transactional, maxRetries, backoff } = given.retry
-    ? { ...given, ...given.retry }
-    : given;
+  const { compensate, compensateAlways, transactional, maxRetries, backoff } = given;
   if (compensate && compensateAlways) {
     const allowed = 'cannot be combined with compensateAlways, which also undoes a step that has succeeded.';
     throw ratchetError('INVALID_STEP', call, 'options.compensate', compensate, allowed);

@@ -118,7 +118,7 @@ describe('overrides of jobs and limits', () => {
       }
     }
     const jobs = {
-      'mail.send': { lane: 'mail', retry: 'false' },
+      'mail.send': { lane: 'mail', maxRetries: '0' },
       'mail.send#failed': { maxRetries: '7', concurrency: '2' },
       'leap#recurring': { lane: 'fast', maxRetries: '8', concurrency: '2' },
     };

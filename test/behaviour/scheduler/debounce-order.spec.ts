@@ -12,8 +12,8 @@ describe('a pause or a new due time of a debounced job', () => {
 
   /** The handler always fails after a step, and the retry waits for an hour. */
   async function boot() {
-    const retry = { attempts: 2, backoff: { type: 'fixed', delay: '1h' } } as const;
-    const Index = defineJob<Work>('index', { debounce: { key: byKey, period: '1h' }, retry });
+    const retry = { maxRetries: 1, backoff: { type: 'fixed', delay: '1h' } } as const;
+    const Index = defineJob<Work>('index', { debounce: { key: byKey, period: '1h' }, ...retry });
     const Sync = defineJob<Work>('sync', { concurrency: { limit: 1, key: byKey } });
     const fail = (_: Work, ctx: JobContext) =>
       ctx.step('read', () => 1).then(() => Promise.reject(new Error('The index is down.')));

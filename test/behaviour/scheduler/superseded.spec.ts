@@ -145,9 +145,9 @@ describe('a redrive of failed debounced jobs', () => {
   });
 
   it('leaves out a job with steps that was paused while the later job succeeded, and failed afterwards', async () => {
-    const retry = { attempts: 2, backoff: { type: 'fixed', delay: '1h' } } as const;
+    const retry = { maxRetries: 1, backoff: { type: 'fixed', delay: '1h' } } as const;
     const { scheduler, enqueue, run, untilEnded } = await boot(
-      { retry, history: 'drop' },
+      { ...retry, history: 'drop' },
       async (label, ctx) => {
         await ctx.step('read', () => 1);
         if (label === 'a1') throw new Error('The index is down.');

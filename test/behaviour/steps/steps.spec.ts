@@ -126,7 +126,7 @@ describe('a step', () => {
     const { start, done } = await bootFlow(apps, async (ctx, did) => {
       const run = () => Promise.reject(Object.assign(new RangeError(did('declined')), { code: 'CARD' }));
       const failure = await ctx
-        .step('charge', run, { retry: 2 })
+        .step('charge', run, { maxRetries: 1 })
         .catch((error: unknown) => (error as StepFailedError).failure);
       await ctx.sleep('pause', 1);
       if (ctx.execution === 1) throw new Error('once more');

@@ -182,7 +182,7 @@ describe('the undo of a job', () => {
     let isMended = false;
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('a', () => did('a'), {
-        retry: 2,
+        maxRetries: 1,
         compensate: () => (isMended ? did('undo a') : Promise.reject(new Error(did('bank is down')))),
       });
       await undoable(ctx, did, 'b');

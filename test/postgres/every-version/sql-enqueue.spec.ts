@@ -118,10 +118,6 @@ const VALUES: Record<
     [0, 5, JOB_LIMITS.maxRetries],
     [-1, 0.5, '3', JOB_LIMITS.maxRetries + 1],
   ],
-  retry: [
-    [false, 1, JOB_LIMITS.maxRetries + 1, {}, { attempts: 3 }, { backoff: { delay: '2s' } }],
-    [true, 0, '3', [], JOB_LIMITS.maxRetries + 2, { attempts: 0 }, { retryIf: 1 }, { backoff: 5 }],
-  ],
   backoff: [
     [
       {},

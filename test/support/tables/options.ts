@@ -18,11 +18,10 @@ const FILES = [
   'lib/stores/postgres/options.ts',
   'lib/jobs/backoff.ts',
   'lib/jobs/job-hooks.ts',
-  'lib/jobs/retry-option.ts',
   'lib/metrics/metrics-options.ts',
 ];
-/** The keys of these options repeat another option, or belong to another library. */
-const NOT_EXPANDED = ['retry.backoff', 'prometheus.registry'];
+/** The keys of these options belong to another library. */
+const NOT_EXPANDED = ['prometheus.registry'];
 
 /** The top-level options of each table in docs/configuration.md, in the order of the rows. */
 const SECTIONS = {
@@ -54,7 +53,6 @@ const SECTIONS = {
   ],
   jobs: [
     'maxRetries',
-    'retry',
     'timeout',
     'backoff',
     'maxCrashRedeliveries',

@@ -40,8 +40,7 @@ function setUp() {
   const awaited = (jobId: string, source = 'there'): void => cluster.hear({ kind: 'awaited', source, jobId });
   const settle = (jobId: string, outcome = 'succeeded'): void =>
     events.emit('settled', { jobId, outcome } as never);
-  const told = (): string[] =>
-    cluster.published.map((signal) => `${signal.kind} ${'jobId' in signal ? signal.jobId : signal.lane}`);
+  const told = (): string[] => cluster.published.map((signal) => `${signal.kind} ${signal.jobId}`);
   return { cluster, messages, events, clock, ends, awaited, settle, told };
 }
 

@@ -16,7 +16,7 @@ const breaker = { failures: 2, window: '1m', hold: '1m' } as const;
 
 describe('the option overrides.jobs', () => {
   it.each<[JobPolicy, JobOverride, JobPolicy]>([
-    [{}, { retry: '3', timeout: '2 min' }, { maxRetries: 2, timeout: '2m' }],
+    [{}, { maxRetries: '2', timeout: '2 min' }, { maxRetries: 2, timeout: '2m' }],
     [{ maxRetries: 4 }, { maxRetries: '0' }, { maxRetries: 0 }],
     [{}, { backoff: { delay: '2h' } }, { backoff: { delay: '2h', jitter: 0 } }],
     [
@@ -24,11 +24,7 @@ describe('the option overrides.jobs', () => {
       { backoff: { type: 'fixed' } },
       { backoff: { type: 'fixed', delay: 5 } },
     ],
-    [
-      { backoff: { delay: 5 } },
-      { retry: { backoff: { maxDelay: '9ms' } } },
-      { backoff: { delay: 5, maxDelay: 9 } },
-    ],
+    [{ backoff: { delay: 5 } }, { backoff: { maxDelay: '9ms' } }, { backoff: { delay: 5, maxDelay: 9 } }],
     [
       { rateLimit: { ...rateLimit, key } },
       { rateLimit: { max: '9' } },
@@ -61,7 +57,6 @@ describe('the option overrides.jobs', () => {
     [{}, { rateLimit: { max: 5 } }, /jobs.job.rateLimit.duration.* must be set too/],
     [{}, { timeout: '' }, /jobs.job.timeout.* environment variable/],
     [{}, { priority: 'hgih' }, /jobs.job.priority.* Did you mean 'high'/],
-    [{}, { retry: 2, maxRetries: 1 }, /jobs.job.retry.* cannot be combined with maxRetries/],
     [{ backoff: { type: 'fixed' } }, { backoff: { factor: '3' } }, /jobs.job.backoff.factor/],
     [{ backoff: { type: 'none' } }, { backoff: { delay: '1s' } }, /jobs.job.backoff.type/],
   ])('rejects %j with %j', (policy, override, message) => {
@@ -85,7 +80,7 @@ describe('the option overrides.jobs', () => {
     const job = {
       priority: unset,
       backoff: { type: unset },
-      retry: { attempts: unset },
+      maxRetries: unset,
       rateLimit: { max: unset },
     };
     expect(read({ jobs: { job, other: undefined } }).isEmpty).toBe(true);

@@ -19,7 +19,7 @@ const options: RatchetOptionsInput = {
   worker: variable,
   concurrency: '20',
   lanes: { mail: { reserved: variable, buckets: { high: variable } } },
-  retry: { attempts: variable, backoff: { delay: variable, jitter: variable } },
+  backoff: { delay: variable, jitter: variable },
   redact: (value, { field }) => (field === 'payload' ? '[hidden]' : value),
 };
 RatchetModule.forRoot({ ...options, isGlobal: variable });

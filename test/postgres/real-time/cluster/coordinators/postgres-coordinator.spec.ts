@@ -167,7 +167,7 @@ describe('PostgresCoordinator', () => {
     const [a, b] = [fixture.make(), await fixture.listening()];
     const ids = new Set<string>();
     b.coordinator.registerSignalListener((signal) => {
-      if (signal.kind !== 'hungry') ids.add(signal.jobId);
+      ids.add(signal.jobId);
     });
     const source = '\u{1F427}'.repeat(32);
     for (let n = 0; n < 1_000; n += 1) {
