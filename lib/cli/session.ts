@@ -6,7 +6,7 @@
 import { userInfo } from 'node:os';
 import { NestFactory } from '@nestjs/core';
 import { PassiveEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { isRatchetError } from '../errors/catalogue.js';
 import { shellWord } from '../errors/wording.js';
 import { instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
@@ -313,7 +313,7 @@ function check(name: string | ((option: string) => string), options: RatchetOpti
   try {
     return resolveOptions(options);
   } catch (error) {
-    if (!(error instanceof InvalidOptionError)) throw error;
+    if (!isRatchetError(error, 'INVALID_OPTION')) throw error;
     const nameOf = typeof name === 'string' ? () => name : name;
     throw new Failure(
       'usage',

@@ -1,4 +1,4 @@
-import { NodeNotFoundError } from 'nestjs-ratchet';
+import { isRatchetError } from 'nestjs-ratchet';
 import { type ChaosFixture, until } from './chaos-fixture.js';
 import { type Random } from '../support/random.js';
 
@@ -50,7 +50,7 @@ export class Operator {
       for (const lane of LANES) await buckets.resumeLane(lane);
       for (const id of this.#drained)
         await buckets.undrainNode(id).catch((error: unknown) => {
-          if (!(error instanceof NodeNotFoundError)) throw error;
+          if (!isRatchetError(error, 'NODE_NOT_FOUND')) throw error;
         });
       return true;
     });

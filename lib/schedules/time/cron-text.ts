@@ -4,8 +4,8 @@
  */
 
 import type { CronFieldCollection } from 'cron-parser';
+import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { counted, escapeControls, nearest, showValue } from '../../errors/wording.js';
 import { requireCronParser } from '../../support/input/require-parsers.cjs';
 import { durationMs } from '../../support/input/values.js';
@@ -63,7 +63,7 @@ export interface CronContext {
 /**
  * Returns the pattern of a cron expression. Patterns are cached, so schedules with the same expression share one.
  *
- * @throws InvalidRecurrenceError if the expression is invalid or can never occur.
+ * @throws `RECURRING_BAD_EXPRESSION` if the expression is invalid or can never occur.
  */
 export function wallPattern(text: string, context: CronContext): WallPattern {
   const { hashSeed, owner, isStored } = context;
@@ -76,7 +76,12 @@ export function wallPattern(text: string, context: CronContext): WallPattern {
   if (known) return known;
   const pattern = new WallPattern(readFields(text, fields, context));
   if (pattern.from(0) === undefined) {
-    throw new InvalidRecurrenceError(owner, text, 'never occurs, because none of its months has that day.');
+    throw ratchetError(
+      'RECURRING_BAD_EXPRESSION',
+      owner,
+      text,
+      'never occurs, because none of its months has that day.',
+    );
   }
   if (patterns.size >= MAX_CACHED_PATTERNS) patterns.clear();
   patterns.set(key, pattern);
@@ -93,7 +98,7 @@ export function wallPattern(text: string, context: CronContext): WallPattern {
  * - A weekday such as `4#1.5` would never match.
  */
 function cronFields(text: string, owner: string): string[] {
-  const refuse = (problem: string) => new InvalidRecurrenceError(owner, text, problem);
+  const refuse = (problem: string) => ratchetError('RECURRING_BAD_EXPRESSION', owner, text, problem);
   const alias = text.toLowerCase();
   const isAlias = Object.hasOwn(ALIASES, alias);
   if (text.startsWith('@') && !isAlias) {
@@ -187,7 +192,7 @@ function readFields(text: string, fields: readonly string[], context: CronContex
       const problem =
         `has an invalid ${kind.name} field ${showValue(field)}. ` +
         (suggestFix(kind, field) ?? escapeControls(describeError(error).message));
-      throw new InvalidRecurrenceError(context.owner, text, problem, { cause: error });
+      throw ratchetError('RECURRING_BAD_EXPRESSION', context.owner, text, problem, { cause: error });
     }
   };
   const seconds = itemsOf(SECOND).flatMap(({ second }) => second.values);

@@ -4,7 +4,7 @@
  * nodes compute the same times.
  */
 
-import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { type Duration, durationMs, TIME_UNITS } from '../../support/input/values.js';
 import { zoneName } from '../../support/input/zone-name.js';
 import { jsonText } from '../../jobs/json-writer.js';
@@ -70,9 +70,9 @@ export interface ParseRuleOptions {
 /**
  * Parses and validates a cron expression or an interval.
  *
- * @throws InvalidRecurrenceError if the expression or the interval is invalid, or can never occur.
- * @throws InvalidTimeZoneError if the time zone is invalid. The zone is checked for intervals too, although it does not
- * affect them.
+ * @throws `RECURRING_BAD_EXPRESSION` if the expression or the interval is invalid, or can never occur.
+ * @throws `RECURRING_BAD_TIME_ZONE` if the time zone is invalid. The zone is checked for intervals too, although it
+ * does not affect them.
  */
 export function parseRule(source: RuleSource, timeZone: string, options: ParseRuleOptions): RecurrenceRule {
   const { hashSeed, owner = hashSeed, isStored = false } = options;
@@ -83,7 +83,7 @@ export function parseRule(source: RuleSource, timeZone: string, options: ParseRu
   if (text === '') {
     const problem =
       'is empty. Use a cron expression such as "0 6 * * *", or an interval such as { every: "15s" }. As a string, that is "@every 15s".';
-    throw new InvalidRecurrenceError(owner, source, problem);
+    throw ratchetError('RECURRING_BAD_EXPRESSION', owner, source, problem);
   }
   return new CronRule(text, zone, wallPattern(text, { hashSeed, owner, isStored }));
 }
@@ -228,10 +228,11 @@ const ALLOWED =
 /**
  * Returns the interval of `{ every: … }` or `'@every …'` in milliseconds. Returns `undefined` for any other string.
  *
- * @throws InvalidRecurrenceError if the source is neither a string nor an interval, or if the interval is out of range.
+ * @throws `RECURRING_BAD_EXPRESSION` if the source is neither a string nor an interval, or if the interval is out of
+ * range.
  */
 function readEvery(source: unknown, owner: string): number | undefined {
-  const refusal = (problem: string) => new InvalidRecurrenceError(owner, source, problem);
+  const refusal = (problem: string) => ratchetError('RECURRING_BAD_EXPRESSION', owner, source, problem);
   if (typeof source === 'string') {
     const text = /^@every(?:\s+(.*))?$/is.exec(source.trim());
     return text ? checkInterval(text[1], refusal) : undefined;
@@ -277,8 +278,8 @@ export class RuleCache {
   /**
    * Returns the parsed rule of a schedule, limited to the schedule's dates.
    *
-   * @throws InvalidRecurrenceError, InvalidTimeZoneError if the stored expression or time zone is not valid, or no
-   * longer valid.
+   * @throws `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE` if the stored expression or time zone is not valid,
+   * or no longer valid.
    */
   of(schedule: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone' | 'from' | 'until'>): RecurrenceRule {
     const { id, expression, timeZone } = schedule;

@@ -1,5 +1,6 @@
 /** Declares and checks the options of `mongoStore`. An error must not show the URL, which may contain a password. */
-import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import type { OptionProblem } from '../../errors/table/boot-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { databaseInUrl, INVALID_URL, isMongoUrl } from './url.js';

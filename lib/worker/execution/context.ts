@@ -6,12 +6,11 @@
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { AppTransaction, TransactionContext } from '../../store/transactions/transactions.js';
 import type { TransactionOption, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
-import { NodeRunError, NoEntityManagerError, RatchetAbort } from '../../errors/execution-errors.js';
-import { LimitNotFoundError } from '../../errors/limit-errors.js';
-import { InvalidStepError } from '../../errors/step-errors.js';
+import { RatchetAbort } from '../../errors/execution-errors.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Duration } from '../../support/input/values.js';
@@ -87,7 +86,7 @@ export interface ContextOwner extends HoldFallback {
   /**
    * Returns the object that runs the job's steps, and creates it on the first call.
    *
-   * @throws StepsUnsupportedError if this job cannot have steps.
+   * @throws `STEPS_UNSUPPORTED` if this job cannot have steps.
    */
   stepsFor(method: string): JobSteps;
   /**
@@ -290,7 +289,7 @@ export class ExecutionContext
       const allowed =
         `cannot be set inside step "${step.name}", because the step would be recorded as done. ` +
         'Call ctx.snooze outside the step. To run the step again later, throw an error with retryAfter.';
-      throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);
+      throw ratchetError('INVALID_STEP', 'ctx.snooze', 'delay', delay, allowed);
     }
     this.#snoozeMs = ms;
     // A late call does not throw, because the handler may be cleaning up after `ctx.signal` was aborted.
@@ -306,7 +305,8 @@ export class ExecutionContext
     const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
     const permit = permits.find((each) => each.limit === name);
     if (!permit)
-      throw new LimitNotFoundError(
+      throw ratchetError(
+        'LIMIT_NOT_FOUND',
         name,
         permits.map((each) => each.limit),
         this.name,
@@ -556,7 +556,7 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
   enter({ handle, manager }: Pick<AppTransaction, 'handle' | 'manager'>): void {
     this.transaction = handle;
     const refuse = (): never => {
-      throw new NoEntityManagerError(this.name);
+      throw ratchetError('NO_ENTITY_MANAGER', this.name);
     };
     if (manager) this.manager = manager;
     else Object.defineProperty(this, 'manager', { get: refuse });
@@ -588,15 +588,15 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
  */
 export class NodeRunContext extends ExecutionContext {
   override snooze(): void {
-    throw new NodeRunError('snooze', this.scheduleId, 'return, and wait for the next run');
+    throw ratchetError('NODE_RUN_HAS_NO_JOB', 'snooze', this.scheduleId, 'return, and wait for the next run');
   }
 
   override cancel(): never {
-    throw new NodeRunError('cancel', this.scheduleId, 'return, and wait for the next run');
+    throw ratchetError('NODE_RUN_HAS_NO_JOB', 'cancel', this.scheduleId, 'return, and wait for the next run');
   }
 
   override enqueue<Result>(): Promise<JobHandle<Result>> {
     const fix = 'inject JobScheduler and enqueue with that';
-    return Promise.reject(new NodeRunError('enqueue', this.scheduleId, fix));
+    return Promise.reject(ratchetError('NODE_RUN_HAS_NO_JOB', 'enqueue', this.scheduleId, fix));
   }
 }

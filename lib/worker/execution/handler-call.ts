@@ -4,7 +4,7 @@
  *
  * No method here is `async`, because each extra promise would run the async context hooks for every job.
  */
-import { StepsUnsupportedError } from '../../errors/step-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { HASHED_KEYS_MARK, payloadVersion } from '../../jobs/steps.js';
@@ -123,7 +123,7 @@ export class HandlerCall {
       if (this.abortReason) throw this.abortReason;
       if (decision.isCanceled) return Promise.resolve();
       const obstacle = hasRecords(job, handler) && whyNoSteps(handler);
-      if (obstacle) throw new StepsUnsupportedError('A job with recorded steps', obstacle);
+      if (obstacle) throw ratchetError('STEPS_UNSUPPORTED', 'A job with recorded steps', obstacle);
       context.payload = payload;
       // An undo replays the handler in any case.
       outcome.setStarted(!runner.steps?.isUndoing);

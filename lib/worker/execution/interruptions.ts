@@ -3,12 +3,12 @@
  * forwards those here. The outcome is always decided before the handler's signal is aborted, because the signal's listeners
  * run synchronously, and must not be able to change the outcome.
  */
-import { type AbortKind, JobTimeoutError, RatchetAbort } from '../../errors/execution-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
+import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
 import { hasRealLimit } from '../../jobs/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
-import { ExecutionEndedError } from '../steps/errors.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
 import type { ExecutionContext } from './context.js';
 import type { Decision } from './decision.js';
@@ -114,14 +114,16 @@ export class Interruptions {
     // A throw would end the handler's loop over the other jobs of the chunk.
     if (effect === 'skipped' || handler.chunk) return undefined;
     if (effect !== 'late' || decision.isCanceled) return abort;
-    return call.abortReason ?? new ExecutionEndedError(job.name, 'its outcome is decided', LATE_CANCEL);
+    return (
+      call.abortReason ?? ratchetError('EXECUTION_ENDED', job.name, 'its outcome is decided', LATE_CANCEL)
+    );
   }
 
   /** The handler is always stopped at once. It counts as hung only from the time at which the timeout is recorded. */
   #timeOut(timeoutMs: number): void {
     const { job, decision, runner, call } = this.parts;
     if (!decision.isOpen) return;
-    const settlement = runner.settlementOfTimeout(new JobTimeoutError(job.name, timeoutMs));
+    const settlement = runner.settlementOfTimeout(ratchetError('JOB_TIMEOUT', job.name, timeoutMs));
     const watch = (): void => (call.isRunning ? this.#watchForHang('timeout') : undefined);
     if ('then' in settlement) decision.recordLater(settlement, watch);
     else {

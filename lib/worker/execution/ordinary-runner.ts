@@ -3,8 +3,8 @@
  * the start for a job with recorded steps, `JobSteps` decides when the run ends, because a step can outlast the handler, and the
  * handler of a suspended job never returns.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
-import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { MAX_STEPS_VERSION, payloadVersion } from '../../jobs/steps.js';
@@ -163,7 +163,7 @@ export class OrdinaryRunner implements Runner {
     const { node, job, handler, context, hooks, outcome, beganMs, timeoutMs } = this.parts;
     const { settings, clock } = node;
     const refuse = (why?: string): never => {
-      throw new StepsUnsupportedError(`ctx.${method}`, why);
+      throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, why);
     };
     const obstacle = whyNoSteps(handler);
     if (obstacle) refuse(obstacle);

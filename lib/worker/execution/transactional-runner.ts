@@ -9,8 +9,7 @@
  * timeout it is rolled back immediately, even if the handler still runs, so that its locks cannot block the next
  * execution.
  */
-import { ClaimLostError } from '../../errors/execution-errors.js';
-import { StepsUnsupportedError } from '../../errors/step-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { Settlement } from '../../store/queue/exchange.js';
@@ -57,7 +56,7 @@ export class TransactionalRunner implements Runner {
   }
 
   stepsFor(method: string): never {
-    throw new StepsUnsupportedError(`ctx.${method}`, whyNoSteps(this.parts.handler));
+    throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, whyNoSteps(this.parts.handler));
   }
 
   settlementOfTimeout(timeout: Error): Settlement {
@@ -121,7 +120,7 @@ export class TransactionalRunner implements Runner {
     if (missed || !this.#mayCommit) return this.#rollBack(missed ?? end, transaction);
     try {
       const completed = await transaction.complete(() => {
-        if (!this.#mayCommit) throw new ClaimLostError(job.id, job.claimSeq);
+        if (!this.#mayCommit) throw ratchetError('CLAIM_LOST', job.id, job.claimSeq);
         this.commit = 'pending';
         stages.stopTimeout();
         settlement = decision.withLastProgress(settlement);

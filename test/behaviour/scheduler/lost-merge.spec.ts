@@ -1,7 +1,7 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
-  type EnqueueInDoubtError,
+  type RatchetErrorOf,
   type EnqueueOptions,
   type JobContext,
   type JobHandle,
@@ -113,7 +113,7 @@ describe('a debounced call whose reply is lost', () => {
     });
     const error = (await scheduler
       .enqueue(Index, 2)
-      .catch((thrown: unknown) => thrown)) as EnqueueInDoubtError;
+      .catch((thrown: unknown) => thrown)) as RatchetErrorOf<'ENQUEUE_IN_DOUBT'>;
     expect([error.code, await scheduler.get(error.ids[0]!)]).toEqual(['ENQUEUE_IN_DOUBT', undefined]);
     expect(error.message).toMatch(/merged into a waiting job.*repeat the call with the current payload/);
     expect(error.message).not.toContain('get(');

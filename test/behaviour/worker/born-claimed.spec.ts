@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import {
   type AnyTransaction,
-  ClaimLostError,
+  isRatchetError,
   Clock,
   ClusterCoordinator,
   defineJob,
@@ -162,7 +162,7 @@ describe('a job that is inserted as already claimed', () => {
       },
     });
     const parent = await scheduler.enqueueNamed('parent');
-    expect(await second.promise).toBeInstanceOf(ClaimLostError);
+    expect(isRatchetError(await second.promise, 'CLAIM_LOST')).toBe(true);
     expect(offers).toHaveBeenCalledTimes(3);
     expect(born).toEqual([parent.id, ran[0]]);
     expect(await scheduler.get(ran[0]!)).toMatchObject({ parentId: parent.id });

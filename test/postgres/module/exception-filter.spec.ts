@@ -13,13 +13,8 @@ import {
 } from '@nestjs/common';
 import { APP_FILTER, HttpAdapterHost, NestFactory } from '@nestjs/core';
 import { ClientProxyFactory, MessagePattern, Transport } from '@nestjs/microservices';
-import {
-  defineJob,
-  JobNotFoundError,
-  JobScheduler,
-  RatchetExceptionFilter,
-  RecurringScheduler,
-} from 'nestjs-ratchet';
+import { defineJob, JobScheduler, RatchetExceptionFilter, RecurringScheduler } from 'nestjs-ratchet';
+import { ratchetError } from 'nestjs-ratchet/store';
 import { StoreError } from 'nestjs-ratchet/store';
 import { firstValueFrom } from 'rxjs';
 import { ask, WebApps } from '../dashboard/support.js';
@@ -113,7 +108,7 @@ it('RatchetExceptionFilter sends the safe answer to the client of a microservice
   class Messages {
     @MessagePattern('retry')
     retry(): never {
-      throw new JobNotFoundError(UNKNOWN_ID);
+      throw ratchetError('JOB_NOT_FOUND', UNKNOWN_ID);
     }
   }
   @Module({ controllers: [Messages], providers: [{ provide: APP_FILTER, useClass: RatchetExceptionFilter }] })
@@ -141,5 +136,7 @@ it('RatchetExceptionFilter sends the safe answer to the client of a microservice
 it('RatchetExceptionFilter throws the safe answer in a GraphQL resolver', () => {
   const filter = new RatchetExceptionFilter(new HttpAdapterHost());
   const host = { getType: () => 'graphql' } as ArgumentsHost;
-  expect(() => filter.catch(new JobNotFoundError(UNKNOWN_ID), host)).toThrow('The job does not exist.');
+  expect(() => filter.catch(ratchetError('JOB_NOT_FOUND', UNKNOWN_ID), host)).toThrow(
+    'The job does not exist.',
+  );
 });

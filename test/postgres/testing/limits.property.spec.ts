@@ -11,12 +11,11 @@ import {
   defineJob,
   defineLimit,
   type JobContext,
-  JobNotFailedError,
+  isRatchetError,
   RatchetLimits,
   RatchetStatistics,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import { NothingDueError } from 'nestjs-ratchet/testing';
 import pg from 'pg';
 import { byKey, type Work } from '../../behaviour/limits/support.js';
 import { DatabaseKit, type Kit, ListKit } from '../../support/testing/app.js';
@@ -138,7 +137,7 @@ async function play(kit: Kit, { shared, jobs, priorityBoost, steps }: Of<typeof 
           running.push(started);
           return started.label;
         } catch (error) {
-          if (error instanceof NothingDueError) return 'nothing';
+          if (isRatchetError(error, 'TESTING_NOTHING_DUE')) return 'nothing';
           throw error;
         }
       case 'end':
@@ -194,7 +193,7 @@ async function play(kit: Kit, { shared, jobs, priorityBoost, steps }: Of<typeof 
 }
 
 function notFailed(error: unknown): string {
-  if (error instanceof JobNotFailedError) return 'not failed';
+  if (isRatchetError(error, 'JOB_NOT_FAILED')) return 'not failed';
   throw error;
 }
 

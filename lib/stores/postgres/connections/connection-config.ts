@@ -3,10 +3,10 @@
  * `database.ts` calls this. The app's pool sizes, statement timeouts and type parsers must not reach these connections.
  */
 import type { ClientConfig } from 'pg';
+import { ratchetError } from '../../../errors/catalogue.js';
 import type { DataSource } from '../../../jobs/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
 import { requirePostgresUrlParser } from '../../../support/input/require-parsers.cjs';
-import { DataSourceUnsupportedError } from '../../../errors/store-errors.js';
 import { type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';
 
 /** Connection settings, with the same names as the options of a TypeORM DataSource. */
@@ -56,11 +56,11 @@ const APP_ONLY_SETTINGS = new Set([
  * copied, and never entities, `synchronize`, `dropSchema`, logging or pool sizes. With replication, the settings of the
  * master are used. A `password` function is passed on, so `pg` calls it for each new connection.
  *
- * @throws DataSourceUnsupportedError if the DataSource is not of type `postgres`.
+ * @throws `DATA_SOURCE_UNSUPPORTED` if the DataSource is not of type `postgres`.
  */
 export function connectionConfigOf(dataSource: DataSource): () => Promise<ClientConfig> {
   const options = dataSource.options as { type: string; replication?: { master: ConnectionSettings } };
-  if (options.type !== 'postgres') throw new DataSourceUnsupportedError(options.type);
+  if (options.type !== 'postgres') throw ratchetError('DATA_SOURCE_UNSUPPORTED', options.type);
   const common = options as ConnectionSettings;
   const endpoint = options.replication?.master ?? common;
   // Pass the DataSource's URL and `ssl` option to `pg` without merging their TLS settings. The DataSource has already
