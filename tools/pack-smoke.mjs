@@ -221,6 +221,16 @@ async function commandLine() {
     await node('command-line.mjs', bin, join(data, 'bin')),
     '1 0 0',
   );
+  // Both URLs are invalid, so the command ends without connecting.
+  for (const [url, parser] of [
+    ['postgres://ann:%e0@localhost/shop', 'pg-connection-string'],
+    ['mongodb://ann:%e0@localhost/shop', 'mongodb-connection-string-url'],
+  ])
+    checks.equal(
+      `bin: loads only ${parser} to check a URL of that database`,
+      await node('--require', './print-parsers.cjs', bin, 'status', '--url', url),
+      parser,
+    );
 }
 
 const bySwc = (decoratorMetadata) => async (source) => {

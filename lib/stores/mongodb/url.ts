@@ -6,7 +6,7 @@ import { requireUrlParser } from './require-url-parser.cjs';
 
 /** What is wrong with a URL that the parser rejects. The sentence follows the name of the option or flag. */
 export const INVALID_URL =
-  'is not a valid MongoDB URL. It must be a URL such as mongodb://user:password@host:27017/shop. ' +
+  'is not a valid MongoDB URL. It must be a URL such as mongodb://user@host:27017/shop. ' +
   'In the user name and the password, write @ as %40, : as %3A, / as %2F, ? as %3F, # as %23 and % as %25. ' +
   'A mongodb+srv:// URL must have one host and no port.';
 
