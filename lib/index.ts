@@ -13,7 +13,6 @@ export {
 } from './nest/ratchet.module.js';
 export type { JobOverride, ConfiguredLimit } from './settings/job-overrides.js';
 export type { ScheduleOverride } from './schedules/schedule-overrides.js';
-export { DEFAULTS } from './settings/defaults.js';
 export type {
   RatchetDatabase,
   RatchetOptions,
@@ -100,7 +99,7 @@ export {
   type LimitPolicy,
   type RateLimit,
 } from './jobs/limits.js';
-export type { JobTurns, Turn } from './jobs/permits.js';
+export type { TenantId } from './jobs/tenants.js';
 export {
   defineSignal,
   type SignalDefinition,
@@ -274,6 +273,7 @@ export {
   type FaultSnapshot,
   type HeartbeatSnapshot,
   type HungHandlers,
+  type SpoolStatus,
   type StuckJob,
   type LaneSnapshot,
   type NodeInfo,
@@ -334,7 +334,7 @@ export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identi
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
 export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
-export { LockStore } from './store/locks/lock-store.js';
+export { type FencedLeases, LockStore } from './store/locks/lock-store.js';
 export type {
   ExecutionView,
   StepWait,
@@ -342,9 +342,10 @@ export type {
   WaitingFor,
   WaitingForLimit,
 } from './store/jobs/job-control.js';
+export type { WaitCycle } from './store/steps/wait-graph.js';
 export type { JobLogLevel, JobLogLine } from './store/jobs/job-logs.js';
 export { RatchetStore } from './store/ratchet-store.js';
-export type { BucketKind, BucketStatus } from './store/nodes/membership.js';
+export type { BucketKind, BucketStatus, NodeRef } from './store/nodes/membership.js';
 export { StoreError, type StoreFaultKind } from './store/faults/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
@@ -510,138 +511,3 @@ export type {
   JobCount,
   SeriesPoint,
 } from './store/operations/statistics-store.js';
-
-// Deprecated exports, kept so that existing imports still work. Store authors import from `nestjs-ratchet/store`.
-export {
-  /**
-   * @deprecated This internal helper builds a hint for error messages. Read the hint from the `message` of
-   * `StepsChangedError` or `UndoFailedError` instead.
-   */
-  slowBranchMend,
-} from './errors/step-errors.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobTemplate,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleSpec,
-} from './jobs/recurrence.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BucketView,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Drained,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DrainedByHand,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DrainedNode,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LaneMove,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LaneView,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type MoveStep,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type SwitchedOff,
-} from './store/buckets/bucket-store.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ClaimedJob,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ClaimRef,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ExchangeAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ExchangeRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ForeignRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ForeignStream,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type HandlerFilter,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ProbeAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ProbeRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ProgressReport,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ReconcileAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ReconcileRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Settlement,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StreamPlace,
-} from './store/queue/exchange.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Canceled,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlAction,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlledJob,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlPlace,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlStep,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedJob,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FoundJobs,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobQuery,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobView,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type PageRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Redriven,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type TimeRange,
-} from './store/jobs/job-control.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LogLimits,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StoredLogLine,
-} from './store/jobs/job-logs.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Failover,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FailoverWatcher,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LateOutcome,
-} from './store/queue/job-queue.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FencedLeases,
-} from './store/locks/lock-store.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatVitals,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BucketRef,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BuriedJob,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DeadNode,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DrainedBucket,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LostReport,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeProfile,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeRef,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeRegistration,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeView,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Notice,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RescueReport,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RescueRequest,
-} from './store/nodes/membership.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ allOrNothing,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Inserted,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NewJob,
-} from './store/jobs/new-job.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BrokenSchedule,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DeletedSchedule,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DueAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DueRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DueSchedule,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FiredJob,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Firing,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FiringOutcome,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type HeldOccurrence,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ListSchedules,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type MissedRange,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ MOST_WAITING,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OccurrenceOutcome,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OccurrenceRow,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OccurrencesRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OnHeld,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type PlannedRun,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ RECURRING_LEASE,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleMark,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleRow,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type SchedulesWithin,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleWrite,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type TriggerRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type WriteOutcome,
-} from './store/schedules/schedule-store.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StoreTransaction,
-} from './store/transactions/sql-transaction.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackNeed,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackNeedRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RetentionReport,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RetentionRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingRequest,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingStream,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type UnservedLane,
-} from './store/upkeep/upkeep.js';
-export {
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LiveJob,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchedAnswer,
-  /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchMarks,
-} from './store/jobs/watched-jobs.js';
-export type { SpoolStatus } from './events/ratchet-monitor.js';
-export type { TenantId } from './jobs/tenants.js';

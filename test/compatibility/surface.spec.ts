@@ -5,14 +5,13 @@ import ts from 'typescript';
 import { readPage, ROOT, tableRows } from '../unit/docs/markdown.js';
 
 const MAIN = join(ROOT, 'lib/index.ts');
-const STORE = join(ROOT, 'lib/store/index.ts');
 
 describe('the public surface', () => {
   let program: ts.Program;
 
   beforeAll(() => {
     const options = { module: ts.ModuleKind.NodeNext, strict: true, skipLibCheck: true, types: [] };
-    program = ts.createProgram([MAIN, STORE], options);
+    program = ts.createProgram([MAIN], options);
   });
 
   function exportsOf(file: string): ts.Symbol[] {
@@ -30,15 +29,6 @@ describe('the public surface', () => {
     expect(entries).toContain('lib/index.ts');
     const hasStar = (file: string) => /^export (type )?\*/m.test(readFileSync(join(ROOT, file), 'utf8'));
     expect(entries.filter(hasStar)).toEqual([]);
-  });
-
-  it('nestjs-ratchet/store has every export for which the main entry names it', () => {
-    const moved = exportsOf(MAIN).filter(({ declarations = [] }) =>
-      declarations.some((node) => ts.getJSDocDeprecatedTag(node)?.getText().includes('nestjs-ratchet/store')),
-    );
-    expect(moved.map(({ name }) => name)).toContain('ExchangeRequest');
-    const offered = new Set(exportsOf(STORE).map(({ name }) => name));
-    expect(moved.map(({ name }) => name).filter((name) => !offered.has(name))).toEqual([]);
   });
 
   it('RatchetErrorCode has exactly the codes of docs/errors.md', () => {
