@@ -8,3 +8,7 @@ export const batchOf = (jobId: string): string => withTail(jobId, `'00000000'`);
 
 /** Returns SQL for the key of a job in `discarded_job`. The key is a hash, so that nothing of the job is kept. */
 export const discardedKey = (id: string): string => `uuid_hash_extended(${id}, 0)`;
+
+/** SQL condition: the job with this id belongs to the batch `b`. */
+export const isInBatch = (id: string): string =>
+  `${id} > b.id and ${id} <= ${withTail('b.id', `lpad(to_hex(b.sent), 8, '0')`)}`;

@@ -1,6 +1,6 @@
 /**
- * Names the numeric codes in the columns of the table `job`, for all SQL of the PostgreSQL store. The codes are stored
- * in rows, and appear in migrations and indexes, so they must never change.
+ * Names the numeric codes in the columns of the table `job`, and the conditions on them, for all SQL of the
+ * PostgreSQL store. The codes are stored in rows, and appear in migrations and indexes, so they must never change.
  */
 import type { LiveJobStatus } from '../../jobs/job-status.js';
 import type { LimitOrder } from '../../jobs/limits.js';
@@ -19,3 +19,25 @@ export const UNDO = { owed: 1, begun: 2 };
 
 /** The values of the column `line_order`. Each number is the index of that order in `LINE_ORDERS`. */
 export const LINE_ORDER = { none: 0, kept: 1, held: 2 } satisfies Record<LimitOrder, number>;
+
+/**
+ * A SQL condition for pending jobs, on the alias `j`. This condition and the three below it each match one partial
+ * index, whose first column is the lane. Pending jobs that have crashed repeatedly are matched by `SUSPECT` instead.
+ */
+export const PENDING = `j.status = ${STATUS.pending} and j.crashes < 2`;
+
+export const SUSPECT = `j.status = ${STATUS.pending} and j.crashes >= 2`;
+
+export const PAUSED = `j.status = ${STATUS.paused}`;
+
+/**
+ * Matches the jobs with limits, whether or not they are due. Their index has the same columns as the index for
+ * `PENDING`.
+ */
+export const WAITING = `j.status = ${STATUS.waiting}`;
+
+/**
+ * The due time of a suspended job that waits without a timeout, for example for a signal. A JavaScript `Date` cannot
+ * represent `infinity`, so a date in the far future is used instead.
+ */
+export const NEVER_DUE = `'9999-01-01Z'`;

@@ -95,7 +95,7 @@ export const SHOWN = `id, lane, created_at, business_key, ${Object.keys(FIELDS).
 /** The columns that are copied unchanged when a job moves to the history. */
 export const KEPT = `${SHOWN}, payload`;
 
-/** The columns that only jobs with limits use. limits/stored-permits.ts describes their contents. */
+/** The columns that only jobs with limits use. stored-permits.ts describes their contents. */
 export const LIMIT_COLUMNS = 'line, line_order, turns, rate_turns, limit_key';
 
 /** The columns that are copied unchanged when a job moves to the dead letter, and back when the job is redriven. */

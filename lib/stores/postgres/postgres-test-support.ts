@@ -6,7 +6,7 @@
 import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import type { TestSupport } from '../../store/upkeep/test-support.js';
-import { permitText } from './limits/stored-permits.js';
+import { permitText } from './sql/stored-permits.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import { type MakeStatement, storeClock } from './sql.js';
 

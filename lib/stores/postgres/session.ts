@@ -18,7 +18,7 @@ import { toStoreError } from './connections/classify-fault.js';
 import { timeLimitSql, withPlainNames } from './connections/driver.js';
 import { EngineConnections } from './connections/engine-connections.js';
 import { forGeneration } from './failover/generation.js';
-import { type AcknowledgedBeat, RecentWrites } from './failover/recent-writes.js';
+import { type AcknowledgedBeat, RecentWrites } from './recent-writes.js';
 import { HandlerRoles } from './handler-role.js';
 import { ensurePartitions } from './history/partitions.js';
 import {

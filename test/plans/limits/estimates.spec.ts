@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, RatchetLimits } from 'nestjs-ratchet';
-import { orderedLine } from '../../../lib/stores/postgres/limits/stored-permits.js';
+import { orderedLine } from '../../../lib/stores/postgres/sql/stored-permits.js';
 import { byKey, type Work, work } from '../../behaviour/limits/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 

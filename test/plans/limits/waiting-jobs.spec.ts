@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { orderedLine } from '../../../lib/stores/postgres/limits/stored-permits.js';
+import { orderedLine } from '../../../lib/stores/postgres/sql/stored-permits.js';
 import { selectHasWaitingJobs } from '../../../lib/stores/postgres/limits/waiting-jobs.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';

@@ -16,7 +16,8 @@ import type {
 import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
-import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
+import { pendingLanes } from './lanes.js';
+import { WAITING, SUSPECT, PENDING } from '../job-codes.js';
 
 /** When a node checks for due jobs that no bucket serves, at most this many pairs of lane and priority are reported. */
 const MAX_STREAMS = 100;

@@ -6,23 +6,11 @@
 import type { UnservedLane } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { STATUS } from '../job-codes.js';
+import { WAITING, PAUSED, SUSPECT, PENDING } from '../job-codes.js';
 
 /** The maximum number of lanes that a scan of the live jobs visits. */
 const MAX_LANES = 10_000;
 
-/**
- * A SQL condition for pending jobs, on the alias `j`. This condition and the three below it each match one partial
- * index, whose first column is the lane. Pending jobs that have crashed repeatedly are matched by `SUSPECT` instead.
- */
-export const PENDING = `j.status = ${STATUS.pending} and j.crashes < 2`;
-export const SUSPECT = `j.status = ${STATUS.pending} and j.crashes >= 2`;
-export const PAUSED = `j.status = ${STATUS.paused}`;
-/**
- * Matches the jobs with limits, whether or not they are due. Their index has the same columns as the index for
- * `PENDING`.
- */
-export const WAITING = `j.status = ${STATUS.waiting}`;
 const NOT_RUNNING = [PENDING, SUSPECT, PAUSED, WAITING];
 
 /** Pauses a lane. Returns a row unless the lane was already paused. Parameters: `$1` clock offset, `$2` lane. */

@@ -1,6 +1,5 @@
 /** Implements `NodeRegistry` for PostgreSQL with the code in this folder. postgres-job-store.ts calls this file. */
 import type { NodeRegistry } from '../../../store/nodes/node-registry.js';
-import { forgetFailureHandlers } from '../exchange/failure-jobs.js';
 import type { FailoverCheck } from '../failover/failover-check.js';
 import type { PostgresSession } from '../session.js';
 import { BucketMoves, openBucket } from './buckets.js';
@@ -10,6 +9,7 @@ import { sendBeat } from './heartbeat.js';
 import { findUnservedLanes } from './lanes.js';
 import { listNodes, registerNode, removeNode, returnNode, setNodeState, updateNode } from './nodes.js';
 import { Rescue } from './rescue.js';
+import { forgetFailureHandlers } from './failure-handlers.js';
 
 export type PostgresNodes = Required<Omit<NodeRegistry, 'isInProcess'>>;
 

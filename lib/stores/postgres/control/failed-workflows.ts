@@ -14,7 +14,8 @@ import { conditionOn, Parameters, tableOf, tablesOf } from '../query/find-jobs.j
 import { type PostgresSession, setForStep } from '../session.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { matching, sourceOf } from './many-jobs.js';
-import { batchIn, hasRecord } from './workflows.js';
+import { batchIn } from './workflows.js';
+import { hasRecord } from '../sql/step-facts.js';
 
 type Found = Omit<FailedWorkflow, 'batches'> & {
   readonly batches?: readonly Pick<FailedWorkflow['batches'][number], 'id' | 'maxFailures'>[];

@@ -31,7 +31,7 @@ import {
   tableOf,
 } from '../query/find-jobs.js';
 import { notedLines } from '../insert/insert-jobs.js';
-import { unorderedLineOf } from '../limits/stored-permits.js';
+import { unorderedLineOf } from '../sql/stored-permits.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
 import { canceling, flagsOf, redriving } from './one-job.js';

@@ -9,14 +9,14 @@ import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
-import { batchOf } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../derived-ids.js';
 import { isForDebounce } from '../limits/permit-sql.js';
 import { STATUS, UNDO } from '../job-codes.js';
 import { tenantIn } from '../job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import type { MakeStatement } from '../sql.js';
-import { isInBatch } from '../steps/batches.js';
+import { hasWorkToUndo, firstCompensated, hasUnfinishedUndo, hasNote, hasRecord } from '../sql/step-facts.js';
 
 /**
  * This value in `batch.redrives` marks a batch as superseded: its parent job was redriven, and will send a new batch.
@@ -31,35 +31,6 @@ const SUPERSEDED = -(2 ** 31);
  */
 export const batchIn = (step: string): string =>
   `case when ${step}.kind = 'batch' then (${step}.value ->> 'batchId')::uuid end`;
-
-export const hasRecord = (schema: string, jobId: string, condition: string): string =>
-  `(select true from ${schema}.step r where r.job_id = ${jobId} and ${condition} limit 1) is not null`;
-
-export const hasNote = (schema: string, jobId: string, note: string): string =>
-  hasRecord(schema, jobId, `r.name = '${note}'`);
-
-const hasUnfinishedUndo = (schema: string, jobId: string): string =>
-  `(${hasNote(schema, jobId, NOTES.undo)} and not ${hasNote(schema, jobId, NOTES.undone)})`;
-
-/**
- * Returns SQL for the number of the earliest step whose compensation runs when the job is undone, or null if there is
- * none. A redrive starts over from that step.
- */
-const firstCompensated = (schema: string, jobId: string): string => `(
-  select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
-     and u.no > (select coalesce(max(k.no), 0) from ${schema}.step k where k.job_id = ${jobId} and k.kind = 'commit'))`;
-
-/** Returns an SQL condition that is true if undoing the job compensates a step or stops a batch. */
-const hasWorkToUndo = (schema: string, jobId: string): string =>
-  `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
-
-/** Returns an SQL condition that is true if the job has finished an undo that had compensations to run. */
-export const isUndone = (schema: string, jobId: string): string =>
-  `(${hasNote(schema, jobId, NOTES.undone)} and ${firstCompensated(schema, jobId)} is not null)`;
-
-/** Returns an SQL condition that is true if a failed job has compensations that have not run. */
-export const owesUndo = (schema: string, jobId: string): string =>
-  `(not ${hasNote(schema, jobId, NOTES.undone)} and (${hasNote(schema, jobId, NOTES.undo)} or ${hasWorkToUndo(schema, jobId)}))`;
 
 /**
  * Returns an SQL condition that is true if the parent job will replace the batch `b` with a new batch. This happens in

@@ -6,7 +6,7 @@
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
 import { runnable } from '../sql.js';
-import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
+import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';
 import { STATUS } from '../job-codes.js';
 
 /**

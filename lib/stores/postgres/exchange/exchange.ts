@@ -22,13 +22,13 @@ import { realTime } from '../../../support/timing/clock.js';
 import type { Call } from '../connections/engine-connections.js';
 import { requireGeneration } from '../failover/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
-import { withReceiptFence } from '../insert/receipt-fence.js';
+import { withReceiptFence } from '../sql/receipt-fence.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
-import { permitFields } from '../limits/stored-permits.js';
+import { permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
 import { checkPart, claimPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
-import { decodeClaimedJobs } from './claimed-job.js';
+import { decodeClaimedJobs } from '../sql/claimed-job.js';
 import {
   CANCELED_BY_HANDLER,
   KIND,

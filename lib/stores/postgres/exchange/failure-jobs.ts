@@ -1,13 +1,10 @@
 /**
- * Inserts the jobs that run `@OnJobFailure` handlers, for the statements in settle.ts and cluster/rescue.ts. Also
- * deletes the registration of a failure handler that no node has any more.
+ * Inserts the jobs that run `@OnJobFailure` handlers, for the statements in exchange/settle.ts and cluster/rescue.ts.
  */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import { andColumns, FROM_FAILED_JOB } from '../job-columns.js';
-import type { PostgresSession } from '../session.js';
-import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
+import { INLINE_PAYLOAD_BYTES } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
 
 /**
@@ -59,34 +56,4 @@ failure_payloads as (
   insert into ${schema}.job_payload (job_id, payload)
   select i.id, i.payload from failing i where octet_length(i.payload::text) > ${INLINE_PAYLOAD_BYTES}
 )`;
-}
-
-/**
- * Cleans up the registrations of `@OnJobFailure` handlers. If any node still has the handler, its `seen_at` is
- * refreshed. A handler that has not been seen for `$2` milliseconds is deleted. `$1` is the clock offset.
- *
- * If a node registers the handler at the same moment, it updates the row, and the delete skips that row.
- */
-const deleteUnseenHandlers: MakeStatement = (schema) => ({
-  text: `
-with served as materialized (
-  select distinct left(h, ${-FAILURE_SUFFIX.length}) as job_name from ${schema}.node n cross join unnest(n.handlers) h
-   where h like '%${FAILURE_SUFFIX}'
-),
-seen as (
-  update ${schema}.failure_handler f set seen_at = ${storeClock('$1')} from served s
-   where f.job_name = s.job_name and f.seen_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond' / 24
-)
-delete from ${schema}.failure_handler f
- where f.seen_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'
-   and not exists (select from served s where s.job_name = f.job_name)
-returning f.job_name`,
-});
-
-export async function forgetFailureHandlers(
-  session: PostgresSession,
-  ageMs: number,
-): Promise<readonly string[]> {
-  const rows = await session.service(deleteUnseenHandlers, [session.offsetMs, ageMs]);
-  return rows.map((row) => row['job_name'] as string);
 }

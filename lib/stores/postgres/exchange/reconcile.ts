@@ -11,7 +11,7 @@ import { isStored } from '../history/leftovers.js';
 import { findById } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './claimed-job.js';
+import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from '../sql/claimed-job.js';
 import { STATUS } from '../job-codes.js';
 
 /**

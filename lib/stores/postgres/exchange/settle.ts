@@ -14,12 +14,12 @@
 
 import type { Settlement } from '../../../store/queue/exchange.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
-import { PERMIT_COLUMNS_TYPED } from '../limits/stored-permits.js';
+import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
 import { failureJobs } from './failure-jobs.js';
-import { STATUS, UNDO } from '../job-codes.js';
+import { NEVER_DUE, STATUS, UNDO } from '../job-codes.js';
 
 /** The numbers that represent outcomes in the parameter `@kinds`. */
 export const KIND: Record<Settlement['outcome'], number> = {
@@ -48,12 +48,6 @@ const TO_UNDO = 10;
 export const CANCELED_BY_HANDLER = 11;
 /** The SQL statement assigns this code instead of `CANCELED_BY_HANDLER` if the job has compensations to run. */
 const TO_UNDO_CANCELED = 12;
-
-/**
- * The due time of a suspended job that waits without a timeout, for example for a signal. A JavaScript `Date` cannot
- * represent `infinity`, so a date in the far future is used instead.
- */
-export const NEVER_DUE = `'9999-01-01Z'`;
 
 /**
  * Returns the SQL condition that the job `j` is still running under the claim `seq`. `is not distinct from` keeps the

@@ -11,7 +11,7 @@ import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../failover
 import { STATUS } from '../job-codes.js';
 import { runnable } from '../sql.js';
 import { nextAdmissionIn } from './claim.js';
-import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
+import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';
 
 /**
  * Returns true if a request can try the small claim. That claim reads the index from its start, however many entries it

@@ -9,7 +9,7 @@ import { discardedKey } from '../derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isRolledBack } from '../steps/records.js';
-import type { RecentWrites } from './recent-writes.js';
+import type { RecentWrites } from '../recent-writes.js';
 import { STATUS } from '../job-codes.js';
 
 export interface LostWrites {

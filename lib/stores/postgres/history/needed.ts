@@ -4,10 +4,10 @@
  */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import { owesUndo } from '../control/workflows.js';
 import { batchOf } from '../derived-ids.js';
 import { holdsLine } from '../limits/permit-sql.js';
 import { hasMark } from '../version-marks.js';
+import { owesUndo } from '../sql/step-facts.js';
 
 /** Returns SQL for the `Need` of the row `d` of the history, or null. */
 export function needInHistory(schema: string): string {

@@ -10,10 +10,9 @@ import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/up
 import { faultKindOf, inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
-import { batchOf } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
-import { isInBatch } from '../steps/batches.js';
 import { findExpiredDays, type Partition, spanOf } from './expired-days.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
 import { needInDeadLetter, needInHistory, oldestJob } from './needed.js';

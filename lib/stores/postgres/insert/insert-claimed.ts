@@ -2,7 +2,7 @@
  * Builds the statement that inserts jobs as already claimed, so that the enqueuing node can run them immediately.
  * `HotPath` sends the statement on the connection that is used for claims.
  */
-import { claimedJob, claimedJobs } from '../exchange/claimed-job.js';
+import { claimedJob, claimedJobs } from '../sql/claimed-job.js';
 import { CHECKED_GENERATION, requireGeneration } from '../failover/generation.js';
 import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
 import { columnsOf, type MakeStatement } from '../sql.js';

@@ -11,7 +11,7 @@ import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../job-columns.js';
-import { PERMIT_COLUMNS_TYPED, permitFields } from '../limits/stored-permits.js';
+import { PERMIT_COLUMNS_TYPED, permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';

@@ -18,7 +18,7 @@ import type { PostgresSession } from '../session.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
-import { withReceiptFence } from './receipt-fence.js';
+import { withReceiptFence } from '../sql/receipt-fence.js';
 
 /** A call waits this long for a key that an open transaction holds. The SQL function `merge_job` contains this number. */
 export const MAX_KEY_WAIT_MS = 2_000;

@@ -25,7 +25,7 @@ import {
   selectRefused,
   SENT_AT,
 } from './insert-jobs.js';
-import { withReceiptFence } from './receipt-fence.js';
+import { withReceiptFence } from '../sql/receipt-fence.js';
 
 /** The maximum number of jobs in one insert statement. */
 const CHUNK_JOBS = 2_000;

@@ -25,7 +25,7 @@ import { writeInside } from '../callers-transaction.js';
 import { holdsLine, isOfLimit } from './permit-sql.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { orderedLine, permitText } from './stored-permits.js';
+import { orderedLine, permitText } from '../sql/stored-permits.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 
 /**

@@ -5,12 +5,11 @@
  */
 import { BATCH_END } from '../../../store/steps/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
-import { batchOf } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../derived-ids.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
-import { isInBatch } from '../steps/batches.js';
-import { concurrencyOfKey, frontOf, limitOfPermit } from './limit-facts.js';
-import { LINE_ORDERS, splitPermit } from './stored-permits.js';
+import { concurrencyOfKey, frontOf, limitOfPermit } from '../sql/limit-facts.js';
+import { LINE_ORDERS, splitPermit } from '../sql/stored-permits.js';
 import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
 const MAX_ANCESTORS = 1_000;

@@ -30,8 +30,8 @@ import {
   rateMaxOf,
   sharedPermit,
   permitHolders,
-} from './limit-facts.js';
-import { orderedLine, orderedLineOf, permitText } from './stored-permits.js';
+} from '../sql/limit-facts.js';
+import { orderedLine, orderedLineOf, permitText } from '../sql/stored-permits.js';
 import type { Permit } from '../../../jobs/permits.js';
 import { STATUS } from '../job-codes.js';
 

@@ -10,9 +10,8 @@ import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
-import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { bareKeyIn, SHOWN, tenantIn } from '../job-columns.js';
-import { permitText } from '../limits/stored-permits.js';
+import { permitText } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes, type Row } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
@@ -20,7 +19,7 @@ import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
 import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
-import { UNDO } from '../job-codes.js';
+import { WAITING, SUSPECT, PENDING, UNDO } from '../job-codes.js';
 
 /** The three tables in which a job can be. Each table has its own indexes, so each is queried separately. */
 export type JobTable = 'live' | 'history' | 'dead';

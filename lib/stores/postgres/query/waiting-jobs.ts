@@ -13,7 +13,6 @@ import {
   type WaitingFacts,
   waitingForOf,
 } from '../../../store/jobs/waiting-for.js';
-import { NEVER_DUE } from '../exchange/settle.js';
 import {
   blockerOf,
   breakerScopeOf,
@@ -23,13 +22,13 @@ import {
   limitOfPermit,
   openBreakerOf,
   permitHolders,
-} from '../limits/limit-facts.js';
-import { decodePermits, LINE_ORDERS } from '../limits/stored-permits.js';
+} from '../sql/limit-facts.js';
+import { decodePermits, LINE_ORDERS } from '../sql/stored-permits.js';
 import { isForDebounce, positionOf } from '../limits/permit-sql.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { reviveTimes } from '../sql.js';
 import { askedAt, isAtWait } from './live-status.js';
-import { LINE_ORDER } from '../job-codes.js';
+import { NEVER_DUE, LINE_ORDER } from '../job-codes.js';
 
 const NOW = askedAt('$1');
 

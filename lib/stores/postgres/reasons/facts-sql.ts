@@ -21,18 +21,18 @@ import {
   MAX_COUNTED,
 } from '../../../store/operations/reason-store.js';
 import { NOTES } from '../../../store/steps/step-store.js';
-import { PAUSED, PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
-import { hasNote, isUndone, owesUndo } from '../control/workflows.js';
+import { pendingLanes } from '../cluster/lanes.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
-import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
+import { frontOf, limitOfPermit } from '../sql/limit-facts.js';
 import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { sampledRows, strideOf } from '../statistics/sample.js';
-import { isInBatch } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
-import { STATUS, UNDO } from '../job-codes.js';
+import { WAITING, PAUSED, PENDING, STATUS, UNDO } from '../job-codes.js';
 import { reaches } from '../steps/waits.js';
+import { isInBatch } from '../derived-ids.js';
+import { owesUndo, isUndone, hasNote } from '../sql/step-facts.js';
 
 /**
  * The maximum number of pending and waiting jobs that `diagnose` reads. The lanes and priorities that have jobs share

@@ -7,12 +7,12 @@
  */
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import type { BacklogView } from '../../../store/operations/statistics-store.js';
-import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
+import { lanesWithJobs } from '../cluster/lanes.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';
-import { STATUS } from '../job-codes.js';
+import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../job-codes.js';
 
 /**
  * Jobs are counted exactly up to about this total, and estimated beyond it. The total is divided among all pairs of

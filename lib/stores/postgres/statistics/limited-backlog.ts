@@ -11,7 +11,6 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { groupBy } from '../../../support/collections/group-by.js';
-import { WAITING } from '../cluster/lanes.js';
 import {
   blockerOf,
   breakerScopeOf,
@@ -24,12 +23,12 @@ import {
   rateMaxOf,
   rateMsOf,
   permitHolders,
-} from '../limits/limit-facts.js';
+} from '../sql/limit-facts.js';
 import { isForDebounce, positionOf, standsInLine } from '../limits/permit-sql.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
-import { LINE_ORDER, STATUS } from '../job-codes.js';
+import { WAITING, LINE_ORDER, STATUS } from '../job-codes.js';
 
 /**
  * How many of the oldest jobs to read in total. This number is divided among all pairs of lane and priority. Each pair

@@ -7,7 +7,6 @@ import { defined } from '../../../support/collections/defined.js';
 import { ACTS_ON, type JobAction, type JobStatus } from '../../../jobs/job-status.js';
 import type { JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
 import type { JobCount, SearchedJobs } from '../../../store/operations/statistics-store.js';
-import { PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { actedOn } from '../control/many-jobs.js';
 import { decodeJob } from '../query/by-id.js';
 import {
@@ -24,7 +23,7 @@ import { withWaitingFor } from '../query/waiting-jobs.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
 import { ERROR_READ_BUDGET, IS_ESTIMATED, type ReadBudget, survey, DEFAULT_READ_BUDGET } from './sample.js';
-import { STATUS } from '../job-codes.js';
+import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../job-codes.js';
 
 const DAY_MS = 86_400_000;
 /**

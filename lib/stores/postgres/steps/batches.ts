@@ -15,7 +15,7 @@ import {
   type StepStore,
 } from '../../../store/steps/step-store.js';
 import { markable } from '../callers-transaction.js';
-import { batchOf, withTail } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql.js';
 
@@ -26,10 +26,6 @@ const SWEEP_PAGE = 500;
  * not apply while the batch has a live parent job.
  */
 const ABANDONED_AFTER = `interval '1 hour'`;
-
-/** SQL condition: the job with this id belongs to the batch `b`. */
-export const isInBatch = (id: string): string =>
-  `${id} > b.id and ${id} <= ${withTail('b.id', `lpad(to_hex(b.sent), 8, '0')`)}`;
 
 const countOf = (schema: string, table: string, id = 'id'): string =>
   `(select count(*)::int from ${schema}.${table} x where ${isInBatch(`x.${id}`)})`;

@@ -8,7 +8,7 @@
  */
 import { hasStatedKey, isDueAtOnce, type NewJob } from '../../../store/jobs/new-job.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
-import { withReceiptFence } from '../insert/receipt-fence.js';
+import { withReceiptFence } from '../sql/receipt-fence.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
 

@@ -5,10 +5,10 @@
  * A standby applies commits in order. So if the latest writes survived, all earlier writes survived too. In the same
  * way, a heartbeat that survived proves the writes that were made well before it.
  */
-import type { ClaimedJob, ClaimRef, ExchangeAnswer, Settlement } from '../../../store/queue/exchange.js';
-import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
-import type { StepRecord, StepWrite } from '../../../store/steps/step-store.js';
-import { realTime } from '../../../support/timing/clock.js';
+import type { ClaimedJob, ClaimRef, ExchangeAnswer, Settlement } from '../../store/queue/exchange.js';
+import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import type { StepRecord, StepWrite } from '../../store/steps/step-store.js';
+import { realTime } from '../../support/timing/clock.js';
 
 /**
  * The number of recent writes that are remembered for each kind, such as claims or outcomes. Remembering only the last

@@ -11,7 +11,7 @@ import {
   keptPermits,
   positionOf,
   standsInLine,
-} from './permit-sql.js';
+} from '../limits/permit-sql.js';
 import { STATUS } from '../job-codes.js';
 
 export const limitOfPermit = (permit: string): string => `split_part(${permit}, E'\\t', 1)`;

@@ -1,0 +1,34 @@
+/**
+ * Contains the SQL conditions that read a job's step records, such as whether the job has compensations to run. Actions,
+ * retention and `diagnose` share them, so that all three judge a workflow in the same way.
+ */
+import { NOTES } from '../../../store/steps/step-store.js';
+
+export const hasRecord = (schema: string, jobId: string, condition: string): string =>
+  `(select true from ${schema}.step r where r.job_id = ${jobId} and ${condition} limit 1) is not null`;
+
+export const hasNote = (schema: string, jobId: string, note: string): string =>
+  hasRecord(schema, jobId, `r.name = '${note}'`);
+
+export const hasUnfinishedUndo = (schema: string, jobId: string): string =>
+  `(${hasNote(schema, jobId, NOTES.undo)} and not ${hasNote(schema, jobId, NOTES.undone)})`;
+
+/**
+ * Returns SQL for the number of the earliest step whose compensation runs when the job is undone, or null if there is
+ * none. A redrive starts over from that step.
+ */
+export const firstCompensated = (schema: string, jobId: string): string => `(
+  select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
+     and u.no > (select coalesce(max(k.no), 0) from ${schema}.step k where k.job_id = ${jobId} and k.kind = 'commit'))`;
+
+/** Returns an SQL condition that is true if undoing the job compensates a step or stops a batch. */
+export const hasWorkToUndo = (schema: string, jobId: string): string =>
+  `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
+
+/** Returns an SQL condition that is true if the job has finished an undo that had compensations to run. */
+export const isUndone = (schema: string, jobId: string): string =>
+  `(${hasNote(schema, jobId, NOTES.undone)} and ${firstCompensated(schema, jobId)} is not null)`;
+
+/** Returns an SQL condition that is true if a failed job has compensations that have not run. */
+export const owesUndo = (schema: string, jobId: string): string =>
+  `(not ${hasNote(schema, jobId, NOTES.undone)} and (${hasNote(schema, jobId, NOTES.undo)} or ${hasWorkToUndo(schema, jobId)}))`;
