@@ -2,13 +2,14 @@
  * `npm run bench:upgrade -- [flags]`: upgrades a large PostgreSQL database while processes of the old release enqueue and run 50 jobs
  * a second, and reports the longest time that an enqueue took. The releases come from git.
  *
- *   --from 0.3.0,0.2.0   The releases to upgrade from.
+ *   --from 0.4.0,0.2.0   The releases to upgrade from.
  *   --cases plain,dump   `plain` has only the load. In `dump`, a transaction holds the locks of `pg_dump` at first. In `killed`, the
  *                        migrating process is killed after a second. In `prepared`, the script of docs/upgrading.md runs first.
  *                        The last two only apply to 0.2.0. All four run by default.
  *   --dump-seconds 30    How long the dump lasts.
  *   --scale 1            Multiplies the sizes of aged-database.mjs. At 1, the server needs about 12 GB of disk.
- *   --to COMMIT          Upgrades to that commit instead of the build in dist/.
+ *   --to COMMIT          Upgrades to that commit. The default is the build in dist/, and 0.4.0 for the releases before that,
+ *                        whose nodes cannot run beside that build.
  *   --keep               Keeps the filled databases on the server of BENCH_DATABASE_URL, for the next run.
  */
 import { fork } from 'node:child_process';
@@ -17,13 +18,13 @@ import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import pg from 'pg';
-import { compileRelease, RECENT_RELEASES } from '../test/support/last-release.mjs';
+import { compileRelease, RELEASES } from '../test/support/last-release.mjs';
 import { AGED_SIZES, fillAgedDatabase } from './aged-database.mjs';
 import { freshDatabase, startServer } from './server.mjs';
 
 const CASES = ['plain', 'dump', 'killed', 'prepared'];
 const QUIET_MS = 5_000;
-const VERSIONS = RECENT_RELEASES.map(({ version }) => version);
+const VERSIONS = RELEASES.map(({ version }) => version);
 
 const { values: flags } = parseArgs({
   options: {
@@ -38,7 +39,7 @@ const { values: flags } = parseArgs({
 const [versions, cases] = [listOf('from', VERSIONS), listOf('cases', CASES)];
 const [dumpSeconds, scale] = [numberOf('dump-seconds'), numberOf('scale')];
 const libraries = Object.fromEntries(
-  RECENT_RELEASES.map(({ version, commit }) => [version, compileRelease(commit, `bench-${version}`).library]),
+  RELEASES.map(({ version, commit }) => [version, compileRelease(commit, `bench-${version}`).library]),
 );
 const target = flags.to
   ? compileRelease(flags.to, 'bench-target').library
@@ -84,7 +85,7 @@ async function measure(version, name) {
   const [before] = await Promise.all([producer.figures(), worker.figures()]);
 
   if (name === 'dump') await beginDump(client);
-  const upgrader = start('upgrader', url, target);
+  const upgrader = start('upgrader', url, flags.to || version >= '0.4.0' ? target : libraries['0.4.0']);
   await upgrader.sent('isBooting');
   const began = performance.now();
   if (name === 'killed') await killDuringMigration(upgrader, client);

@@ -3,11 +3,11 @@ import { randomBytes } from 'node:crypto';
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import type { INestApplicationContext } from '@nestjs/common';
 import { JobScheduler, RatchetEncryption, RecurringScheduler } from 'nestjs-ratchet';
-import { hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
+import { hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture } from './chaos-fixture.js';
 import { CIPHERTEXT, Echo, EncryptedFleet, Failing, Go, receivedBy, Waiting } from './encrypted-fleet.js';
-import { bundleRelease, compileLibrary, type WorkerProcess } from './worker-process.js';
+import { bundleRelease, type WorkerProcess } from './worker-process.js';
 
 const chaos = new ChaosFixture('encryption-deploy');
 const encryption = { keys: { first: randomBytes(32).toString('base64') } };
@@ -35,11 +35,11 @@ async function isStoredPlain(text: string): Promise<boolean> {
   return rows.length > 0;
 }
 
-(hasRelease(SCHEMA_11_RELEASE) ? describe : describe.skip)('a deploy that turns encryption on', () => {
+(hasRelease(LAST_RELEASE) ? describe : describe.skip)('a deploy that turns encryption on', () => {
   const fleet = new EncryptedFleet(chaos);
   let oldRelease: string;
   beforeAll(() => {
-    oldRelease = bundleRelease(SCHEMA_11_RELEASE, 'encryption').library;
+    oldRelease = bundleRelease(LAST_RELEASE, 'encryption').library;
   }, 60_000);
 
   /** A client tries to start encryption during its boot. */
@@ -51,7 +51,7 @@ async function isStoredPlain(text: string): Promise<boolean> {
     return client;
   }
 
-  it('writes plain values while a node of version 0.1.0 is registered, and never gives that node ciphertext', async () => {
+  it('writes plain values while a node of the last release without the option is registered, and never gives that node ciphertext', async () => {
     const killed = fleet.start('old', {}, oldRelease);
     await killed.ready();
     await killed.end();
@@ -74,7 +74,7 @@ async function isStoredPlain(text: string): Promise<boolean> {
     const restarts = ['auto', 'off'].map((migrations) => fleet.start('old', { migrations }, oldRelease));
     for (const restart of restarts) {
       expect(await restart.exited).toMatchObject({ code: 1 });
-      await until(() => restart.log.some((line) => REJECTED.test(line)));
+      await until(() => restart.log.some((line) => /jobs in this database are encrypted/.test(line)));
     }
     await until(() => old.log.some((line) => REJECTED.test(line)));
 
@@ -119,16 +119,5 @@ async function isStoredPlain(text: string): Promise<boolean> {
     await chaos.database.query('drop function refuse_beat cascade');
     fleet.start('new', { encryption });
     await chaos.sees('select from ratchet.data_key');
-  }, 90_000);
-
-  it('gives ciphertext to a handler of version 0.1.0 if the check of nodes is removed', async () => {
-    const unchecked = compileLibrary('encryption-unchecked', [
-      { file: 'encryption/key-ring.ts', from: 'feature && !feature.isActive', to: 'false' },
-    ]);
-    const old = fleet.start('old', {}, oldRelease);
-    await old.ready();
-    await fleet.start('client', { encryption, worker: false }, unchecked).ready();
-    const { id } = await (await fleet.client(encryption)).get(JobScheduler).enqueue(Echo, 'secret');
-    expect((await old.until(begun(id))).answer).toMatch(CIPHERTEXT);
   }, 90_000);
 });

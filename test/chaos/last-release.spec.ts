@@ -1,13 +1,7 @@
-/** Nodes of earlier releases on today's schema, as in a rolling deploy or after a rollback. */
+/** Nodes of the last release on today's schema, as in a rolling deploy or after a rollback. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, defineSignal } from 'nestjs-ratchet';
-import {
-  hasRelease,
-  RECENT_RELEASES,
-  SCHEMA_11_RELEASE,
-  SCHEMA_19_RELEASE,
-  SCHEMA_6_RELEASE,
-} from '../support/last-release.mjs';
+import { hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
 import { bundleRelease } from './worker-process.js';
@@ -17,40 +11,31 @@ const Baton = defineSignal<string>('chaos.baton');
 const Limited = defineJob<{ key: string }>('chaos.hold', {
   concurrency: { limit: 1, key: ({ key }) => key },
 });
-/** An app adopts the safer defaults in the same deploy as the new release. */
-const SAFER = { ...SOON, defaults: '0.3' };
 const LIMITED = { ...SOON, limited: true };
 
 // The fixture's client is of today, so the schema is the newest before a node starts.
 const chaos = new ChaosFixture('last-release');
 
-for (const { version, commit } of [{ version: '0.1.0', commit: SCHEMA_11_RELEASE }, ...RECENT_RELEASES]) {
-  const title = `a node of version ${version} and a node of the current code`;
-  if (hasRelease(commit)) describe(title, () => describeSideBySide(commit));
+for (const [kind, options] of Object.entries({ first: {}, safer: { defaults: '0.4' } })) {
+  const title = `a node of the last release with its ${kind} defaults and a node of the current code`;
+  if (hasRelease(LAST_RELEASE)) describe(title, () => describeSideBySide(options));
   else
-    describe.skip(`${title}: NOT RUN, because git does not have the commit ${commit}`, () =>
-      describeSideBySide(commit));
+    describe.skip(`${title}: NOT RUN, because git does not have the commit ${LAST_RELEASE}`, () =>
+      describeSideBySide(options));
 }
 
-(hasRelease(SCHEMA_6_RELEASE) ? it : it.skip)(
-  'a node of schema 6 does not boot, and its error says to upgrade',
-  async () => {
-    const { library, worker } = bundleRelease(SCHEMA_6_RELEASE, 'schema-6');
-    const old = chaos.start(SOON, 'old', { library, script: worker });
-    await expect(old.ready()).rejects.toThrow(/SCHEMA_NEWER.*upgrade/i);
-  },
-  60_000,
-);
-
-function describeSideBySide(commit: string): void {
+function describeSideBySide(oldOptions: object): void {
   let release: ReturnType<typeof bundleRelease>;
   beforeAll(() => {
-    release = bundleRelease(commit, `chaos-${commit}`);
+    release = bundleRelease(LAST_RELEASE, 'last');
   }, 60_000);
 
+  const startOld = (options: object) =>
+    chaos.start({ ...options, ...oldOptions }, 'old', { library: release.library, script: release.worker });
+
   it('run jobs side by side, and the new node takes over when the old node is killed', async () => {
-    const old = chaos.start(SOON, 'old', { library: release.library, script: release.worker });
-    const today = chaos.start(SAFER, 'new');
+    const old = startOld(SOON);
+    const today = chaos.start(SOON, 'new');
     await Promise.all([old.ready(), today.ready()]);
     // Neither node has slots for all of these jobs.
     const held = await chaos.enqueue('chaos.hold', {}, 15);
@@ -62,11 +47,9 @@ function describeSideBySide(commit: string): void {
     expect(await chaos.judge(held)).toEqual([]);
   }, 60_000);
 
-  it("keep a tenant's job from the old node, which would run it without its tenant", async () => {
-    // A release that knows tenants lacks only the option `context.tenant` here.
-    const knowsTenants = ![SCHEMA_11_RELEASE, SCHEMA_19_RELEASE].includes(commit);
+  it("keep a tenant's job from the old node, which lacks the option context.tenant", async () => {
     // The node keeps the default grace. With a short grace, `explain` would rightly call the node dead after one stall.
-    await chaos.start({}, 'old', { library: release.library, script: release.worker }).ready();
+    await startOld({}).ready();
     const [row] = await chaos.database.query(
       `select ratchet.enqueue('chaos.hold', '{}', '{"tenant": 7}') as id`,
     );
@@ -74,12 +57,11 @@ function describeSideBySide(commit: string): void {
     const later = await chaos.enqueue('chaos.hold', {}, 1);
     await chaos.go(later[0]!);
     await chaos.ended(later);
-    // A node that knows tenants claims the job and gives it back, possibly after the later job has ended.
-    if (knowsTenants)
-      await chaos.sees(`select from ratchet.job where id = '${id}' and claim_seq > 0 and status <> 1`);
+    // The node claims the job and gives it back, possibly after the later job has ended.
+    await chaos.sees(`select from ratchet.job where id = '${id}' and claim_seq > 0 and status <> 1`);
     expect(await chaos.scheduler.explain(id)).toMatchObject({
       reason: 'version_too_new',
-      lacksFeatures: expect.arrayContaining([knowsTenants ? 'tenant-option' : 'tenant']),
+      lacksFeatures: expect.arrayContaining(['tenant-option']),
     });
     expect(await chaos.database.query('select from side where job = $1', [id])).toEqual([]);
   }, 60_000);
@@ -94,7 +76,7 @@ function describeSideBySide(commit: string): void {
     const next = await scheduler.enqueue(Limited, { key: 'a' });
     const other = await scheduler.enqueue(Limited, { key: 'b' });
 
-    const old = chaos.start(LIMITED, 'old', { library: release.library, script: release.worker });
+    const old = startOld(LIMITED);
     await old.until(begun(other.id));
     await chaos.go(other.id);
     await chaos.ended([other.id]);
@@ -111,10 +93,7 @@ function describeSideBySide(commit: string): void {
   it('both keep running plain and limited jobs after a failover has changed the generation', async () => {
     const { database, scheduler } = chaos;
     const options = { ...LIMITED, concurrency: 2 };
-    const nodes = [
-      chaos.start(options, 'old', { library: release.library, script: release.worker }),
-      chaos.start(options, 'new'),
-    ];
+    const nodes = [startOld(options), chaos.start(options, 'new')];
     await Promise.all(nodes.map((node) => node.ready()));
     const generation = async (): Promise<number> =>
       Number((await database.query<{ number: string }>('select number from ratchet.generation'))[0]?.number);
@@ -156,7 +135,7 @@ function describeSideBySide(commit: string): void {
         jobs.push({ id, firstTurn: turn, fails });
       }
       const library = turn % 2 === 0 ? { library: release.library } : {};
-      const node = chaos.start({ ...(turn === 1 ? SAFER : SOON), turn }, 'node', {
+      const node = chaos.start({ ...SOON, ...(turn % 2 === 0 && oldOptions), turn }, 'node', {
         script: './relay-worker.mjs',
         ...library,
       });

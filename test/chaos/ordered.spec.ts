@@ -3,7 +3,7 @@
  * always due, so those admissions take the exclusive lock.
  */
 import { beforeEach, expect, it } from '@jest/globals';
-import { hasRelease, RECENT_RELEASES } from '../support/last-release.mjs';
+import { hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { ChaosFixture } from './chaos-fixture.js';
 import { tell } from './history-checker.js';
 import { RULES } from './limits-checker.js';
@@ -80,19 +80,15 @@ it(
 );
 
 // Nodes with different features are rivals, and take the exclusive lock. So the first new node can end the parallel admissions.
-for (const { version, commit } of RECENT_RELEASES)
-  (hasRelease(commit) ? it : it.skip)(
-    `keys keep their order while nodes of version ${version} admit them in parallel, and when new nodes join those nodes`,
-    () => {
-      const { library } = bundleRelease(commit, `ordered-${version}`);
-      const isDeploying = async (): Promise<boolean> => (await count()).parallel >= 10;
-      return expectGoodRun(
-        { ...MIX, oldRelease: { library, isDeploying } },
-        { parallel: 10, oldAfterNew: 10 },
-      );
-    },
-    TIMEOUT_MS,
-  );
+(hasRelease(LAST_RELEASE) ? it : it.skip)(
+  'keys keep their order while nodes of the last release admit them in parallel, and when new nodes join those nodes',
+  () => {
+    const { library } = bundleRelease(LAST_RELEASE, 'ordered');
+    const isDeploying = async (): Promise<boolean> => (await count()).parallel >= 10;
+    return expectGoodRun({ ...MIX, oldRelease: { library, isDeploying } }, { parallel: 10, oldAfterNew: 10 });
+  },
+  TIMEOUT_MS,
+);
 
 (long ? it.skip : it)(
   'negative control: the limits checker detects a parallel admission that ignores the permits in use',

@@ -1,5 +1,5 @@
 /**
- * A node for last-release.spec.ts, which runs it on an earlier release and on today's code by turns. The job `chaos.relay` has legs, and
+ * A node for last-release.spec.ts, which runs it on the last release and on today's code by turns. The job `chaos.relay` has legs, and
  * leaves its handler in the middle of each: at a signal, and at the long retry of a step.
  *
  * argv: as of worker.mjs. Among the options is `turn`, which the steps return and write to the table `side_call`.
@@ -44,7 +44,7 @@ async function runLeg(ctx, leg) {
 
 class Handlers {
   async relay({ legs, fails }, ctx) {
-    // Today's code records this call, and an earlier release must not take that record for a changed step.
+    // Each release must take the other's record of this call for its own.
     await ctx.enqueue(Notice, {}, { delay: '1h' });
     const results = [];
     for (let leg = 0; leg < legs; leg += 1) results.push(await runLeg(ctx, leg));

@@ -1,6 +1,6 @@
 /**
- * Today's code opens the MongoDB databases that releases have filled, finishes their jobs, and runs beside nodes of recent
- * releases. The cases are those of PostgreSQL.
+ * Today's code opens the MongoDB databases that releases have filled, finishes their jobs, and runs beside a node of the last
+ * release. The cases are those of PostgreSQL.
  */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from '@jest/globals';
@@ -14,11 +14,13 @@ import { until } from '../support/until.js';
 import { type AppDatabase, openAppDatabase } from '../upgrade/app-database.mjs';
 import { describeFeatures } from '../upgrade/feature-cases.js';
 import { describeTenants } from '../upgrade/features-0.3.0-cases.js';
+import { describeRepairs, describeUnfinishedDeploy } from '../upgrade/features-0.4.0-cases.js';
 import { type Fixture, fixtureFiles } from '../upgrade/fixtures.js';
 import { describeJobs } from '../upgrade/job-cases.js';
 import { defineMixedApp } from '../upgrade/mixed-app.mjs';
 import { describeMixedNodes } from '../upgrade/mixed-cases.js';
 import { loadDump } from '../upgrade/mongodb-dump.mjs';
+import { describeOldNodes } from '../upgrade/old-node-cases.js';
 import { describeWorkflows } from '../upgrade/workflow-cases.js';
 
 let databases = 0;
@@ -50,7 +52,16 @@ describe.each(fixturesSince(1))('after the upgrade of the jobs in $file', descri
 describe.each(fixturesSince(1))('after the upgrade of the workflows in $file', describeWorkflows);
 describe.each(fixturesSince(1))('after the upgrade of the encrypted instance in $file', describeFeatures);
 describe.each(fixturesSince(2))('after the upgrade of the tenants in $file', describeTenants);
+describe.each(fixturesSince(3))(
+  'after the upgrade of the held, outdated and moved jobs in $file',
+  describeRepairs,
+);
+describe.each(fixturesSince(3))(
+  'after the upgrade of the unfinished deploy in $file',
+  describeUnfinishedDeploy,
+);
 describeMixedNodes('MongoDB', createDatabase);
+describeOldNodes('MongoDB', createDatabase);
 
 it('the commands in docs/security.md turn encryption off', async () => {
   const page = readFileSync(new URL('../../docs/security.md', import.meta.url), 'utf8');

@@ -1,4 +1,4 @@
-/** The released commits whose nodes must work beside today's, and how tests get their code from git. */
+/** The commits of the releases, and how tests get their code from git. */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,6 +6,9 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import { compileFolder } from './compile.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+
+/** Version 0.4.0, with format 2 on MongoDB. */
+export const SCHEMA_21_RELEASE = '4d0f451d5bf64138d7e30bdc6721e19935e3a3c5';
 
 /** Version 0.3.0, with format 2 on MongoDB. */
 export const SCHEMA_20_RELEASE = 'e974a07d23eff1bba08bdab0cadf7ef5d2b97ffe';
@@ -16,17 +19,15 @@ export const SCHEMA_19_RELEASE = 'bec15e2458ffd6ebf4a11147067c45578683c6d2';
 /** Version 0.1.0, which has no MongoDB store, context, debounce, expiry, encryption, archive or dates of schedules. */
 export const SCHEMA_11_RELEASE = '7e8f8edb858e5cb9381ea04b1696e3fb27c08b3c';
 
-/** Schema 6, which has no limits and no steps. */
-export const SCHEMA_6_RELEASE = '8cfa2c4c4f67292c3075e89ba8422a0b2cfe332d';
-
-/** The releases that run beside a new node on both databases, oldest first. CONTRIBUTING.md says what to do after a release. */
-export const RECENT_RELEASES = [
+/** The releases that have both stores, oldest first. CONTRIBUTING.md says what to do after a release. */
+export const RELEASES = [
   { version: '0.2.0', commit: SCHEMA_19_RELEASE },
   { version: '0.3.0', commit: SCHEMA_20_RELEASE },
+  { version: '0.4.0', commit: SCHEMA_21_RELEASE },
 ];
 
-/** The release that fills a new fixture. */
-export const LAST_RELEASE = RECENT_RELEASES.at(-1).commit;
+/** The release whose nodes run beside today's, and which fills a new fixture. */
+export const LAST_RELEASE = RELEASES.at(-1).commit;
 
 /** False in a tarball, or in a clone without the history. */
 export function hasRelease(commit) {

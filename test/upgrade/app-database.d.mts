@@ -21,6 +21,8 @@ export interface AppDatabase {
   tablesWith(schema: string, text: string): Promise<string[]>;
   /** Returns all calls, oldest first. */
   calls(): Promise<Call[]>;
+  /** Returns the numbers of the migrations that the default schema has. */
+  migrations(): Promise<number[]>;
   close(): Promise<void>;
 }
 

@@ -46,6 +46,8 @@ async function openPostgres(url) {
       }
       return found.sort();
     },
+    migrations: async () =>
+      (await source.query('select version from ratchet.migration order by 1')).map(({ version }) => version),
     calls: () => source.query('select job, name, key, release from outside.call order by no'),
     close: () => source.destroy(),
   };
@@ -77,6 +79,7 @@ async function openMongoDb(url, mongoStore) {
       }
       return found.sort();
     },
+    migrations: () => client.db().collection('ratchet.migration').distinct('_id'),
     calls: () => calls.find().sort({ _id: 1 }).project({ _id: 0 }).toArray(),
     close: () => client.close(),
   };

@@ -32,7 +32,7 @@ export function defineFeatures(
   /** The module options of the instance, without its store. */
   readonly options: Pick<
     Ratchet.RatchetModuleOptions,
-    'name' | 'group' | 'schema' | 'defaults' | 'encryption' | 'context' | 'overrides'
+    'name' | 'group' | 'schema' | 'encryption' | 'context' | 'overrides'
   >;
 };
 

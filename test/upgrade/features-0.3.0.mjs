@@ -54,7 +54,7 @@ export function defineFeatures(ratchet, database, release) {
     name: INSTANCE,
     schema: INSTANCE,
     group: 'regions',
-    defaults: '0.3',
+    ...(isOld && { defaults: '0.3' }),
     concurrency: 20,
     encryption: { keys: { first: Buffer.alloc(32, 1) } },
     overrides: { schedules: { nightly: { expression: { every: LATE } } } },

@@ -2,16 +2,16 @@
  * Creates a fixture for this folder. The script fills an empty database with the last release
  * (`test/support/last-release.mjs`), as an app would, and prints the database.
  *
- *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-20.sql
- *   node test/upgrade/fill.mjs mongodb://…/empty > test/upgrade/mongodb-2.jsonl
+ *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-21.sql
+ *   node test/upgrade/fill.mjs mongodb://…/empty > test/upgrade/mongodb-3.jsonl
  *
  * Use the oldest supported server, so that every server can load the fixture. PostgreSQL needs that version's `pg_dump`
  * on the path. The processes of `LIVES` run one after the other, and each is killed. The second process rescues the
  * jobs of the first. The jobs of the other processes are left for the test that loads the fixture.
  */
 import 'reflect-metadata';
-import { execFileSync, spawn } from 'node:child_process';
-import { once } from 'node:events';
+import { execFileSync, fork, spawn } from 'node:child_process';
+import { on, once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { hostname } from 'node:os';
@@ -21,16 +21,22 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { MongoClient } from 'mongodb';
 import pg from 'pg';
-import { compileRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import {
+  compileRelease,
+  LAST_RELEASE,
+  SCHEMA_11_RELEASE,
+  SCHEMA_19_RELEASE,
+} from '../support/last-release.mjs';
 import { isMongoUrl, openAppDatabase, ownConnection } from './app-database.mjs';
 import * as added030 from './features-0.3.0.mjs';
+import * as added040 from './features-0.4.0.mjs';
 import { defineFeatures, INSTANCE, SECRET } from './features.mjs';
 import { dumpDatabase } from './mongodb-dump.mjs';
 import { defineWorkflows } from './workflows.mjs';
 
-const [url, library, life] = process.argv.slice(2);
+const [url, library, life, oldestLibrary] = process.argv.slice(2);
 const LARGE = { text: 'large '.repeat(400) };
-const SCHEMAS = ['ratchet', INSTANCE, added030.INSTANCE];
+const SCHEMAS = ['ratchet', INSTANCE, added030.INSTANCE, added040.INSTANCE, added040.LEFT_BEHIND];
 const HEARTBEAT = { interval: '500ms', grace: '2s' };
 const LIVES = {
   first: runJobs,
@@ -40,6 +46,8 @@ const LIVES = {
   early: enqueueBeforeTenants,
   tenants: runTenants,
   client: callWithoutWorker,
+  repairs: runRepairs,
+  deploy: leaveDeployUnfinished,
 };
 
 if (library === undefined) await makeFixture();
@@ -51,8 +59,12 @@ else {
 
 async function makeFixture() {
   const { library: compiled } = compileRelease(LAST_RELEASE, 'fill');
+  const oldest = compileRelease(
+    isMongoUrl(url) ? SCHEMA_19_RELEASE : SCHEMA_11_RELEASE,
+    'fill-oldest',
+  ).library;
   for (const each of Object.keys(LIVES)) {
-    const child = spawn(process.execPath, [fileURLToPath(import.meta.url), url, compiled, each], {
+    const child = spawn(process.execPath, [fileURLToPath(import.meta.url), url, compiled, each, oldest], {
       // What Nest's logger prints is no part of the fixture.
       stdio: ['ignore', 2, 2],
     });
@@ -210,6 +222,40 @@ async function callWithoutWorker(ratchet, database, mongoStore) {
     await bootInstance(ratchet, { ...options, ...database.options, worker: false }),
     command,
   );
+}
+
+async function runRepairs(ratchet, database) {
+  const { options, Handlers, start } = added040.defineFeatures(ratchet, database, 'old');
+  const own = { heartbeat: { grace: '10s' }, retention: { keepNeeded: false } };
+  await start(
+    await bootInstance(ratchet, { ...options, ...database.ownConnection(), ...own }, [Handlers]),
+    until,
+  );
+}
+
+async function leaveDeployUnfinished(ratchet, database) {
+  const settings = {
+    schema: added040.LEFT_BEHIND,
+    nodeId: 'oldest',
+    heartbeat: { interval: '1s', grace: '10s' },
+  };
+  const oldest = fork(new URL('old-node.mjs', import.meta.url), [
+    url,
+    oldestLibrary,
+    JSON.stringify(settings),
+  ]);
+  for await (const [{ isReady, bootError }] of on(oldest, 'message')) {
+    if (bootError) throw new Error(bootError);
+    if (isReady) break;
+  }
+  const { options, start } = added040.defineLeftBehind(ratchet, 'old');
+  await start(
+    await bootInstance(ratchet, { ...options, ...database.ownConnection(), worker: false }),
+    database,
+    until,
+  );
+  oldest.kill('SIGKILL');
+  await once(oldest, 'exit');
 }
 
 async function runJobs(ratchet, database) {

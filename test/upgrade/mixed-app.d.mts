@@ -16,7 +16,6 @@ export function defineMixedApp(
   ratchet: typeof Ratchet,
   database: AppDatabase,
   release: 'old' | 'new',
-  hasTenants?: boolean,
 ): {
   readonly Handlers: Type;
   readonly jobs: Record<

@@ -9,11 +9,10 @@ import { Inject } from '@nestjs/common';
  * @param ratchet - the library of either release.
  * @param database - see app-database.mjs.
  * @param release - `old` or `new`.
- * @param hasTenants - true if both releases know tenants.
  */
-export function defineMixedApp(ratchet, database, release, hasTenants = false) {
+export function defineMixedApp(ratchet, database, release) {
   const { defineJob, defineSignal, Job, JobScheduler, OnJobFailure, UnrecoverableError } = ratchet;
-  const perTenant = hasTenants ? { perTenant: true } : {};
+  const perTenant = { perTenant: true };
   const jobs = {
     Echo: defineJob('mixed.echo'),
     Parent: defineJob('mixed.parent'),
@@ -108,7 +107,7 @@ export function defineMixedApp(ratchet, database, release, hasTenants = false) {
     context: {
       capture: () => tenant.getStore(),
       run: (saved, _ctx, next) => tenant.run(saved, next),
-      ...(hasTenants && { tenant: 'id' }),
+      tenant: 'id',
     },
   };
   return { Handlers, jobs, Baton, tenant, options };

@@ -1,38 +1,23 @@
-/** A real node of each recent release creates the schema, and keeps running while a new node migrates the schema and joins it. */
+/** A real node of the last release creates the schema, and keeps running while a new node migrates the schema and joins it. */
 import { type ChildProcess, fork } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import * as ratchet from 'nestjs-ratchet';
-import { FeatureActivator } from '../../lib/client/feature-activator.js';
 import { Apps } from '../support/module/app.js';
-import {
-  compileRelease,
-  hasRelease,
-  RECENT_RELEASES,
-  type Release,
-  SCHEMA_19_RELEASE,
-} from '../support/last-release.mjs';
-import { runShellScript } from '../support/mongodb/shell.js';
+import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { type AppDatabase } from './app-database.mjs';
 import { type Call, defineMixedApp, type Reply } from './mixed-app.mjs';
 
 /** @param openEmpty - creates a database without Ratchet's schema, which `close` drops. */
 export function describeMixedNodes(store: string, openEmpty: () => Promise<AppDatabase>): void {
-  for (const release of RECENT_RELEASES) {
-    const title = `a node of version ${release.version} and a new node on ${store}`;
-    (hasRelease(release.commit) ? describe : describe.skip)(title, () =>
-      describeCases(release, store, openEmpty),
+  for (const [kind, options] of Object.entries({ first: {}, safer: { defaults: '0.4' } }))
+    (hasRelease(LAST_RELEASE) ? describe : describe.skip)(
+      `a node of the last release with its ${kind} defaults and a new node on ${store}`,
+      () => describeCases(`mixed-${kind}-${store}`, options, openEmpty),
     );
-  }
 }
 
-function describeCases(
-  { version, commit }: Release,
-  store: string,
-  openEmpty: () => Promise<AppDatabase>,
-): void {
-  const hasTenants = commit !== SCHEMA_19_RELEASE;
+function describeCases(folder: string, oldOptions: object, openEmpty: () => Promise<AppDatabase>): void {
   const apps = new Apps();
   const errors: unknown[] = [];
   let database: AppDatabase;
@@ -42,17 +27,21 @@ function describeCases(
   let buckets: ratchet.RatchetBuckets;
   let library: string;
 
-  function startOldNode(logged = errors): Promise<void> {
-    oldNode = fork(new URL('mixed-node.mjs', import.meta.url), [database.url, library, String(hasTenants)], {
-      execArgv: [],
-    });
+  function startOldNode(): Promise<void> {
+    oldNode = fork(
+      new URL('mixed-node.mjs', import.meta.url),
+      [database.url, library, JSON.stringify(oldOptions)],
+      {
+        execArgv: [],
+      },
+    );
     return new Promise((resolve, reject) => {
-      oldNode.on('message', ({ error }: { error?: string }) => (error ? logged.push(error) : resolve()));
-      oldNode.on('close', () => reject(new Error(`The old node did not start. ${logged.join('\n')}`)));
+      oldNode.on('message', ({ error }: { error?: string }) => (error ? errors.push(error) : resolve()));
+      oldNode.on('close', () => reject(new Error(`The old node did not start. ${errors.join('\n')}`)));
     });
   }
 
-  function bootNew(options: Pick<ratchet.RatchetSettings, 'context' | 'worker'> = {}) {
+  function bootNew(options: Pick<ratchet.RatchetSettings, 'worker'> = {}) {
     const imports = [
       ratchet.RatchetModule.forRoot({ ...mixed.options, ...database.ownConnection(), ...options }),
     ];
@@ -61,10 +50,10 @@ function describeCases(
   }
 
   beforeAll(async () => {
-    ({ library } = compileRelease(commit, `mixed-${version}-${store}`));
+    ({ library } = compileRelease(LAST_RELEASE, folder));
     database = await openEmpty();
     await startOldNode();
-    mixed = defineMixedApp(ratchet, database, 'new', hasTenants);
+    mixed = defineMixedApp(ratchet, database, 'new');
     const app = await bootNew();
     scheduler = app.get(ratchet.JobScheduler);
     buckets = app.get(ratchet.RatchetBuckets);
@@ -88,7 +77,7 @@ function describeCases(
   ])(
     'a parent on the %s node gets the result of its child on the %s node, in its context',
     async (lane, childLane) => {
-      const tenant = hasTenants ? { id: 'acme' } : 'acme';
+      const tenant = { id: 'acme' };
       const job = await mixed.tenant.run(tenant, () =>
         scheduler.enqueue(mixed.jobs.Parent, { childLane }, { lane }),
       );
@@ -112,7 +101,7 @@ function describeCases(
   it('run moved jobs with their new lane and priority, and keep the order of a key', async () => {
     const parked = { lane: 'parked' };
     await buckets.pauseLane(parked.lane);
-    const caller = hasTenants ? scheduler.forTenant('moved') : scheduler;
+    const caller = scheduler.forTenant('moved');
     const others = [
       await caller.enqueue(mixed.jobs.Hourly, {}, parked),
       await scheduler.enqueue(mixed.jobs.Echo, {}, parked),
@@ -222,8 +211,6 @@ function describeCases(
       expect(await scheduler.handle(jobs[0]!.id).result()).toContain(`down on ${second}`);
     });
 
-    if (!hasTenants) return;
-
     it("the other node respects its tenant's keys, and gives another tenant its own keys", async () => {
       for (const key of [
         { idempotencyKey: `own ${first}` },
@@ -275,40 +262,15 @@ function describeCases(
     expect(await scheduler.get(job.id)).toMatchObject({ crashes: 1, executions: 2 });
   });
 
-  if (hasTenants)
-    it("the old node starts again after a rollback, and runs a tenant's encrypted job", async () => {
-      const { id } = await scheduler
-        .forTenant('acme')
-        .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
-      await apps.closeAll();
-      await expectOldNodeToFinish(id);
-    }, 60_000);
-  else
-    it("the old node runs a tenant's encrypted job after the rollback in docs/upgrading.md", async () => {
-      const page = readFileSync(new URL('../../docs/upgrading.md', import.meta.url), 'utf8');
-      const [, sql = '', script = ''] = /## Rolling back.*?Run `(.*?)`.*?```js(.*?)```/s.exec(page) ?? [];
-      await apps.closeAll();
-      const app = await bootNew({
-        context: { capture: () => undefined, run: (_saved, _ctx, next) => next(), tenant: 'id' },
-      });
-      // A boot does not wait long for the activation. Until then, a tenant's job is reserved, and the old node would never run it.
-      await until(() => app.get(FeatureActivator).isActive('tenant'));
-      const { id } = await app
-        .get(ratchet.JobScheduler)
-        .forTenant('acme')
-        .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
-      await apps.closeAll();
-      await expect(startOldNode([])).rejects.toThrow(database.query ? `"${sql}"` : 'lacks: tenant.');
-
-      await (database.query?.(sql) ?? runShellScript(database.url, script));
-      await expectOldNodeToFinish(id);
-    }, 60_000);
-
-  async function expectOldNodeToFinish(id: string): Promise<void> {
+  it("the old node starts again after a rollback, and runs a tenant's encrypted job", async () => {
+    const { id } = await scheduler
+      .forTenant('acme')
+      .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
+    await apps.closeAll();
     await startOldNode();
     const reader = await bootNew({ worker: false });
     expect(await reader.get(ratchet.JobScheduler).handle(id).result()).toEqual([
       { release: 'old', tenant: { id: 'acme' }, payload: { from: 'old' } },
     ]);
-  }
+  }, 60_000);
 }

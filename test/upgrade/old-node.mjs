@@ -1,41 +1,37 @@
 /**
- * A process of version 0.1.0 for rolling-deploy.spec.ts. Each message boots a node, closes it or calls its scheduler.
- * The process reports each job that it runs. argv: the URL of the compiled library.
+ * A node of an old release, for old-node-cases.ts and fill.mjs. Each message enqueues a job, and the node reports each job that it starts.
+ * argv: the URLs of the database and of the compiled library, and module options as JSON.
  */
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
+import { isMongoUrl, ownConnection } from './app-database.mjs';
 
-const { defineJob, Job, JobScheduler, OnJobFailure, RatchetModule } = await import(process.argv[2]);
+const [url, library, options] = process.argv.slice(2);
+const { defineJob, Job, JobScheduler, RatchetModule } = await import(library);
+const { mongoStore } = isMongoUrl(url) ? await import(new URL('stores/mongodb/index.js', library).href) : {};
 
-class Handlers {}
-function handle(key, decorator) {
-  const value = (_, ctx) => void process.send({ ran: ctx.jobId });
-  Object.defineProperty(Handlers.prototype, key, { value });
-  decorator(Handlers.prototype, key, { value });
-}
-for (const name of ['deploy.work', 'deploy.fresh', 'deploy.index']) handle(name, Job(defineJob(name)));
-handle('failed', OnJobFailure(defineJob('deploy.work')));
-
-let app;
-const errors = [];
-const logger = { log() {}, warn() {}, error: (message) => errors.push(String(message)) };
-const COMMANDS = {
-  async boot(options) {
-    class App {}
-    Module({ imports: [RatchetModule.forRoot(options)], providers: [Handlers] })(App);
-    app = await NestFactory.createApplicationContext(App, { logger, abortOnError: false });
-  },
-  close: () => app?.close(),
-  redrive: (id) => app.get(JobScheduler).redrive(id),
-  errors: () => errors.splice(0),
-};
-
-process.on('message', async ({ no, command, argument }) => {
-  try {
-    process.send({ no, value: await COMMANDS[command](argument) });
-  } catch (error) {
-    process.send({ no, error: error.message });
+const Work = defineJob('deploy.work');
+class Handlers {
+  async work({ hangs }, ctx) {
+    process.send({ started: ctx.jobId });
+    if (hangs) await new Promise(() => {});
   }
-});
+}
+Job(Work)(Handlers.prototype, 'work', Object.getOwnPropertyDescriptor(Handlers.prototype, 'work'));
+
+class App {}
+Module({
+  imports: [RatchetModule.forRoot({ ...ownConnection(url, mongoStore), ...JSON.parse(options) })],
+  providers: [Handlers],
+})(App);
+const report = (message) => process.send({ problem: String(message) });
+const logger = { log() {}, warn: report, error: report };
 process.on('disconnect', () => process.exit());
+await NestFactory.createApplicationContext(App, { logger, abortOnError: false }).then(
+  (app) => {
+    process.on('message', (payload) => app.get(JobScheduler).enqueue(Work, payload));
+    process.send({ isReady: true });
+  },
+  (error) => process.send({ bootError: String(error) }, () => process.exit(1)),
+);

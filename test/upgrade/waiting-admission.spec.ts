@@ -17,7 +17,7 @@ const sqlOf = (migrations: typeof MIGRATIONS): string =>
 beforeEach(async () => {
   database = await createTestDatabase();
   await database.query(
-    `create schema ratchet; ${migrationTableSql('ratchet')}; ${sqlOf(MIGRATIONS.slice(0, -1))}`,
+    `create schema ratchet; ${migrationTableSql('ratchet')}; ${sqlOf(MIGRATIONS.slice(0, 20))}`,
   );
   opened = new OpenedSubject({ store: postgresStore({ connection: database.url }) });
 });
@@ -29,7 +29,7 @@ afterEach(async () => {
 it.each<LimitShape>([
   { concurrency: 1, isKeyed: true, order: 'kept' },
   { rateLimit: { max: 5, durationMs: HOUR_MS }, isKeyed: true },
-])('an admission that has waited for the last migration works with the new steps: %j', async (shape) => {
+])('an admission that has waited for migration 21 works with the new steps: %j', async (shape) => {
   const cluster = { opened, connections: [], offsetMs: 0 };
   const scene = await Scene.begin(cluster, await opened.connect({ migrations: 'off' }), { graceMs: HOUR_MS });
   const limited = await Limited.declare(scene, shape);
@@ -52,7 +52,7 @@ it.each<LimitShape>([
   await limited.insert(1, 'a');
 
   const migrator = await database.connect();
-  await migrator.query(`begin; ${sqlOf(MIGRATIONS.slice(-1))}`);
+  await migrator.query(`begin; ${sqlOf(MIGRATIONS.slice(20))}`);
   const admission = admit();
   await database.somebodyWaits();
   await migrator.query('commit');

@@ -47,9 +47,9 @@ const within =
 /** `itWithTransactions` and `describeWithTransactions` add this text to their titles. */
 export const TRANSACTIONS_MARK = '#transactions';
 
-/** The gate leaves the upgrades from releases before 0.3.0, and the seeds 7 to 12, to the full run. */
+/** The gate leaves to the full run: the data of releases before 0.4.0, nodes of 0.2.0, one kind of mixed nodes, and the seeds 7 to 12. */
 const GATE_TITLES =
-  /^(?!.*(schema-(6|11|19)\.sql|mongodb-1\.jsonl|a node of version 0\.2\.0|workload of seed ([7-9]|1[0-2])$))/
+  /^(?!.*(schema-(6|11|19|20)\.sql|mongodb-[12]\.jsonl|a node of version 0\.2\.0|with its safer defaults|workload of seed ([7-9]|1[0-2])$))/
     .source;
 
 /**
