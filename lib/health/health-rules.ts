@@ -122,12 +122,6 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         (stopped ? ` Until enough of them end, this node takes no jobs named ${stopped.join(', ')}.` : ''),
     );
   }
-  for (const { feature, nodes } of snapshot.waitingFeatures ?? []) {
-    found.push(
-      `The feature "${feature}" is in use, but these nodes lack it: ${nodes.join(', ')}. ` +
-        'Its jobs run only on the other nodes. Finish the deploy.',
-    );
-  }
   if (snapshot.encryption) found.push(...describeEncryption(snapshot.encryption));
   if (partitions && partitions.daysAhead < MIN_PARTITION_DAYS_AHEAD) {
     found.push(

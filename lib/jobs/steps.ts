@@ -1,6 +1,6 @@
 /**
  * Declares the public types of steps, waits and signals, and implements `defineSignal`. `worker/steps/` runs the steps.
- * This file also defines the version markers that keep older releases from running jobs with steps.
+ * This file also defines the marks by which a job's stored version shows that the job has steps.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { ratchetError } from '../errors/catalogue.js';
@@ -22,9 +22,8 @@ import { instanceField, readInstanceName } from './instance-route.js';
 export const STEPS_MARK = 2_100_000_000;
 
 /**
- * An offset that is added to a job's stored `version`, instead of `STEPS_MARK`, to keep old nodes (schema version 11)
- * from running the job. It is added before a step of the job gets a hashed idempotency key, because old nodes would
- * compute a different key. They do not know this offset, so the job's version looks too new to them.
+ * The offset that releases up to 0.4.0 add instead of `STEPS_MARK` once a step has a hashed idempotency key. This release only
+ * reads it, and it means the same as `STEPS_MARK`.
  */
 export const HASHED_KEYS_MARK = 2_050_000_000;
 

@@ -49,9 +49,6 @@ export class ScheduleAgreement {
   readonly #disputed = new Set<string>();
   /** The disagreement that was last logged, by schedule id. */
   readonly #warned = new Map<string, string>();
-  /** The node of release 0.2.0 that has last kept each schedule enabled, by schedule id. */
-  readonly #oldEnablers = new Map<string, string>();
-  readonly #switchedOff = new Set<string>();
   #node: NodeRef | undefined;
   /** The number of nodes at the last check. Undefined if that check has not completed. */
   #nodeCount: number | undefined;
@@ -142,7 +139,7 @@ export class ScheduleAgreement {
       const votes = votesOf(this.#live(nodes));
       const rows = schedules.filter((row) => isComparable(row) && this.#hasValidRule(row));
       const writes = rows.flatMap((row) => {
-        const change = this.#changeOf(row, votes.get(row.id) ?? [], round > 0);
+        const change = this.#changeOf(row, votes.get(row.id) ?? []);
         if (!change || row.template.unreadable) return [];
         const { name, isPlain } = this.#own.get(row.id)?.template ?? {};
         const template = { ...row.template, ...(isPlain && name === row.template.name && { isPlain }) };
@@ -157,31 +154,18 @@ export class ScheduleAgreement {
       const outcomes = await store.write(writes.map(({ write }) => write));
       for (const { row, write } of writes.filter((_, index) => outcomes[index] === 'written')) {
         if (write.spec.enabled) await warnOfRunsLeftOut(this.parts, row, write, now);
-        else this.#switchedOff.add(row.id);
       }
       notifyScheduleDue(messages);
     }
   }
 
-  #changeOf(
-    row: ScheduleRow,
-    votes: readonly Vote[],
-    hasJustWritten: boolean,
-  ): Partial<ScheduleSpec> | undefined {
-    if (row.enabled) this.#switchedOff.delete(row.id);
+  #changeOf(row: ScheduleRow, votes: readonly Vote[]): Partial<ScheduleSpec> | undefined {
     const deciding = decidingVotes(votes);
     const stored = describeTiming(row);
     if (votes.length === 0 || deciding.some(({ settings }) => describeTiming(settings) === stored))
       return undefined;
     const newest = deciding.at(-1);
-    if (newest && !newest.settings) {
-      // A node of release 0.2.0 writes its settings at its start, and may have `enabled: false` in its code. So only
-      // this node's own write is undone: if it raced with that start, or if the old node has come back from an outage.
-      if (row.enabled) this.#oldEnablers.set(row.id, newest.node);
-      const wasOverlooked = hasJustWritten || this.#oldEnablers.get(row.id) === newest.node;
-      return wasOverlooked && this.#switchedOff.has(row.id) ? { enabled: true } : undefined;
-    }
-    if (!newest?.settings?.enabled) return { enabled: false };
+    if (!newest?.settings.enabled) return { enabled: false };
     const { expression, timeZone, fromMs, untilMs } = newest.settings;
     const [from, until] = [fromMs, untilMs].map((ms) => (ms === undefined ? undefined : new Date(ms)));
     return { enabled: true, expression, timeZone, from, until };
@@ -199,7 +183,7 @@ export class ScheduleAgreement {
     this.#nodeCount = nodes.length;
     this.#disputed.clear();
     for (const row of rows) {
-      const differs = ({ settings = { ...row, enabled: true } }: Vote): boolean => this.#differs(settings);
+      const differs = ({ settings }: Vote): boolean => this.#differs(settings);
       if (this.#differs(row) || votes.get(row.id)?.some(differs)) this.#disputed.add(row.id);
     }
   }
@@ -213,7 +197,7 @@ export class ScheduleAgreement {
     this.#warned.set(row.id, key);
   }
 
-  #differs(other: NonNullable<Vote['settings']>): boolean {
+  #differs(other: Vote['settings']): boolean {
     const own = this.#own.get(other.id);
     return own !== undefined && describeTiming(own) !== describeTiming(other);
   }

@@ -13,10 +13,10 @@ export type ScheduleSettings = NonNullable<NodeView['scheduleSettings']>[number]
 type Timing = Pick<ScheduleSettings, 'expression' | 'timeZone' | 'enabled'>;
 type Liveness = Pick<NodeFacts, 'state' | 'drainedAt' | 'heartbeatAt' | 'startedAt' | 'graceMs'>;
 
-/** One node's declaration of a schedule. A node of release 0.2.0 reports no settings, and counts as enabling it. */
+/** One node's declaration of a schedule. */
 export interface Vote {
   readonly node: string;
-  readonly settings?: ScheduleSettings;
+  readonly settings: ScheduleSettings;
 }
 
 export const AGREE_ON_SCHEDULE =
@@ -48,12 +48,10 @@ export function liveNodes<Node extends Liveness>(nodes: readonly Node[], default
 
 /** Returns the votes by schedule id, in the order of the nodes. */
 export function votesOf(
-  nodes: readonly Pick<NodeView, 'id' | 'schedules' | 'scheduleSettings'>[],
+  nodes: readonly Pick<NodeView, 'id' | 'scheduleSettings'>[],
 ): ReadonlyMap<string, readonly Vote[]> {
-  const votes = nodes.flatMap(
-    ({ id: node, schedules, scheduleSettings }) =>
-      scheduleSettings?.map((settings) => ({ id: settings.id, node, settings })) ??
-      schedules.map((id) => ({ id, node })),
+  const votes = nodes.flatMap(({ id: node, scheduleSettings = [] }) =>
+    scheduleSettings.map((settings) => ({ id: settings.id, node, settings })),
   );
   return groupBy(votes, ({ id }) => id);
 }
@@ -63,15 +61,12 @@ export function votesOf(
  * nodes. So does a node whose decorator disables the schedule, if the configuration of another node enables it.
  */
 export function decidingVotes(votes: readonly Vote[]): Vote[] {
-  const isSwitchedOn = votes.some(({ settings }) => settings?.isConfigured && settings.enabled);
-  return votes.filter(
-    ({ settings }) => !settings || settings.enabled || !(settings.isConfigured ?? isSwitchedOn),
-  );
+  const isSwitchedOn = votes.some(({ settings }) => settings.isConfigured && settings.enabled);
+  return votes.filter(({ settings }) => settings.enabled || !(settings.isConfigured ?? isSwitchedOn));
 }
 
 /** Two schedules are due at the same times if this returns the same string for both. */
-export function describeTiming(timing: Timing | undefined): string {
-  if (!timing) return 'declared by an older release';
+export function describeTiming(timing: Timing): string {
   return timing.enabled ? `"${timing.expression}" in ${timing.timeZone}` : 'disabled';
 }
 
@@ -82,15 +77,13 @@ export function describeDisagreement(
   stored?: Timing,
 ): string | undefined {
   const timingsOf = (some: readonly Vote[]): Set<string> =>
-    new Set(some.flatMap(({ settings = stored }) => (settings ? describeTiming(settings) : [])));
+    new Set(some.map(({ settings }) => describeTiming(settings)));
   const deciding = decidingVotes(votes);
-  const isOldDeciding = !stored && deciding.some(({ settings }) => !settings);
-  if (timingsOf(votes).size < 2 && !(isOldDeciding && deciding.length < votes.length)) return undefined;
+  if (timingsOf(votes).size < 2) return undefined;
   const sides = [...groupBy(votes, ({ settings }) => describeTiming(settings))].map(
     ([timing, same]) => `${timing} on ${nodesNamed(same.map(({ node }) => node))}`,
   );
-  const holding =
-    stored ?? (isOldDeciding || timingsOf(deciding).size > 1 ? undefined : deciding[0]?.settings);
+  const holding = stored ?? (timingsOf(deciding).size > 1 ? undefined : deciding[0]?.settings);
   const outcome = holding
     ? `is ${describeTiming(holding)}`
     : `follows the latest start of ${nodesNamed(deciding.map(({ node }) => node))}`;

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
-import { ARCHIVE_FEATURE, ENCRYPTION_FEATURE, FEATURES } from '../../lib/jobs/features.js';
+import { ARCHIVE_FEATURE, ENCRYPTION_FEATURE } from '../../lib/jobs/features.js';
 import { EXTRAS_KEY } from '../../lib/jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../lib/jobs/job-rules.js';
 import { MAX_BOOSTS, rankOf } from '../../lib/jobs/priority.js';
@@ -56,6 +56,8 @@ const RELEASED = [
   [19, 'data keys and archive', 3, 'fb4911904c653d9b'],
   // 0.3.0
   [20, 'refinements', 3, '3a7d0990d6e7ac8c'],
+  // 0.4.0
+  [21, 'single rules', 11, 'f93695e692106561'],
 ];
 
 /** The version, the name, `compatibleFrom` and the hash of the collections and indexes. Add to this list with each release. */
@@ -208,7 +210,6 @@ describe('the engine agrees with the schemas', () => {
         "the place of a job's tenant": `'{${EXTRAS_KEY},tenant}'`,
         "the metadata of a schedule's job": `'{${Object.values(RECURRENCE_KEYS).join()}}'`,
         "the name of a schedule's job": `'%${RECURRING_SUFFIX}'`,
-        "the name of a failure handler's job": `new.name || '${FAILURE_SUFFIX}'`,
         'the limit of a debounced job': `like '%${DEBOUNCE_SUFFIX}'`,
         'the wakeup for an orderKey': `'${orderLaneOf('')}' || left(new_job.name, ${orderLaneOf('?'.repeat(200)).split('?').length - 1})`,
         'the mark of a job with steps': `job_version % ${STEPS_MARK} `,
@@ -231,11 +232,6 @@ describe('the engine agrees with the schemas', () => {
       }),
     )('%s', (_, text) => {
       expect({ text, isFound: sql.includes(oneLine(text)) }).toEqual({ text, isFound: true });
-    });
-
-    it('the features for which a job is reserved', () => {
-      const named = FEATURES.filter((feature) => sql.includes(escaped(`${FEATURE_LIMIT}\t${feature}`)));
-      expect(named).toEqual(['context', 'tenant']);
     });
   });
 

@@ -2,7 +2,6 @@ import { expect, it } from '@jest/globals';
 import { defineJob, type JobContextOptions, RatchetStatistics } from 'nestjs-ratchet';
 import { HandlerApps } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
-import { until } from '../support/until.js';
 
 const apps = new HandlerApps();
 const Work = defineJob<number>('work');
@@ -38,26 +37,24 @@ it("lists, counts, cancels and discards a tenant's jobs without reading other jo
   expect(await db.collection('system.profile').distinct('command')).toEqual([]);
 });
 
-it('adds the field tenant when it claims a job that a node of 0.2.0 has written without that field', async () => {
-  const { scheduler } = await apps.boot({}, { context, worker: false });
-  const job = await scheduler.forTenant('acme').enqueue(Work, 1);
-  await database()
-    .collection('ratchet.job')
-    .updateMany({}, { $unset: { tenant: true } });
-  await apps.boot({ work: [Work, () => undefined] }, { context });
-  await (await scheduler.enqueue(Work, 2)).result();
-  expect((await scheduler.find({ tenant: 'acme' })).jobs).toMatchObject([{ id: job.id }]);
-});
-
-it('adds the field tenant to an ended job of a node of 0.2.0 before the feature becomes active', async () => {
+it('the migration makes the fields tenant and bareKey agree with the metadata that 0.2.0 has written', async () => {
   const db = database();
+  const jobs = db.collection<{ _id: string }>('ratchet.job');
   const { scheduler } = await apps.boot({}, { context, worker: false });
-  const job = await scheduler.forTenant('$acme').enqueue(Work, 1, { businessKey: 'a' });
-  await scheduler.cancel(job.id);
-  await db.collection('ratchet.job').updateMany({}, { $unset: { tenant: true, bareKey: true } });
-  await db.collection('ratchet.cluster').updateMany({}, { $set: { activeFeatures: [] } });
-  await apps.boot({}, { context, worker: false });
-  await until(async () => (await db.collection('ratchet.job').countDocuments({ bareKey: 'a' })) === 1);
+  const ended = await scheduler.forTenant('$acme').enqueue(Work, 1, { businessKey: 'a' });
+  await scheduler.cancel(ended.id);
+  const live = await scheduler.forTenant('globex').enqueue(Work, 2);
+  const plain = await scheduler.enqueue(Work, 3);
+  await jobs.updateMany({}, { $unset: { tenant: true, bareKey: true } });
+  await jobs.updateOne({ _id: plain.id }, { $set: { tenant: 'globex' } });
+  await db
+    .collection<{ _id: string }>('ratchet.feature')
+    .updateOne({ _id: 'tenant' }, { $set: { wantedAt: new Date() } }, { upsert: true });
+  await db.collection<{ _id: number }>('ratchet.migration').deleteMany({ _id: { $gte: 3 } });
+
+  await apps.boot({}, { context, worker: false, migrations: 'auto' });
+  expect(await jobs.countDocuments({ bareKey: 'a' })).toBe(1);
+  expect((await scheduler.find({ tenant: 'globex' })).jobs).toMatchObject([{ id: live.id }]);
   expect(await scheduler.removeTenant('$acme')).toMatchObject({ jobs: 1, left: 0 });
 });
 

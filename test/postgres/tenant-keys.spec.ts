@@ -41,12 +41,10 @@ const isBlocked = async () =>
   ).length > 0;
 
 describe('the option tenant of the SQL function enqueue', () => {
-  it('reserves the job for new nodes, runs it as the tenant, and is required once a perTenant handler has started', async () => {
+  it('reserves no job, runs the job as the tenant, and is required once a perTenant handler has started', async () => {
     const client = await apps.database.connect();
     await enqueue(client, { tenant: 7, metadata: [1], expiresIn: '1h' });
-    expect(await apps.database.query('select turns from ratchet.job')).toEqual([
-      { turns: ['#feature\texpiry', '#feature\ttenant'] },
-    ]);
+    expect(await apps.database.query('select turns from ratchet.job')).toEqual([{ turns: null }]);
     const seen: unknown[] = [];
     function run<T>(saved: unknown, _ctx: unknown, next: () => T): T {
       seen.push(saved);
@@ -87,7 +85,7 @@ describe('the option tenant of the SQL function enqueue', () => {
     async (_, keyed) => {
       const { scheduler, declare, client } = await bootProducer();
       // Every server has this role, and the grants end with the test's database.
-      await client.query(`grant usage on schema ratchet to pg_monitor; grant select on ratchet.lane, ratchet.feature to pg_monitor;
+      await client.query(`grant usage on schema ratchet to pg_monitor; grant select on ratchet.lane to pg_monitor;
       grant insert on ratchet.job, ratchet.line_change to pg_monitor; grant select, insert, update on ratchet.idempotency_key to pg_monitor;
       grant select (id, business_key, status, undo) on ratchet.job to pg_monitor; set role pg_monitor`);
       const call = (tenant: unknown, key = 'k') => enqueue(client, { tenant, ...keyed(key) });
@@ -123,7 +121,7 @@ describe('the option tenant of the SQL function enqueue', () => {
     );
   });
 
-  it('forgets the tenant of an idempotency key that a node of 0.2.0 has taken over', async () => {
+  it('forgets the tenant of an idempotency key over which 0.2.0 has stored another', async () => {
     const { jobs, client } = await bootProducer();
     const id = await enqueue(client, { tenant: 'acme', idempotencyKey: 'k' });
     await client.query(

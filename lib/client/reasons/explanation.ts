@@ -52,15 +52,13 @@ export interface ObstacleData {
   no_node: LastHandler;
   no_handler: LastHandler & { name: string };
   /**
-   * No live node has a handler for the job's version. With `lacksSteps`, the version is supported, but the release of
-   * nestjs-ratchet on those nodes cannot continue the job's recorded steps. With `lacksFeatures`, that release lacks
-   * the listed features, which the job uses. The feature `context-option` stands for the module option `context`.
+   * No live node has a handler for the job's version. With `lacksFeatures`, the version is supported, but the
+   * nodes lack a module option: `context-option` stands for `context`, and `tenant-option` for `context.tenant`.
    */
   version_too_new: {
     name: string;
     version: number;
     newestVersion: number;
-    lacksSteps?: true;
     lacksFeatures?: readonly string[];
   };
   node_drained: { lane: string; nodes: readonly string[] };

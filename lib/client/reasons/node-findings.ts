@@ -26,7 +26,6 @@ import {
 } from '../../store/findings/fixes.js';
 import { archiveFindings } from './archive-findings.js';
 import { keyFindings, plainValueFindings } from './encryption-reasons.js';
-import { featureFindings } from './feature-reasons.js';
 import { describeMissedHeartbeats, slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
   describeStopped,
@@ -54,7 +53,6 @@ const CHECKS: readonly Check[] = [
 
 export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
   const { now, cluster, crashed, lostCommitsAt, lostBuckets } = facts;
-  yield* featureFindings(facts);
   yield* plainValueFindings(facts);
   yield* archiveFindings(facts);
   yield* disputedSchedules(cluster.nodes);

@@ -35,11 +35,9 @@ export function candidatesFor(work: Work, { nodes }: ClusterFacts): Candidates {
 export const hasStopped = ({ vitals }: NodeFacts, { name }: Work): boolean =>
   vitals?.aborted.some(({ stopped }) => stopped?.includes(name)) === true;
 
-function canRun(node: NodeFacts, { name, version, hasSteps, hashedVersion }: Work): boolean {
+function canRun(node: NodeFacts, { name, version, hashedVersion }: Work): boolean {
   const known = versionOn(node, name);
-  if (hasSteps && !node.profile?.steps) return false;
-  if (hashedVersion === undefined) return version <= known;
-  return (node.profile?.hashedKeys ? payloadVersion(hashedVersion, known) : hashedVersion) <= known;
+  return (hashedVersion === undefined ? version : payloadVersion(hashedVersion, known)) <= known;
 }
 
 /** Returns the features that a job is reserved for, and that the node lacks. */

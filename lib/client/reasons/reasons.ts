@@ -408,21 +408,8 @@ function didYouMean(word: string, known: readonly string[]): string {
 
 function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | undefined {
   if (withVersion.length > 0) return undefined;
-  const { name, version, hashedVersion } = job;
+  const { name, version } = job;
   const newestVersion = Math.max(...withHandler.map((node) => versionOn(node, name)));
-  if (newestVersion >= version) {
-    const nodes = idsOf(withHandler.filter((node) => versionOn(node, name) >= version));
-    const lack = hashedVersion ? 'would give the steps different idempotency keys' : 'does not support steps';
-    return {
-      reason: 'version_too_new',
-      sentence: `No live node can continue job ${quoted(name)} from its recorded steps. The release of nestjs-ratchet on ${nodesNamed(nodes)} ${lack}.`,
-      fix: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
-      name,
-      version,
-      newestVersion: Number.isFinite(newestVersion) ? newestVersion : version,
-      lacksSteps: true,
-    };
-  }
   return {
     reason: 'version_too_new',
     sentence: `No live node can run version ${version} of job ${quoted(name)}. The newest handler has version ${newestVersion}.`,

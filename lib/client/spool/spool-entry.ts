@@ -1,6 +1,6 @@
 /**
- * Converts the jobs of enqueue calls to an entry of the spool, and back. Entries outlive a deploy, so a change that an
- * older release cannot read needs a new format. No error shows the content of an entry.
+ * Converts the jobs of enqueue calls to an entry of the spool, and back. Entries outlive a deploy, so a change that the
+ * last release cannot read needs a new format. No error shows the content of an entry.
  */
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';

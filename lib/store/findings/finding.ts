@@ -31,7 +31,6 @@ export const FINDING_CODES = [
   'no_handler',
   'version_too_new',
   'steps_changed',
-  'feature_waiting',
   'encryption_waiting',
   'encryption_partial',
   'plain_jobs',

@@ -46,7 +46,7 @@ export interface NodeRegistration {
    */
   readonly graceMs?: number;
   /**
-   * The features that the node supports, and that older nodes would handle wrongly. A store must reject the
+   * The features of the node (jobs/features.ts). A store must reject the
    * registration if an active feature is missing here. See `NodeRegistry.activateFeatures`.
    */
   readonly features?: readonly string[];
@@ -54,7 +54,7 @@ export interface NodeRegistration {
   readonly profile?: NodeProfile;
 }
 
-/** The state of a feature that older nodes would handle wrongly. */
+/** The state of a feature that every node must have once it is active. */
 export interface FeatureState {
   readonly name: string;
   /** True if nodes without the feature can no longer register. */
@@ -81,15 +81,15 @@ export interface NodeProfile {
   readonly expiresInMs?: Readonly<Record<string, number>>;
   /** The names of the jobs whose handlers have the option `chunk`. Such a job uses no slot of its own. */
   readonly chunked?: readonly string[];
-  /** The names of the jobs that have `encrypted: false`. Absent without the option `encryption`, and in release 0.2.0. */
+  /** The names of the jobs that have `encrypted: false`. Absent without the option `encryption`. */
   readonly plainNames?: readonly string[];
-  /** The settings that a job gets at its enqueue, in the order of `handlers`. Absent in release 0.2.0. */
+  /** The settings that a job gets at its enqueue, in the order of `handlers`. */
   readonly placements?: readonly (readonly [lane: string, priority: PriorityRank, perTenant: boolean])[];
   /** The module option `context.tenant`. */
   readonly tenantField?: string;
-  /** The sorted names of the instances in this instance's group. Absent without a group, and in release 0.2.0. */
+  /** The sorted names of the instances in this instance's group. Absent without a group. */
   readonly groupMembers?: readonly string[];
-  /** The node's settings for its schedules with the scope `cluster`. Absent without schedules, and in release 0.2.0. */
+  /** The node's settings for its schedules with the scope `cluster`. Absent without schedules. */
   readonly schedules?: readonly {
     readonly id: string;
     readonly expression: string;
@@ -101,13 +101,13 @@ export interface NodeProfile {
     readonly fromMs?: number;
     readonly untilMs?: number;
   }[];
-  /** Set if the node's release supports steps. */
+  /** Always set. Without it, `explain` of 0.4.0 would say that the node cannot continue a job's steps. */
   readonly steps?: true;
-  /** Set if the node's version of Ratchet supports steps whose idempotency keys contain a hash of the step name. */
+  /** Always set, for the same reason as `steps`. */
   readonly hashedKeys?: true;
   /** A job that is canceled on this node keeps its permits until the node releases them, for at most this long. */
   readonly permitGraceMs?: number;
-  /** The module option `priorityBoost`. Absent up to release 0.3.0. */
+  /** The module option `priorityBoost`. The migrations recognize a release before 0.4.0 by the lack of this field. */
   readonly priorityBoostMs?: number;
   /** The node's retention periods, after which only needed data is kept. A node of 0.4.0 may lack this field. */
   readonly keepsNeededAfter?: { readonly historyMs: number; readonly deadLetterMs: number };

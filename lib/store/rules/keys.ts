@@ -197,7 +197,7 @@ function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: Know
   const hasStarted = !last || last.state.status === 'running' || last.state.executions > 0;
   // A stated key may be wrong, and a merge would then overwrite the payload of another key.
   const isOpen = !hasStarted && statedKeyOf(last.id, last.state.limits?.turns) === undefined;
-  // On MongoDB, an action by release 0.2.0 moves a tenant's job into the group without a tenant.
+  // On MongoDB, a tenant's job that 0.2.0 has changed is stored in the group without a tenant.
   const isOwn = isOpen && seenBy(job, last, known)?.tenant === tenantInText(job.metadata);
   // A later job in the twin queue would run its older payload after the merged one.
   const twins = twinDebounceKeys(job).flatMap(({ group }) => known.lastDebounced?.(group) ?? []);

@@ -28,6 +28,7 @@ import { type CollectionName, COLLECTIONS } from './collections.js';
 import { tolerate } from './commands.js';
 import type { Database } from './database.js';
 import { CODE, codeOf, refusalOf, toStoreError } from './faults.js';
+import { refuseOldNodes, shutOutOldNodes } from './old-nodes.js';
 import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 
 /** With `migrations: 'off'`, a worker waits at most this long for the check of its server. */
@@ -47,6 +48,13 @@ interface Migration {
   readonly compatibleFrom: number;
   /** The collections and indexes that the migration creates. */
   readonly creates: Plans;
+  /** Throws if the database must not be migrated yet. An upgrade runs all checks first, so that a refusal changes nothing. */
+  readonly check?: (database: Database) => Promise<void>;
+  /** Any further work, which needs the collection `locks` alone for a moment. `isInUse` is false for a new database. */
+  readonly change?: {
+    readonly locks: CollectionName;
+    run(database: Database, isInUse: boolean): Promise<void>;
+  };
 }
 
 interface MigrationDocument {
@@ -62,6 +70,14 @@ const entriesOf = (plans: Plans) => Object.entries(plans) as [CollectionName, Co
 export const MIGRATIONS: readonly Migration[] = [
   { version: 1, name: 'collections', compatibleFrom: 1, creates: FIRST_COLLECTIONS },
   { version: 2, name: 'tenants', compatibleFrom: 1, creates: TENANT_INDEXES },
+  {
+    version: 3,
+    name: 'recent nodes',
+    compatibleFrom: 2,
+    creates: {},
+    check: refuseOldNodes,
+    change: { locks: 'node', run: shutOutOldNodes },
+  },
 ];
 
 export class MongoMigrations implements Required<Migrations> {
@@ -115,6 +131,7 @@ export class MongoMigrations implements Required<Migrations> {
         migration: command('migrate', `--schema=${schema}`),
       });
     const missing = MIGRATIONS.slice(found);
+    for (const { check } of missing) if (check) await this.#connected('use', () => check(this.database));
     for (const migration of missing) {
       const hasRecorded = await this.#connected('migrate', () => this.#apply(migration, found > 0));
       // Nodes that start together all migrate. Only the node that records the last migration logs the line.
@@ -122,7 +139,7 @@ export class MongoMigrations implements Required<Migrations> {
         this.database.logger.log(describeApplied(missing, schema));
     }
     // A later migration may have replaced an index.
-    if (found === MIGRATIONS.length) await this.#requireIndexes(mode);
+    if (found > 0 && found <= MIGRATIONS.length) await this.#requireIndexes(mode);
   }
 
   /** Returns the indexes that were dropped after the migration, or left out of a restore. */
@@ -154,8 +171,12 @@ export class MongoMigrations implements Required<Migrations> {
 
   /** Returns false if another node has recorded the migration first. */
   async #apply(migration: Migration, isInUse: boolean): Promise<boolean> {
-    const { version, name, compatibleFrom } = migration;
+    const { version, name, compatibleFrom, check, change } = migration;
+    if (change && isInUse) await awaitOpenTransactions(this.database, change.locks);
+    // The earlier migrations and the wait may have taken long.
+    await check?.(this.database);
     await createCollections(this.database, migration.creates, isInUse);
+    await change?.run(this.database, isInUse);
     const record = { $setOnInsert: { name, compatibleFrom, appliedAt: this.database.now } };
     const { upsertedCount } = await this.#records.updateOne({ _id: version }, record, { upsert: true });
     return upsertedCount > 0;
@@ -252,24 +273,27 @@ async function createCollections(database: Database, plans: Plans, isInUse: bool
         await database.db.command({ convertToCapped: database.nameOf(name), size: options.size });
       });
       if (indexes.length === 0) return;
-      if (isInUse) await awaitOpenTransactions(database, name, indexes);
+      if (isInUse && (await lacksIndex(database, name, indexes))) await awaitOpenTransactions(database, name);
       await database.collection(name).createIndexes([...indexes]);
     }),
   );
 }
 
-/**
- * Waits until no old transaction uses the collection, if one of the indexes is missing. A build needs the collection's
- * exclusive lock for a moment, and all reads and writes queue up while the build waits for that lock. The build cannot
- * have a time limit, because it may take long. So a command that needs the same lock and changes nothing goes first.
- */
-async function awaitOpenTransactions(
+async function lacksIndex(
   database: Database,
   name: CollectionName,
   indexes: readonly IndexDescription[],
-): Promise<void> {
+): Promise<boolean> {
   const stored = await database.collection(name).indexes();
-  if (indexes.every((index) => stored.some((one) => one.name === index.name))) return;
+  return !indexes.every((index) => stored.some((one) => one.name === index.name));
+}
+
+/**
+ * Waits until no old transaction uses the collection. A change such as the build of an index needs the collection's
+ * exclusive lock for a moment, and all reads and writes queue up while it waits for that lock. A build cannot
+ * have a time limit, because it may take long. So a command that needs the same lock and changes nothing goes first.
+ */
+async function awaitOpenTransactions(database: Database, name: CollectionName): Promise<void> {
   const probe = { dropIndexes: database.nameOf(name), index: 'no such index', writeConcern: { w: 1 } };
   for (
     let maxTimeMS = LOCK_WAIT_STEP_MS;

@@ -1,6 +1,6 @@
 /**
  * Contains the SQL that reads version marks. A mark is a large number that is added to the column `version` when a job
- * records steps, so that older nodes skip the job (see jobs/steps.ts). The views and functions in schema/ read marks
+ * records steps (see jobs/steps.ts). The views and functions in schema/ read marks
  * too, so both must give the same results.
  *
  * A job without steps may have a real version that is so high that it seems to include `HASHED_KEYS_MARK`. A claim

@@ -2,8 +2,7 @@
  * Remembers the jobs that a handler enqueues outside its steps, so that a replay gets their handles instead of enqueueing
  * them again. `JobSteps` creates one instance when it is needed. A wrong match would lose a job, so in doubt a call enqueues.
  *
- * The children are stored in internal notes, which older releases ignore. A note is a page of many children, because
- * those releases count every note towards a job's limit of steps.
+ * The children are stored in internal notes. A note is a page of many children, so that a job has few records.
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';

@@ -8,8 +8,7 @@
  *   `:<restarts>`.
  * - A hashed key is `<job id>.<restarts>.<hash of the name>`. It is used if the readable key is not safe in a header.
  *   It is also used after a restart, where the step `charge` would otherwise get the former key of a step named
- *   `charge:1`. Older releases do not know this format, so the job is first marked to keep their nodes from claiming
- *   it.
+ *   `charge:1`. The job first records that it uses this format, which 0.1.0 did not have.
  */
 import { createHash } from 'node:crypto';
 import type { Replay } from './replay.js';
@@ -40,16 +39,12 @@ export class IdempotencyKeys {
   }
 
   /**
-   * Records that the job uses idempotency keys that contain a hash of the step name. Older releases do not know that
-   * format, so their nodes then no longer claim the job. Steps that an older release has already started keep their
-   * unhashed keys.
+   * Records that the job uses idempotency keys that contain a hash of the step name. Steps that were already
+   * started under 0.1.0 keep their unhashed keys.
    */
   #mark(): Promise<void> {
     const { records } = this.replay;
     const keptKeys = records.openSteps().filter((name) => !HEADER_SAFE.test(name));
-    return this.replay.write({
-      records: [records.roundRecord({ ...records.round, keptKeys })],
-      hashesKeys: true,
-    });
+    return this.replay.write({ records: [records.roundRecord({ ...records.round, keptKeys })] });
   }
 }

@@ -397,7 +397,6 @@ function mergedByJob(all: readonly JobWrite[]): StepWrite[] {
       compensable: writes.flatMap(({ compensable = [] }) => compensable),
       undo: writes.findLast(({ undo }) => undo !== undefined)?.undo,
       advances: writes.some(({ advances }) => advances),
-      hashesKeys: writes.some(({ hashesKeys }) => hashesKeys),
     };
   });
 }

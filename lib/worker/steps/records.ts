@@ -81,8 +81,8 @@ export class Records {
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
-    // `answerNo` stores the order in which the handler received its step results. Older releases of Ratchet replay
-    // results in a different order, and the steps that they added depend on that order. So if such a release has run
+    // `answerNo` stores the order in which the handler received its step results. Release 0.1.0 replayed
+    // results in a different order, and the steps that it added depend on that order. So if that release has run
     // this job, drop `answerNo` from all records that ended before its last record.
     const unorderedUntil = Math.max(0, ...loaded.filter(isOfOlderRelease).map(({ endedAt = 0 }) => endedAt));
     const lastWaitNo = Math.max(
@@ -302,7 +302,7 @@ export class Records {
    * Applies a pending redrive to the records, and returns the changes to save. Returns undefined if the job was not
    * redriven. `planRedrive` decides which steps run again.
    */
-  takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo' | 'hashesKeys'> | undefined {
+  takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo'> | undefined {
     if (!this.#all.has(NOTES.redriven)) return undefined;
     const before = new Set(this.#all.keys());
     const { round } = this;
@@ -346,7 +346,7 @@ export class Records {
     this.#expectAll();
     const undo = this.owed().length + this.openBatches().length > 0 ? 'owed' : 'none';
     const forget = [...before].filter((name) => !this.#all.has(name));
-    return { records, forget, undo, hashesKeys: this.round.hashesAllKeys };
+    return { records, forget, undo };
   }
 
   #isUndone({ name }: StepRecord): boolean {

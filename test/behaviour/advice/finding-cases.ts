@@ -228,7 +228,6 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
   database_unreachable: 'no command',
   encryption_partial: 'no command',
   encryption_waiting: 'no command',
-  feature_waiting: 'no command',
   hung_jobs: 'no command',
   index_missing: 'no command',
   key_unavailable: 'no command',

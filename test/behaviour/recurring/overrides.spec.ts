@@ -53,19 +53,6 @@ const disputes = async (app: App) =>
   (await app.get(JobScheduler).diagnose())
     .filter(({ code }) => code === 'schedule_disputed')
     .map(({ sentence }) => sentence);
-/** Registers a node that reports no settings, as release 0.2.0 does, and that sends no heartbeats. */
-const addOldNode = (app: App) =>
-  connectionOf(app).nodes.registerNode({
-    id: 'old',
-    host: 'old',
-    pid: 1,
-    version: '0.2.0',
-    lanes: [],
-    handlers: [],
-    schedules: ['digest'],
-    graceMs: 60_000,
-  });
-
 /** Makes the schedule overdue without waking a node, and returns the due time. */
 async function makeDue(app: App, agoMs: number): Promise<Date> {
   const store = connectionOf(app).schedules!;
@@ -332,22 +319,6 @@ describe('nodes that disagree about a schedule', () => {
     await until(async () => !(await stored(off)).enabled);
     await off.get(RatchetBuckets).undrainNode('a');
     await until(async () => (await stored(off)).enabled);
-  });
-
-  it('count an old node as enabling it, and do not fire it after that node was removed', async () => {
-    const first = await boot('a', HOURLY);
-    const old = await addOldNode(first);
-    await first.close();
-    const off = await boot('b', OFF);
-    expect(await stored(off)).toMatchObject({ enabled: true });
-    expect(await disputes(off)).toEqual([expect.stringContaining('older release on node "old"')]);
-    waitForComparisons();
-    await connectionOf(off).nodes.removeNode(old);
-    await makeDue(off, 0);
-    // Another schedule makes the node look for due schedules before its next heartbeat.
-    await off.get(RecurringScheduler).create({ id: 'waker', every: '1s', job: defineJob('other') });
-    await until(async () => !(await stored(off)).enabled);
-    expect((await stored(off)).lastAt).toBeUndefined();
   });
 
   it('are diagnosed while their heartbeats are overdue, as after an outage', async () => {

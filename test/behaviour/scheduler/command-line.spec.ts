@@ -139,15 +139,6 @@ describe('the command enqueue', () => {
     await done('enqueue report --payload-version 4');
   });
 
-  it('asks for the lane and the priority if only a node of release 0.2.0 has the handler', async () => {
-    const { app, jobOf } = await boot();
-    const node = { id: 'old', host: 'old', pid: 1, process: 'old', version: '0.2.0', lanes: ['mail'] };
-    const profile = { versions: [2], slots: 1, lanes: [] };
-    await connectionOf(app).nodes.registerNode({ ...node, handlers: ['send'], profile });
-    await fails('enqueue send', 4, 'Pass --lane');
-    expect(await jobOf('enqueue send --lane mail --priority low')).toMatchObject({ version: 2 });
-  });
-
   it('reads a payload from a file or stdin, and rejects a payload that would not arrive unchanged', async () => {
     const { resultOf } = await boot();
     const line = 'enqueue report --payload-file';

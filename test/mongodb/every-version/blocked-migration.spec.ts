@@ -47,7 +47,7 @@ beforeEach(async () => {
   jest.spyOn(Logger.prototype, 'warn').mockImplementation((line) => void warnings.push(String(line)));
   scheduler = (await boot()).get(JobScheduler);
   for (const { name } of TENANT_INDEXES.job.indexes) await collection('job').dropIndex(name);
-  await collection('migration').deleteOne({ _id: 2 });
+  await collection('migration').deleteMany({ _id: { $gte: 2 } });
 });
 afterEach(async () => {
   await session.endSession();
@@ -78,5 +78,5 @@ it('migration 2 does not wait for a transaction that uses only other collections
   await beginTransaction('app', 'order');
   await boot();
   await session.commitTransaction();
-  expect(await collection('migration').countDocuments()).toBe(2);
+  expect(await collection('migration').countDocuments()).toBe(3);
 });

@@ -272,7 +272,6 @@ describe('diagnose and explain with encryption', () => {
     const { app } = await boot();
     expect(await finding(scheduler, 'encryption_waiting')).toMatchObject({ data: { nodes: ['plain-1'] } });
     const codes = async () => (await scheduler.diagnose()).map(({ code }) => code);
-    expect(await codes()).not.toContain('feature_waiting');
     await app.close();
     await database.query(`update ratchet.feature set wanted_at = now() - interval '6 minutes'`);
     expect(await codes()).not.toContain('encryption_waiting');

@@ -291,7 +291,6 @@ async function outcomeOf(
 
 describe('the SQL function enqueue', () => {
   it('accepts, rejects and stores the same jobs as enqueueNamed without a definition', async () => {
-    await apps.database.query(`insert into ratchet.feature values ('expiry', now(), now())`);
     const { scheduler } = await apps.boot({}, { worker: false });
     const client = await apps.database.connect();
     await client.query(`insert into ratchet.lane (name, disabled) values ('default', '{0}')`);
@@ -456,7 +455,7 @@ describe('the SQL function enqueue', () => {
     ]);
   });
 
-  it('warns of an idempotency key of another job name, unless an old node has taken the key since', async () => {
+  it('warns of an idempotency key of another job name, unless 0.2.0 has stored another key over it', async () => {
     const { scheduler } = await apps.boot({}, { worker: false });
     const client = await apps.database.connect();
     const warnings: unknown[] = [];
@@ -525,14 +524,12 @@ describe('the SQL function enqueue', () => {
       await client.query(`set local ratchet.notify = off; ${enqueue}('job', null, '{"lane":"silent"}')`);
       await client.query(`${enqueue}('job', null, jsonb_build_object('delay', n / 5 * 60000)) from generate_series(0, 9) n;
                           ${enqueue}('job', null, jsonb_build_object('lane', 'a"b', 'priority', 'high', 'expiresIn', '1h'))`);
-      await until(() => heard.length >= 4);
+      await until(() => heard.length >= 3);
       const wakeup = { kind: 'wakeup', source: 'sql enqueue', behind: true };
       // Only a job that is due has a ticket. All nodes must learn about a delayed job.
       expect(heard).toEqual([
         { ...wakeup, lane: 'default', priority: 2, ticket: expect.any(Number) },
         { ...wakeup, lane: 'default', priority: 2 },
-        // The last job is reserved.
-        { ...wakeup, lane: '#feature', priority: 2 },
         { ...wakeup, lane: 'a"b', priority: 3, ticket: expect.any(Number) },
       ]);
     }

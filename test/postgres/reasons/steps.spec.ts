@@ -134,15 +134,5 @@ describe('explain and diagnose, for jobs with steps', () => {
     await scene.scheduler.reschedule(id, { delay: 0 });
     await scene.explained(id, 'version_too_new', { version: 3, newestVersion: 2 });
     await scene.found('version_too_new', { data: { version: 3 } });
-
-    await scene.sql(
-      `update ratchet.node set profile = (profile::jsonb - 'steps') || '{"versions": [3]}' where id = 'w2'`,
-    );
-    await scene.explained(id, 'version_too_new', {
-      version: 3,
-      lacksSteps: true,
-      ...saying(/on node "w2" does not support steps/),
-    });
-    await scene.found('version_too_new', { data: { lacksSteps: true } });
   });
 });

@@ -1,7 +1,6 @@
-/** The rows of jobs with steps, as nodes of older releases read and write them. */
+/** The rows of jobs with steps, as older releases have stored them. */
 import { describe, expect, it } from '@jest/globals';
-import { type StepContext, UnrecoverableError } from 'nestjs-ratchet';
-import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../lib/jobs/steps.js';
+import { type StepContext } from 'nestjs-ratchet';
 import { arrivals, type FlowHandler, payEach, startInKit, useKit } from '../../behaviour/steps/flows.js';
 import { hasLeft } from '../../behaviour/steps/support.js';
 import { bootTenantApp, CLS } from '../../behaviour/steps/tenant-app.js';
@@ -10,46 +9,9 @@ import { DatabaseKit } from '../../support/testing/app.js';
 
 const keyOf = ({ idempotencyKey }: StepContext): string => idempotencyKey;
 
-describe('step idempotency keys in a cluster with nodes of an older release', () => {
+describe('the idempotency keys of steps that an older release has stored', () => {
   const kit = new DatabaseKit();
   useKit(kit);
-
-  const storedVersion = async (): Promise<number | undefined> =>
-    (await kit.database.query<{ version: number }>('select version from ratchet.job'))[0]?.version;
-
-  it("mark the job's version before the first step with a hashed key runs, and the mark stays", async () => {
-    const { finish } = await startInKit(
-      kit,
-      async (ctx) => {
-        await ctx.step('first', () => 1);
-        const versions = [await ctx.step('safe', storedVersion), await ctx.step('Łódź', storedVersion)];
-        await ctx.sleep('pause', '1m');
-        return [...versions, await ctx.step('later', storedVersion)];
-      },
-      { policy: { version: 3 } },
-    );
-    expect(await finish()).toMatchObject({
-      version: 3,
-      result: [3 + STEPS_MARK, 3 + HASHED_KEYS_MARK, 3 + HASHED_KEYS_MARK],
-    });
-  });
-
-  it("mark the job's version even if its first step has a hashed key", async () => {
-    const { finish } = await startInKit(kit, (ctx) => ctx.step('Łódź', storedVersion));
-    expect(await finish()).toMatchObject({ result: 1 + HASHED_KEYS_MARK });
-  });
-
-  it("mark the job's version before a step runs again after an undo and a redrive", async () => {
-    const versions: unknown[] = [];
-    const { finish, scheduler, id } = await startInKit(kit, async (ctx) => {
-      await ctx.step('charge', async () => versions.push(await storedVersion()), { compensate: () => 1 });
-      throw new UnrecoverableError('no');
-    });
-    await finish();
-    await scheduler.redrive(id);
-    await finish();
-    expect(versions).toEqual([1 + STEPS_MARK, 1 + HASHED_KEYS_MARK]);
-  });
 
   /** Leaves a job as the older release does when `name` has failed once, after `restarts` redrives that followed an undo. */
   async function begunByOldRelease(name: string, restarts: number) {

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, OnJobFailure, UnrecoverableError } from 'nestjs-ratchet';
 import { HASHED_KEYS_MARK } from '../../../lib/jobs/steps.js';
-import { saying, Scene } from '../reasons/scene.js';
+import { Scene } from '../reasons/scene.js';
 import { deferred } from '../../support/engine-node.js';
 
 describe('the version mark for hashed idempotency keys', () => {
@@ -41,20 +41,6 @@ describe('the version mark for hashed idempotency keys', () => {
     await scene.worker({ flow: [Same, scene.hang] }, { nodeId: 'w3' });
     await scene.explained(id, 'running', { node: 'w3' });
     scene.release();
-  });
-
-  it('makes explain and diagnose name the nodes whose release cannot run the job', async () => {
-    const id = await markedJob();
-    await scene.worker({ flow: [defineJob('flow', { version: 2 }), () => undefined] }, { nodeId: 'w2' });
-    await scene.sql(
-      `update ratchet.node set profile = (profile::jsonb - 'hashedKeys') || '{"versions": [3]}' where id = 'w2'`,
-    );
-    await scene.explained(id, 'version_too_new', {
-      version: 3,
-      lacksSteps: true,
-      ...saying(/on node "w2" would give the steps different idempotency keys/),
-    });
-    await scene.found('version_too_new', { data: { version: 3, lacksSteps: true } });
   });
 
   it('is not mistaken for the high version of a plain job', async () => {

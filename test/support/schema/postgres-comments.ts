@@ -8,7 +8,7 @@ export const SECTIONS: Sections = {
         'The jobs that have not ended. The statement that ends a job moves its row to job_history or dead_letter, so this table is only as large as the backlog.',
       parts: {
         version:
-          'The version of the format of the payload. A job that has recorded steps has 2 050 000 000 or 2 100 000 000 added, so that older nodes skip the job.',
+          'The version of the format of the payload. A job that has recorded steps has 2 050 000 000 or 2 100 000 000 added.',
         priority: '0 lowest, 1 low, 2 normal, 3 high, 4 critical.',
         status:
           '0 pending, 1 running, 2 paused, 3 waiting for a limit, or for a node that knows a feature. A job at a wait of its steps has no status of its own: see "waits".',
@@ -27,7 +27,7 @@ export const SECTIONS: Sections = {
         line_order:
           '0 unordered, 1 ordered by the first permit, 2 ordered, and a failed or paused job also blocks the key queue.',
         turns:
-          'The permits that the job needs. A permit of the limit "#feature" reserves the job for nodes that know that feature.',
+          'The permits that the job needs. A permit of the limit "#feature" reserves the job for nodes that have that feature.',
         rate_turns: 'The permits under which rates count the job. Null if they equal "turns".',
         limit_key:
           'The limitKey that the enqueue has passed, from which a node can compute the permits later.',
@@ -98,7 +98,7 @@ export const SECTIONS: Sections = {
         name: 'The job name of the call that took the key.',
         tenant: 'The tenant of the call that took the key, or else of the job that the key refers to.',
         named_until:
-          'The name and the tenant count only if this equals expires_at, because a node of 0.2.0 can take an expired key without changing the name.',
+          'The name and the tenant count only if this equals expires_at, because 0.2.0 stored a key over an expired one without changing the name.',
       },
     },
     failure_handler: {
@@ -121,13 +121,11 @@ export const SECTIONS: Sections = {
         grace_ms:
           "The node's own heartbeat grace. A node with a shorter grace does not declare this node dead any sooner.",
         disabled: 'The priorities that the node has disabled, as {"lane": [0, 1]}.',
-        buffers: 'Always false. Nodes of 0.1.0 to 0.3.0 write and read the column.',
         cordoned_at: 'When an operator drained the node.',
         vitals:
           'The measurements of the last heartbeat. They are text, so that no value can make a heartbeat fail.',
-        features: 'The features that the node knows. Null for a node of an older release.',
-        features_epoch:
-          'The epoch of the registration that wrote "features". An older node that takes over the id changes only "epoch".',
+        features: 'The features that the node knows.',
+        features_epoch: 'Always null. The registration of a node of 0.4.0 names the column.',
       },
     },
     departure: {
@@ -144,7 +142,8 @@ export const SECTIONS: Sections = {
       },
     },
     start_mark: {
-      about: 'Always empty. The statements of nodes of 0.1.0 to 0.3.0 read this table.',
+      about:
+        'Always empty. Release 0.4.0 needs this table to tell the version of a schema whose table "migration" was emptied.',
     },
     notice: {
       about:
@@ -160,7 +159,7 @@ export const SECTIONS: Sections = {
     },
     feature: {
       about:
-        'The features that the app uses, and that nodes of older releases would handle wrongly. A node that lacks an active feature cannot register.',
+        'The features that a process has tried to activate, such as encryption. A node that lacks an active feature cannot register.',
       parts: {
         wanted_at: 'When a process last tried to activate the feature.',
         activated_at: 'Null while some node lacks the feature.',
@@ -179,7 +178,7 @@ export const SECTIONS: Sections = {
         untold: 'The number of missed occurrences that no run has reported yet.',
         orphaned_at: 'Since when no node declares the schedule.',
         extras: 'What each job gets under the key ratchet:extras of its metadata.',
-        features: 'The features that a node must know to run the jobs.',
+        features: 'Only nodes of 0.4.0 write and read this column.',
       },
     },
     occurrence: {
@@ -191,8 +190,7 @@ export const SECTIONS: Sections = {
         payload:
           'Like "tags" and "extras", the value that a triggered occurrence has instead of that of its schedule.',
         held_by: 'The job that held the business key.',
-        is_checked:
-          "False if the writer has left the schedule's dates, extras and features to the triggers, as older nodes do.",
+        is_checked: 'Nothing reads this column. Nodes of 0.4.0 write it.',
       },
     },
   },

@@ -4,7 +4,7 @@
  * receive, and when a batch ends.
  */
 import type { BatchProgress } from '../../../jobs/batches.js';
-import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
+import { type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
@@ -285,7 +285,7 @@ export class MemorySteps extends StepStore implements Required<Omit<StepStore, '
     for (const name of [...forget, ...unawait]) this.#data.steps.unawait(job, name);
     this.#data.steps.await(job, steps, waits, now);
     this.#data.jobs.update(job, {
-      versionMark: write.hashesKeys ? HASHED_KEYS_MARK : job.state.versionMark || STEPS_MARK,
+      versionMark: job.state.versionMark || STEPS_MARK,
       ...(undo && job.state.undo !== 'begun' && { undo: undo === 'owed' ? undo : undefined }),
       ...(write.advances && { failures: 0, crashes: 0 }),
       ...(waits.length > 0 && { waits: false, woken: false }),

@@ -8,9 +8,10 @@ import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { ageMs, RESERVING_MS } from '../../../store/rules/nodes.js';
 import type { Database } from '../database.js';
-import { repairNewJobs } from '../jobs/repair-tenants.js';
 
 const ID = 'cluster';
+/** The `wantedAt` of a feature that only a migration has activated. */
+const NEVER = new Date(0);
 
 interface ClusterDocument {
   readonly _id: typeof ID;
@@ -51,8 +52,6 @@ export async function activateFeatures(
     const ready = states.filter(
       (one) => inactive.includes(one.name) && !one.isActive && one.lackedBy.length === 0,
     );
-    const tenants = states.find(({ name, isActive }) => name === 'tenant' && !isActive);
-    if (tenants && inactive.includes('tenant')) await repairNewJobs(database, ready.includes(tenants));
     if (ready.length === 0)
       return states.map(({ name, isActive, lackedBy }) => ({ name, isActive, lackedBy }));
     await cluster(database).updateOne(
@@ -61,6 +60,17 @@ export async function activateFeatures(
     );
     state = await cluster(database).findOne({ _id: ID });
   }
+}
+
+/** Activates a feature even if some nodes lack it. Release 0.4.0 sees an active feature only if the feature has a document too. */
+export async function forceFeature(database: Database, name: string): Promise<void> {
+  await features(database).updateOne({ _id: name }, { $setOnInsert: { wantedAt: NEVER } }, { upsert: true });
+  await countUp(database, 'epochs');
+  await cluster(database).updateOne({ _id: ID }, { $addToSet: { activeFeatures: name } });
+}
+
+export async function wasFeatureWanted(database: Database, name: string): Promise<boolean> {
+  return (await features(database).findOne({ _id: name, wantedAt: { $gt: NEVER } })) !== null;
 }
 
 export async function findReservations(database: Database, names: readonly string[]): Promise<Reservations> {

@@ -48,7 +48,7 @@ export async function successorsOf(database: Database, ids: readonly string[]): 
   const successors = new Map<string, string>();
   const read = () =>
     database.jobs.find({ _id: { $in: ids }, ...DEBOUNCED }, { projection: HEAD, hint: '_id_' }).toArray();
-  // An older release does not set `mergedAt`, so a job that it has merged a call into may have the newest payload.
+  // A merge that was stored before 0.4.0 has no `mergedAt`, so that job may have the newest payload.
   const pauseOf = (job: JobHead) =>
     job.checkedNo === job.debounceNo ? (job.pausedAt ?? job.supersedableFrom) : undefined;
   const search = async (job: JobHead): Promise<void> => {

@@ -294,7 +294,7 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
 
   override within(transaction: MongoTransaction): Promise<LimitsWithin> {
     const { database } = this;
-    // Nodes of 0.2.0 do not apply pending overrides. After an error, the next admission of a newer node applies them.
+    // After an error, the next admission applies the pending overrides.
     if (!this.#overriding.has(transaction))
       transaction.afterCommit(
         () => void this.#afterOverrides(() => Promise.resolve()).catch(() => undefined),

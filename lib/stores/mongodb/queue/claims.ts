@@ -5,7 +5,6 @@
  */
 import type { Document, UpdateFilter } from 'mongodb';
 import type { BucketRef } from '../../../store/nodes/membership.js';
-import { tenantInText } from '../../../jobs/job-extras.js';
 import { tolerate } from '../commands.js';
 import { released } from '../../../store/rules/job-state.js';
 import { isOutage, StoreError } from '../../../store/faults/store-fault.js';
@@ -15,7 +14,6 @@ import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, writeErrorsOf } from '../faults.js';
 import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
-import { repairTenants } from '../jobs/repair-tenants.js';
 import { IN_DUE_ORDER } from './heads.js';
 import { type BucketRead, type Pipeline, readWithBucket } from './ownership.js';
 
@@ -131,7 +129,6 @@ export class ClaimWriter {
     try {
       await Promise.allSettled(this.#underWay);
       const jobs = await this.#keepAllowed(await read());
-      if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
       if (isReadOnly) return jobs;
       for (const { _id, claimToken = '' } of jobs) this.#failedClaims.get(claimToken)?.reconciledIds.add(_id);
       return jobs;
@@ -174,7 +171,6 @@ export class ClaimWriter {
     const won = [{ $match: { _id: { $in: ids }, claimToken } }, { $project: CLAIMED_FIELDS }];
     const read = await readWithBucket<JobDocument>(this.database, bucket, [won, ...(veto?.pipelines ?? [])]);
     const jobs = read.rows.filter((row) => row.claimToken);
-    if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
     const foundIds = new Set(read.rows.filter((row) => !row.claimToken).map(({ _id }) => _id));
     const refused = new Set(jobs.filter((job) => !read.mayClaim || veto?.applies(job, foundIds)));
     // The failure makes the worker look for the jobs, and later claims try the release again.
@@ -204,15 +200,9 @@ export class ClaimWriter {
     const reply = await tolerate(CODE.timeLimit, db.command(command, jobs.bsonOptions));
     // The time limit has ended the wait for an open transaction, or the wait for the secondaries after the write.
     if (!reply) await Promise.all([this.database.awaitMajority(), held.noteWait()]);
-    const job = reply
+    return reply
       ? (reply['value'] as JobDocument | null)
-      : await jobs.findOne({ bucketId, claimToken }, { projection: CLAIMED_FIELDS, hint: 'bucketId' });
-    if (job && hasStaleTenant(job)) await this.#repairTenants([job]);
-    return job;
-  }
-
-  async #repairTenants(jobs: readonly JobDocument[]): Promise<void> {
-    await tolerate(CODE.timeLimit, repairTenants(this.database, jobs.filter(hasStaleTenant)));
+      : jobs.findOne({ bucketId, claimToken }, { projection: CLAIMED_FIELDS, hint: 'bucketId' });
   }
 
   async #releaseLateClaims({ id: bucketId }: BucketRef): Promise<void> {
@@ -242,9 +232,6 @@ export class ClaimWriter {
     return locked.length === 0;
   }
 }
-
-const hasStaleTenant = ({ tenant, metadata }: JobDocument): boolean =>
-  tenant !== (metadata && tenantInText(metadata));
 
 /** An earlier command of the request has written, so the worker must not take the failure to mean that nothing changed. */
 function asUnknown(error: StoreError): StoreError {

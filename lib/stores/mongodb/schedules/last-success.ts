@@ -48,7 +48,7 @@ export function successFields(
   return { lastSucceeded, laterRuns: [...laterRuns, ...added].slice(-MAX_RUNS) };
 }
 
-/** A node of an older release fires a schedule without listing the run, so the occurrences fill that gap. */
+/** A schedule that 0.2.0 has fired does not list that run, so the occurrences fill that gap. */
 async function runsOf(database: Database, session: ClientSession, schedule: ScheduleDocument) {
   const { lastAt, laterRuns = [] } = schedule;
   const knownMs = Math.max(Number(schedule.lastSucceeded ?? 0), ...laterRuns.map(({ at }) => Number(at)));

@@ -4,7 +4,7 @@
  * or that finds the log full, reads the job first. A large value is stored before the entry that points to it.
  */
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
-import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../jobs/steps.js';
+import { STEPS_MARK } from '../../../jobs/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { compareBranches } from '../../../store/rules/waits.js';
@@ -125,8 +125,8 @@ async function append(database: Database, writes: readonly LogWrite[]): Promise<
   const blind = writes.filter(isBlind);
   const others = writes.filter((write) => !isBlind(write)).map((write) => ({ write }));
   if (blind.length === 0) return others;
-  const kindOf = ({ claimSeq, undo, advances, hashesKeys, waits = [] }: LogWrite): string =>
-    `${claimSeq} ${undo} ${advances} ${hashesKeys} ${waits.length > 0}`;
+  const kindOf = ({ claimSeq, undo, advances, waits = [] }: LogWrite): string =>
+    `${claimSeq} ${undo} ${advances} ${waits.length > 0}`;
   const operations = [...groupBy(blind, kindOf).values()].map((group): AnyBulkWriteOperation<JobDocument> => {
     const [first] = group as [LogWrite];
     const ids = group.map(({ id }) => id);
@@ -248,7 +248,7 @@ async function editApart(
  * @param own - Returns an expression for a value that differs among the jobs of one update.
  */
 function fieldsOf(
-  { undo, advances, hashesKeys, waits = [] }: LogWrite,
+  { undo, advances, waits = [] }: LogWrite,
   own: (valueOf: (write: LogWrite) => unknown) => Document,
   revision: string,
   now: Date,
@@ -259,7 +259,7 @@ function fieldsOf(
     stepLog: { $concatArrays: [{ $ifNull: ['$stepLog', []] }, own(({ entries }) => entries)] },
     stepLogBytes: { $sum: ['$stepLogBytes', own(bytesOf)] },
     firstStepAt: { $min: ['$firstStepAt', own(beganAt)] },
-    versionMark: hashesKeys ? HASHED_KEYS_MARK : { $cond: ['$versionMark', '$versionMark', STEPS_MARK] },
+    versionMark: { $cond: ['$versionMark', '$versionMark', STEPS_MARK] },
     ...(undo && {
       undo: { $cond: [{ $eq: ['$undo', 'begun'] }, 'begun', undo === 'owed' ? undo : '$$REMOVE'] },
     }),

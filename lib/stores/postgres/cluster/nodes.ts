@@ -20,7 +20,7 @@ const upsertNode: MakeStatement = (schema) => ({
        lanes = excluded.lanes, handlers = excluded.handlers, state = 'running', started_at = excluded.started_at,
        heartbeat_at = excluded.heartbeat_at, process = excluded.process, schedules = excluded.schedules, grace_ms = excluded.grace_ms,
        disabled = excluded.disabled, cordoned_at = excluded.cordoned_at,
-       features = excluded.features, features_epoch = excluded.features_epoch,
+       features = excluded.features,
        profile = excluded.profile, vitals = null, vitals_at = null`,
   ),
 });
@@ -92,9 +92,7 @@ async function register(session: PostgresSession, make: MakeStatement, node: Nod
   return row && { id, epoch: row['epoch'] as string };
 }
 
-/** Nodes up to 0.3.0 ignore a profile that does not name the node's process. */
-const profileOf = ({ profile, process }: NodeRegistration): string | null =>
-  profile ? jsonText({ ...profile, process }) : null;
+const profileOf = ({ profile }: NodeRegistration): string | null => (profile ? jsonText(profile) : null);
 
 /** Declares failure handlers for the job names `$8`, in the lanes `$9`. `$1` is the clock offset. */
 const declareFailureHandlers = (schema: string, where = ''): string => `
@@ -103,7 +101,7 @@ const declareFailureHandlers = (schema: string, where = ''): string => `
   on conflict (job_name) do update set lane = excluded.lane, seen_at = excluded.seen_at`;
 
 /**
- * Leaves `epoch` out of the update, because its triggers would record a departure and check the features again.
+ * Leaves `epoch` out of the update, because a trigger would record a departure.
  * The node's rows in `contender` are deleted, so that rivals leave no permits to a handler that is gone. The row in
  * `line_change` makes the next admission check the postponed jobs, whose new handler may lack the old limit.
  */

@@ -30,7 +30,7 @@ import { STATUS, UNDO } from '../job-codes.js';
  *
  * A running job loses its claim. Its execution is closed under the old claim number, the job gets the next number, and
  * its node gets a row in `notice`. The job keeps its limit permits until that node releases them. The exception is a
- * node of an older Ratchet version, which would never release the permits.
+ * node without a `permitGraceMs`, such as that of the test kit.
  *
  * A job that needs an undo stays live, and becomes due immediately so that the undo can run. A job whose undo has
  * already started is not changed. With `abandon`, both kinds are canceled like any other job.

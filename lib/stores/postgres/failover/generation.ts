@@ -20,8 +20,8 @@ import type { Statement } from '../sql.js';
 export const UNCHECKED_GENERATION = 'RTG01';
 
 /**
- * The database has a counter, its generation, that rises by at least this amount after a failover or crash. Released
- * nodes and `enter_generation` have this value too, so it must not change.
+ * The database has a counter, its generation, that rises by at least this amount after a failover or crash. Nodes of
+ * the last release and `enter_generation` have this value too, so it must not change.
  */
 export const GENERATION_GAP = 1_000_000;
 

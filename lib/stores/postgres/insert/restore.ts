@@ -52,8 +52,8 @@ select key, '${FIRST_ID}', 'epoch', case when key <> ${bareKeyIn('key')} then sp
 });
 
 /**
- * Reads the keys `$2`, and the keys `$3` in the scope of any tenant. `$4` is the `tenantField` of the jobs. A node of
- * 0.2.0 leaves the old name and tenant when it takes an expired key, so they have their own expiry.
+ * Reads the keys `$2`, and the keys `$3` in the scope of any tenant. `$4` is the `tenantField` of the jobs. A key that
+ * 0.2.0 has stored over an expired one still has the old name and tenant, so they have their own expiry.
  */
 const selectKeyRows: MakeStatement = (schema) => ({
   text: `

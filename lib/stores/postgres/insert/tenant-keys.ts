@@ -24,7 +24,7 @@ const selectScopes: MakeStatement = (schema) => ({
   text: `select name, ${schema}.has_tenant_keys(name)::text as scoped from unnest($1::text[]) name`,
 });
 
-/** A key that a node of 0.2.0 has taken over belongs to another call now, so that key only loses the tenant. */
+/** A key that 0.2.0 has stored over an expired one belongs to another call now, so that key only loses the tenant. */
 const deleteKeys: MakeStatement = (schema) => ({
   text: `
 with own as materialized (

@@ -32,6 +32,19 @@ export function stepParts(schema: string, migration: Migration): string[] {
   return [...parts.map((part) => part.replaceAll('$schema$', () => quoted)), recordSql(schema, migration)];
 }
 
+/**
+ * Returns the checks of these migrations. A check is the part between the lines `-- <check>` and `-- </check>`, which fails if the
+ * database must not be migrated yet. A migration runs its check under its locks. An upgrade also runs all checks before its first
+ * migration, so that a refusal comes at once and leaves the database unchanged.
+ */
+export function checksSql(schema: string, migrations: readonly Migration[]): string[] {
+  return migrations.flatMap(
+    ({ sql }) =>
+      /^-- <check>$[^]*^-- <\/check>$/m.exec(sql)?.[0].replaceAll('$schema$', () => quoteSchema(schema)) ??
+      [],
+  );
+}
+
 /** Returns the SQL that records a migration as applied. */
 export function recordSql(schema: string, migration: Migration): string {
   return (
@@ -59,7 +72,7 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
     'begin;',
     ...head,
     `${migrationTableSql(schema)};`,
-    ...(fromVersion === 0 ? [dropLeftoversSql(schema)] : []),
+    ...(fromVersion === 0 ? [dropLeftoversSql(schema)] : checksSql(schema, missing)),
     ...missing.map((migration) => stepSql(schema, migration)),
     'commit;',
     '',
@@ -77,7 +90,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'bucket.drainer_epoch': 3,
   'job_history_key.business_key': 4,
   'schedule.untold': 5,
-  'start_mark.seqs': 6,
+  'lane.disabled': 6,
   'dead_letter.idempotency_key': 7,
   'occurrence.held_by': 8,
   'tally.max_wait_ms': 9,

@@ -21,6 +21,7 @@ import { quoteSchema, type SqlClient } from '../sql.js';
 import { type Blocker, stillOpen, watchBlockers } from './blockers.js';
 import { type Migration, MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {
+  checksSql,
   dropLeftoversSql,
   LANDMARKS,
   migrationTableSql,
@@ -105,7 +106,7 @@ export class Migrator {
    *
    * @throws DatabaseVersionError, SchemaOlderError, SchemaNewerError or SchemaPrivilegeError if the database cannot be
    * used.
-   * @throws StoreError if the database is unreachable.
+   * @throws StoreError if the database is unreachable, or if a node is too old for the migrated schema.
    */
   async migrate(): Promise<void> {
     if (this.mode === 'off') return;
@@ -196,7 +197,9 @@ export class Migrator {
       await transaction.query(`create schema ${quoteSchema(this.schema)}`, []);
     }
     await transaction.query(migrationTableSql(this.schema), []);
-    if (found === 0) await transaction.query(dropLeftoversSql(this.schema), []);
+    const first =
+      found === 0 ? [dropLeftoversSql(this.schema)] : checksSql(this.schema, MIGRATIONS.slice(found));
+    for (const text of first) await transaction.query(text, []);
     for (const step of MIGRATIONS.slice(recorded, found)) {
       await transaction.query(recordSql(this.schema, step), []);
     }

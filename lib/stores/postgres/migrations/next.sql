@@ -1,22 +1,23 @@
 -- The hand-written part of the next migration: changes of tables, indexes, triggers and types, and the functions to drop.
 -- "npm run schema" adds the changed files of ../schema/, and writes the result into generated/. CONTRIBUTING.md has the rules.
 --
--- Migration 21: single rules
--- Oldest node: 11
+-- Migration 22: recent nodes
+-- Oldest node: 21
 
--- Adds the columns, and locks the two views that are replaced below. Transactions use these four in any order, so this takes all
--- locks or none. After a failed attempt, the next attempt first waits for the relation that was in use, and holds no other lock.
+-- Drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration and heartbeat, so none of them
+-- can return. Transactions use these tables in any order, so this takes all locks or none. After a failed attempt, the next attempt
+-- first waits for the table that was in use, and holds no other lock.
 create function "ratchet".lock_for_migration() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
 declare
   max_attempts constant integer := 40;
   given_timeout constant text := current_setting('lock_timeout');
   step_ms constant integer := ceil(coalesce(nullif(extract(epoch from given_timeout::interval), 0), 0.5) * 1000 / max_attempts);
   changes text[] := array[
-    'alter table job add column if not exists was_paused boolean, add column if not exists merged_at timestamptz',
-    'alter table debounce_failure add column if not exists superseded_by uuid, add column if not exists merged_at timestamptz',
-    -- These two change nothing. "lock table" would also lock the tables of a view.
-    'alter view jobs alter column id drop default',
-    'alter view executions alter column job_id drop default'];
+    'drop trigger if exists reserved_job_failed on dead_letter',
+    'drop trigger if exists due_time_out_of_range on schedule',
+    'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence',
+    'drop trigger if exists retention_checked on lease',
+    'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
 begin
   for attempt in 1..max_attempts loop
@@ -38,39 +39,39 @@ $ratchet$;
 select "ratchet".lock_for_migration();
 drop function "ratchet".lock_for_migration();
 
--- Only nodes of schema 6 wrote start marks. The table stays, because the nodes of 0.1.0 to 0.3.0 read it.
-with marks as (delete from "ratchet".start_mark returning bucket, ids, seqs, begun_at)
-update "ratchet".job j set begun_at = m.begun_at, executions = j.executions + 1
-  from marks m, unnest(m.ids, m.seqs) as s (id, seq)
- where j.id = any (array[s.id]) and j.claim_seq = s.seq and j.bucket = m.bucket and j.status = 1 and j.begun_at is null;
-
-drop function if exists "ratchet".would_admit("ratchet".contender, integer, timestamptz, boolean, boolean);
-drop function if exists "ratchet".held_permits("ratchet".admission_state);
--- These functions get more results, which "create or replace" cannot add.
-drop function if exists "ratchet".claim_in_fair_order("ratchet".admission_state);
-drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state, jsonb, uuid[], jsonb, smallint);
-
-create table if not exists "ratchet".admission_cursor (
-  no bigint primary key, renew_at timestamptz not null, queues jsonb, changes_from timestamptz,
-  open_transactions jsonb, holders uuid[], new_holders uuid[], unconfirmed_starts tid[]
-) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
-
--- A role may do with the new table what it may do with "line".
-create function "ratchet".grant_cursors() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
+-- <check>
+-- A bundled app registers with the version "unknown", so the profile decides: it has "priorityBoostMs" from 0.4.0 on. A node of the test
+-- kit has features, but no profile. The row is read as JSON, because the oldest schemas lack these columns.
+create function "ratchet".refuse_old_nodes() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
+declare
+  alive text;
 begin
-  execute (
-    select coalesce(string_agg(format('grant %s on admission_cursor to %s', a.privilege_type,
-                                      case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
-      from pg_class l, aclexplode(coalesce(l.relacl, acldefault('r', l.relowner))) a
-     where l.oid = 'line'::regclass and pg_get_userbyid(a.grantee) <> current_user);
+  select string_agg(format('%s (host %s, pid %s, version %s)', to_json(n.id), n.host, n.pid, n.version), ', ' order by n.id) into alive
+    from node n cross join lateral (select jsonb_strip_nulls(to_jsonb(n)) as fields) r
+   where not coalesce(r.fields -> 'profile' ? 'priorityBoostMs', r.fields ? 'features')
+     and n.heartbeat_at >= clock_timestamp() - coalesce(nullif((r.fields ->> 'grace_ms')::float8, 0), 30000) * interval '1 millisecond';
+  if alive is not null then
+    raise exception 'The database cannot be migrated while nodes of a release before nestjs-ratchet 0.4.0 are running: %. '
+      'Deploy 0.4.0 first, or stop these nodes, and try again. A node that was killed counts as running until its heartbeat.grace has passed. '
+      'See "From an older release" in node_modules/nestjs-ratchet/docs/upgrading.md', alive;
+  end if;
 end
 $ratchet$;
-select "ratchet".grant_cursors();
-drop function "ratchet".grant_cursors();
+select "ratchet".refuse_old_nodes();
+drop function "ratchet".refuse_old_nodes();
+-- </check>
+
+-- The old nodes that are left count as dead, but may only be frozen. Their buckets are closed at once, and any node rescues their jobs.
+with dead as (
+  delete from "ratchet".node n where not coalesce(n.profile ? 'priorityBoostMs', n.features is not null) returning n.id, n.epoch
+),
+notices as (delete from "ratchet".notice t using dead d where t.node_id = d.id and t.node_epoch = d.epoch)
+update "ratchet".bucket b set status = 'lost', epoch = b.epoch + 1, status_at = clock_timestamp()
+  from dead d where b.node_id = d.id and b.node_epoch = d.epoch and b.status in ('active', 'completing');
+
+drop function if exists "ratchet".reserve_failure_job(), "ratchet".keep_due_time_in_range(), "ratchet".complete_occurrence_job(),
+  "ratchet".drop_occurrence_after_end(), "ratchet".check_retention_lease();
 
 -- <changed functions and views>
 
--- An admission that has waited for this migration continues with the old text of "admit". That text would not record its claims in
--- cursors, so no cursors are placed for a few seconds.
-insert into "ratchet".admission_cursor (no, renew_at) select 1, clock_timestamp() + interval '5 seconds' from "ratchet".node limit 1
-on conflict do nothing;
+create trigger features_checked before insert on "ratchet".node for each row execute function "ratchet".check_node_features();

@@ -28,7 +28,7 @@ export const groupedLine = (error: string): string =>
 
 /**
  * Returns SQL for the id of a job's error group. The id is computed at query time instead of being stored, so grouping
- * also works for rows that older nodes have written.
+ * works for the rows of every release.
  */
 export function errorGroup(name: string, line: string): string {
   const { varying, comparedLength, hashLength } = ERROR_GROUP;

@@ -14,7 +14,6 @@ import {
   dateOf,
   decodeFiredJob,
   decodeHeld,
-  IS_CHECKED,
   isKeyRace,
   keyHeldBy,
   occurrenceJobs,
@@ -42,14 +41,14 @@ export const fire: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
-  select f.*, s.job_seq, s.off, s.held_by, s.is_checked, ${hasLiveJob(schema, 'f.id')} as live,
+  select f.*, s.job_seq, s.off, s.held_by, ${hasLiveJob(schema, 'f.id')} as live,
          (select count(*) from (
             select from ${schema}.occurrence o where o.schedule_id = f.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
           ) w) as waiting
     from json_to_recordset($2::json) as f (id text, revision bigint, next_at timestamptz, advance_to timestamptz, untold bigint,
          runs json, missed json)
    cross join lateral (
-     select s.job_seq, ${isSwitchedOff(schema)} as off, ${keyHeldBy(schema)} as held_by, ${IS_CHECKED} as is_checked
+     select s.job_seq, ${isSwitchedOff(schema)} as off, ${keyHeldBy(schema)} as held_by
        from ${schema}.schedule s
       where s.id = f.id and s.revision = f.revision and date_trunc('milliseconds', s.next_at) = f.next_at and ${MAKES_JOBS} limit 1
    ) s
@@ -60,14 +59,11 @@ locked as materialized (
      for update of s skip locked
 ),
 made as (
-  insert into ${schema}.occurrence (schedule_id, due_at, through_at, count, outcome, missed, delay_ms, job_id, held_by, decided_at,
-         is_checked)
+  insert into ${schema}.occurrence (schedule_id, due_at, through_at, count, outcome, missed, delay_ms, job_id, held_by, decided_at)
   select x.id, x.at, x.through, x.count, x.outcome, x.missed, x.delay_ms, case when x.outcome <> 'skipped' then x.job_id end,
-         case when x.outcome = 'skipped' then x.held_by end, c.now,
-         -- An older node may create the job of a waiting occurrence later.
-         x.is_checked and x.outcome <> 'waiting'
+         case when x.outcome = 'skipped' then x.held_by end, c.now
     from clock c cross join (
-      select l.id, l.is_checked, r.at, r.at as through, 1 as count, r.missed, r.delay_ms, r.job_id, case when not l.off then l.held_by end as held_by,
+      select l.id, r.at, r.at as through, 1 as count, r.missed, r.delay_ms, r.job_id, case when not l.off then l.held_by end as held_by,
              case when l.off or (l.held_by is not null and r.if_busy <> 'run') then 'skipped'
                   when r.if_busy = 'run' or (r.place = 1 and not l.live and l.waiting = 0) then 'enqueued'
                   when r.if_busy = 'wait' and l.waiting + r.waits <= ${String(MOST_WAITING)} then 'waiting'
@@ -77,7 +73,7 @@ made as (
        cross join lateral json_to_recordset(l.runs) as r (at timestamptz, job_id uuid, delay_ms bigint, missed bigint, if_busy text,
              place integer, waits integer)
       union all
-      select l.id, true, m.at, m.through, m.count, 0, 0, null, null, 'missed'
+      select l.id, m.at, m.through, m.count, 0, 0, null, null, 'missed'
         from locked l cross join lateral json_to_recordset(l.missed) as m (at timestamptz, through timestamptz, count bigint)
     ) x
   on conflict do nothing

@@ -57,12 +57,6 @@ large_payloads as (
 )`;
 }
 
-/**
- * SQL for `occurrence.is_checked` of a job of the schedule `s`. If it is false, a trigger reserves the job for the
- * nodes that know its features (see schema/schedules/complete_occurrence_job.sql).
- */
-export const IS_CHECKED = '(s.features is null)';
-
 /** Selects the jobs that `occurrenceJobs` has created. All columns have the type `text`. */
 export const SELECT_JOBS = `
 select 'job' as tag, j.id::text as id, j.metadata::text as occurrence, j.lane, j.name, j.priority::text as priority,

@@ -14,7 +14,6 @@ import { promotableSchedules } from './next-due.js';
 import {
   decodeFiredJob,
   decodeHeld,
-  IS_CHECKED,
   isKeyRace,
   keyHeldBy,
   occurrenceJobs,
@@ -47,18 +46,18 @@ export const promote: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
-  select s.id, s.revision, s.job_seq, ${keyHeldBy(schema)} as held_by, ${IS_CHECKED} as is_checked, s.extras ->> 'tenant' as tenant
+  select s.id, s.revision, s.job_seq, ${keyHeldBy(schema)} as held_by, s.extras ->> 'tenant' as tenant
     from (select p.schedule_id from (${promotableSchedules(schema)}) p
            where $3::text[] is null or p.schedule_id = any ($3::text[]) limit $2::int) p
    cross join lateral (select * from ${schema}.schedule where id = p.schedule_id limit 1) s
 ),
 locked as materialized (
-  select n.id, n.tenant, n.held_by, n.is_checked from seen n join ${schema}.schedule s on s.id = any (array[n.id])
+  select n.id, n.tenant, n.held_by from seen n join ${schema}.schedule s on s.id = any (array[n.id])
    where s.revision = n.revision and s.job_seq = n.job_seq
      for update of s skip locked
 ),
 oldest as materialized (
-  select l.id, l.is_checked, o.due_at from locked l cross join lateral (
+  select l.id, o.due_at from locked l cross join lateral (
     select due_at from ${schema}.occurrence where schedule_id = l.id and outcome = 'waiting' order by due_at limit 1
   ) o where l.held_by is null
 ),
@@ -73,7 +72,7 @@ skipped as (
   returning o.schedule_id, o.due_at, o.held_by, o.missed, x.tenant
 ),
 made as (
-  update ${schema}.occurrence o set outcome = 'enqueued', decided_at = c.now, is_checked = x.is_checked
+  update ${schema}.occurrence o set outcome = 'enqueued', decided_at = c.now
     from oldest x cross join clock c where o.schedule_id = x.id and o.due_at = x.due_at
   returning o.schedule_id, o.due_at, o.job_id, o.missed, o.delay_ms, o.payload, o.tags, o.extras
 ),${occurrenceJobs(schema, 'select m.*, null::timestamptz as previous from made m')},

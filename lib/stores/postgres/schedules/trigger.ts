@@ -19,7 +19,6 @@ import {
   dateOf,
   decodeFiredJob,
   decodeHeld,
-  IS_CHECKED,
   isKeyRace,
   keyHeldBy,
   occurrenceJobs,
@@ -54,7 +53,7 @@ with clock as materialized (
 seen as materialized (
   select s.id, s.revision, s.job_seq, s.lane, s.priority, ${isSwitchedOff(schema)} as off, date_trunc('milliseconds', s.next_at) as planned_at, ${hasLiveJob(schema, 's.id')} as live,
          coalesce($4::text, case s.overlap when 'allow' then 'run' when 'queue' then 'wait' else 'skip' end) as if_busy,
-         ${keyHeldBy(schema)} as held_by, ${IS_CHECKED} as is_checked,
+         ${keyHeldBy(schema)} as held_by,
          (select count(*) from (
             select from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
           ) w) as waiting
@@ -67,12 +66,12 @@ locked as materialized (
 ),
 made as (
   insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, held_by, decided_at,
-         tags, extras, is_checked)
+         tags, extras)
   select x.id, x.at, x.at, x.outcome, true, case when x.outcome <> 'skipped' then $3::uuid end,
          case when x.outcome = 'waiting' then $5::jsonb end, case when x.outcome = 'skipped' then x.held_by end, x.now,
-         ${tags}::text[], ${extras}::jsonb, x.is_checked and x.outcome <> 'waiting'
+         ${tags}::text[], ${extras}::jsonb
     from (
-      select l.id, free.at, c.now, l.held_by, l.is_checked,
+      select l.id, free.at, c.now, l.held_by,
              case when l.held_by is not null and l.if_busy <> 'run' then 'skipped'
                   when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
                   when l.if_busy = 'wait' and l.waiting < ${String(MOST_WAITING)} then 'waiting' else 'skipped' end as outcome

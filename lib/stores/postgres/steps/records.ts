@@ -79,7 +79,6 @@ const UNLESS_RECORDED = `on conflict (job_id, name) do update
  * - `$7`: the branches of waits.
  * - `$8`: the records to delete, and the waits to remove.
  * - `$9`: the records that have been given a compensation.
- * - `$10`: the jobs that switch to hashed idempotency keys.
  */
 function writeText(
   schema: string,
@@ -93,9 +92,7 @@ function writeText(
   const undo = `case when j.undo = ${UNDO.begun} then ${UNDO.begun} else case ${own('$5::int[]')} when ${UNDO_WRITE.asItWas} then j.undo when ${UNDO_WRITE.owed} then ${UNDO.owed} end end`;
   const advances = own('$6::boolean[]');
   const waits = plain ? 'false' : 'j.id in (select id from branches)';
-  const getsHashedKeys = plain ? 'false' : `j.id = any ($10::uuid[])`;
-  const version = `case when j.version <= ${HASHED_KEYS_MARK} then j.version + case when ${getsHashedKeys} then ${HASHED_KEYS_MARK} else ${STEPS_MARK} end
-                        when j.version > ${STEPS_MARK} and ${getsHashedKeys} then j.version - ${STEPS_MARK - HASHED_KEYS_MARK} else j.version end`;
+  const version = `case when j.version <= ${HASHED_KEYS_MARK} then j.version + ${STEPS_MARK} else j.version end`;
   return `
 with clock as materialized (select ${storeClock('$1')} as now${standstill} ${inside ? `where ${inside}` : ''}),${
     plain
@@ -201,14 +198,14 @@ const writeAll: MakeStatement = (schema) => ({
 const writeInside = (plain: boolean): MarkableStatement => ({
   plain: (schema) => ({ text: writeText(schema, { plain, locks: 'within' }) }),
   marked: (schema) => ({
-    text: writeText(schema, { plain, locks: 'within', inside: isInside(plain ? '$7' : '$11') }),
+    text: writeText(schema, { plain, locks: 'within', inside: isInside(plain ? '$7' : '$10') }),
   }),
 });
 const writePlainInside = writeInside(true);
 const writeAllInside = writeInside(false);
 
-const isPlain = ({ waits, forget, unawait, compensable, hashesKeys }: StepWrite): boolean =>
-  !waits?.length && !forget?.length && !unawait?.length && !compensable?.length && !hashesKeys;
+const isPlain = ({ waits, forget, unawait, compensable }: StepWrite): boolean =>
+  !waits?.length && !forget?.length && !unawait?.length && !compensable?.length;
 
 /** True if the write only records that a step without a compensation has succeeded at its first try. */
 function isFirstSuccess(write: StepWrite): boolean {
@@ -368,9 +365,7 @@ function recordRow({ id, claimSeq }: StepWrite, record: StepRecord): string {
   );
 }
 
-function rareParameters(
-  writes: readonly StepWrite[],
-): [branches: string, gone: string, compensable: string, hashed: string[]] {
+function rareParameters(writes: readonly StepWrite[]): [branches: string, gone: string, compensable: string] {
   return [
     jsonText(
       writes.flatMap(({ id, waits = [] }) =>
@@ -390,7 +385,6 @@ function rareParameters(
       ]),
     ),
     jsonText(writes.flatMap(({ id, compensable = [] }) => compensable.map((name) => ({ id, name })))),
-    writes.filter(({ hashesKeys }) => hashesKeys).map(({ id }) => id),
   ];
 }
 

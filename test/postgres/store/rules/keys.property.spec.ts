@@ -101,15 +101,12 @@ async function bySql(play: Play, step: Step, given: NewJob): Promise<string> {
     },
   };
   await scope(step.isScoped);
-  // Without the feature, SQL would reserve a tenant's job, and no claim would take it. With the feature, this test's nodes may not start.
-  await play.client.query(`insert into ratchet.feature values ('tenant', now(), now())`);
   const reply = await play.client
     .query<{ id: string }>('select ratchet.enqueue($1, $2, $3) as id', [name, payload, options])
     .then(
       ({ rows }) => rows[0]!.id,
       (error: unknown) => (error as Error).message.split(':')[0]!,
     );
-  await play.client.query('delete from ratchet.feature');
   return reply;
 }
 

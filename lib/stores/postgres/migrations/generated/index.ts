@@ -20,6 +20,7 @@ import migration0018 from './0018.js';
 import migration0019 from './0019.js';
 import migration0020 from './0020.js';
 import migration0021 from './0021.js';
+import migration0022 from './0022.js';
 
 export default [
   migration0001,
@@ -43,4 +44,5 @@ export default [
   migration0019,
   migration0020,
   migration0021,
+  migration0022,
 ];

@@ -3,7 +3,7 @@
 -- "limits" holds the limits that the node declares:
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
 --    "breakers": {name: scope}}
--- Nodes of schema 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
+-- Every node sends "hashed_keys". Nodes without a breaker leave out "breakers".
 -- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.
@@ -55,7 +55,7 @@ declare
   moved_queues uuid[];
   start_rows tid[];
 begin
-  -- The call is made here, so that nodes of older releases also get claim numbers from the current generation of the database.
+  -- Claim numbers come from the current generation of the database.
   a.claim_base := enter_generation(0);
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
   -- "uncalled" is removed, because the rest of "limits" tells which buckets are of the same kind.

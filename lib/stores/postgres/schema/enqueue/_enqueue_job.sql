@@ -5,9 +5,6 @@
 -- - A JSON null counts as an absent option.
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
--- - A job that needs a feature is reserved as JobCompleter does it. The function never activates the feature, because
---   the lock of an activation would be held until the caller commits, and no node could start in the meantime. A call
---   without such an option needs no right to read the table "feature".
 -- - The option orderKey follows statedPermits and placedPermits in jobs/permits.ts.
 create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
@@ -27,7 +24,6 @@ declare
   words text[];
   expires_in_ms bigint;
   order_key text;
-  is_reserved boolean := false;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
@@ -162,20 +158,10 @@ begin
   new_job.id := (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
                  || right(gen_random_uuid()::text, 17))::uuid;
 
-  if expires_in_ms is not null or own_tenant is not null then
-    select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
-      from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
-     where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
-    if new_job.turns is not null then
-      is_reserved := true;
-      new_job.line_order := 0;
-      new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
-    end if;
-  end if;
   if order_key is not null then
     -- The job's first claim replaces this provisional permit, which has the job's id as its rate key.
-    new_job.rate_turns := (new_job.name || E'\t' || new_job.id) || new_job.turns;
-    new_job.turns := (new_job.name || E'\t' || order_key) || new_job.turns;
+    new_job.rate_turns := array[new_job.name || E'\t' || new_job.id];
+    new_job.turns := array[new_job.name || E'\t' || order_key];
     new_job.line_order := 1;
     new_job.line := left(encode(sha256(convert_to(new_job.turns[1], 'UTF8')), 'hex'), 32)::uuid;
   end if;
@@ -226,14 +212,9 @@ begin
       '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
       words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
-  if new_job.line is not null then
-    if order_key is null then
-      insert into line_change (line, name) values (new_job.line, new_job.name);
-    else
-      perform place_jobs(array[new_job.id]);
-      if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
-    end if;
-    if notifies and is_reserved then perform _enqueue_wake('#feature', 2::smallint, false); end if;
+  if order_key is not null then
+    perform place_jobs(array[new_job.id]);
+    if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
   end if;
   -- A node does not look for jobs with limits after the wakeup for a due job.
   if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, order_key is null and new_job.scheduled_at <= clock_timestamp()); end if;

@@ -10,9 +10,9 @@
 -- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction. The
 -- only exception is a key that another transaction takes while its twin is being replaced.
 -- Besides the job, "given" can have these flags:
---   explains   Nodes of 0.2.0 and 0.3.0 and mark_and_insert_job lack this flag. They get null instead of "rejected", and
+--   explains   mark_and_insert_job lacks this flag. It gets null instead of "rejected", and
 --              "repeated" only with key_check. With the flag, the id after "created" may be 0.
---   key_check  Asks for the status after "repeated", and with the value "all", which 0.3.0 does not send, also after
+--   key_check  Asks for the status after "repeated", and with the value "all" also after
 --              "existing". With is_strict, an idempotency key of another job name is rejected.
 --   is_check   Stops before the job is written, and returns "accepted".
 --   has_key    The caller has already taken the idempotency key for this job.

@@ -1,7 +1,7 @@
 -- Inserts several jobs with keys, either all of them or none. Returns {"replies": [...], "statuses": {...}}, with a reply
 -- of insert_job for each job. One statement inserts the jobs whose keys are free, and insert_job decides about the others.
 --
--- Locks are taken in one order, which nodes of 0.2.0 and 0.3.0 keep too: idempotency keys, the jobs to replace, business
+-- Locks are taken in one order: idempotency keys, the jobs to replace, business
 -- keys and debounce keys, each sorted by key. The function undoes a rejected call itself, because an exception block
 -- would add a subtransaction to the caller's transaction. So what cannot be undone comes last: cancels and merges.
 create or replace function "ratchet".insert_jobs(given json, offset_ms float8, sent_at_ms float8)

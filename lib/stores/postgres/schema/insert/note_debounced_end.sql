@@ -3,7 +3,7 @@
 --
 -- The table notes which failed or paused debounced jobs a later success of the same tenant has superseded, for
 -- control/workflows.ts. The history cannot answer that question, because it has no keys and may be dropped. A trigger
--- keeps the notes, so that nodes of 0.2.0 keep them too.
+-- keeps the notes, because many statements end a job.
 create or replace function "ratchet".note_debounced_end()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare

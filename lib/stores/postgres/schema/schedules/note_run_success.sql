@@ -1,6 +1,6 @@
 -- Adds a row to schedule_success if the job of a schedule has succeeded.
 --
--- A trigger does this, so that the note commits with the outcome, also on a node of an older release. The notes are
+-- A trigger does this, so that the note commits with the outcome. The notes are
 -- rows of their own, because the app may have locked the schedule's row.
 create or replace function "ratchet".note_run_success() returns trigger language plpgsql
 set search_path = "ratchet", pg_temp set enable_seqscan = off as $ratchet$

@@ -1,5 +1,5 @@
--- Deletes the step_commit rows of a deleted step. A trigger does this, so that the rows are also deleted when a node
--- of an older release runs the retention or a redrive.
+-- Deletes the step_commit rows of a deleted step. A trigger does this, because the retention and a redrive both
+-- delete steps.
 create or replace function "ratchet".forget_step_commit() returns trigger language plpgsql
   set search_path = "ratchet", pg_temp set enable_seqscan = off as $ratchet$
 begin

@@ -1,5 +1,5 @@
--- Updates the batch, the undo state and the key queue of a redriven job. A trigger does this, so that a redrive by an
--- older release has the same effect. The trigger runs at the end of the statement, when the job is live again.
+-- Updates the batch, the undo state and the key queue of a redriven job. A trigger does this, so that every kind of
+-- redrive has the same effect. The trigger runs at the end of the statement, when the job is live again.
 create or replace function "ratchet".note_redrive() returns trigger language plpgsql
   set search_path = "ratchet", pg_temp set enable_seqscan = off as $ratchet$
 begin

@@ -109,7 +109,10 @@ export function describeScheduleRuns({ it, expect }: Cases): void {
 
   it('nodes lists the settings of the schedules in the profile of a node', async (scene) => {
     const schedules = [{ id: ID, expression: '* * * * *', timeZone: 'UTC', enabled: false }];
-    await scene.peer({ id: 'first', profile: { versions: [1], slots: 1, lanes: [], schedules } });
+    await scene.peer({
+      id: 'first',
+      profile: { versions: [1], priorityBoostMs: 0, slots: 1, lanes: [], schedules },
+    });
     expect(await scene.connection.nodes.nodes()).toMatchObject([{ scheduleSettings: schedules }]);
   });
 }

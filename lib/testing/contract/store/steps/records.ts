@@ -3,7 +3,7 @@
  * for a replay, and listing them for users.
  */
 import { uuidv7 } from 'uuidv7';
-import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../../jobs/steps.js';
+import { STEPS_MARK } from '../../../../jobs/steps.js';
 import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, errorOf, isAbout, MINUTE_MS } from '../scene.js';
 import { ALL_SERVED, pagesOf, parsed, reclaim, recordsOf, step, write } from './helpers.js';
@@ -106,15 +106,6 @@ export function describeRecords({ it, expect }: Cases): void {
     await write(scene, job, { records: [step('a', 1)] });
     await write(scene, job, { records: [step('b', 2)] });
     expect((await reclaim(scene, job)).version).toBe(1 + STEPS_MARK);
-    expect((await scene.view(job)).version).toBe(1);
-  });
-
-  it('a write with hashesKeys permanently replaces STEPS_MARK with HASHED_KEYS_MARK', async (scene) => {
-    const job = await scene.node.claimOne();
-    await write(scene, job, { records: [step('a', 1)] });
-    await write(scene, job, { hashesKeys: true });
-    await write(scene, job, { records: [step('b', 2)] });
-    expect((await reclaim(scene, job)).version).toBe(1 + HASHED_KEYS_MARK);
     expect((await scene.view(job)).version).toBe(1);
   });
 
