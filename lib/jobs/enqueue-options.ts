@@ -274,8 +274,8 @@ export interface JobHandle<Result = unknown> {
    * Awaiting `saved` is optional. If a job cannot be saved, Ratchet logs that and emits `job.unsaved`.
    *
    * @throws The error that the enqueue would have thrown without `'buffered'`. The job was not saved.
-   * @throws EnqueueInDoubtError if it is unknown whether the job was saved.
-   * @throws EnqueueAbandonedError if the application stopped before the job was saved.
+   * @throws `ENQUEUE_IN_DOUBT` if it is unknown whether the job was saved.
+   * @throws `ENQUEUE_ABANDONED` if the application stopped before the job was saved.
    *
    * @example
    * const { saved } = await scheduler.enqueue(TrackClick, { page }, { durability: 'buffered' });
@@ -290,15 +290,15 @@ export interface JobHandle<Result = unknown> {
    *
    * @returns The value that the handler returned, as it was stored in JSON, or `undefined` if it returned nothing.
    * @throws JobFailedError if the job failed permanently.
-   * @throws ResultNotKeptError if the job succeeded, but its result was too large to store or could not be read.
+   * @throws `RESULT_NOT_KEPT` if the job succeeded, but its result was too large to store or could not be read.
    * @throws JobCanceledError if the job was canceled.
-   * @throws JobNotFoundError if the job's transaction was rolled back, the job could not be saved, retention has
+   * @throws `JOB_NOT_FOUND` if the job's transaction was rolled back, the job could not be saved, retention has
    * removed it, or it succeeded with `history: 'drop'`.
-   * @throws ResultTimeoutError if `timeout` passes first. The job keeps running.
-   * @throws ResultAbandonedError if the application closes first.
-   * @throws InvalidResultOptionError if an option is invalid.
-   * @throws ResultOfItselfError if a job waits for its own result.
-   * @throws ResultOfUncommittedError if a job waits for a job that it enqueued in its own uncommitted transaction.
+   * @throws `RESULT_TIMEOUT` if `timeout` passes first. The job keeps running.
+   * @throws `RESULT_ABANDONED` if the application closes first.
+   * @throws `INVALID_RESULT_OPTION` if an option is invalid.
+   * @throws `RESULT_OF_ITSELF` if a job waits for its own result.
+   * @throws `RESULT_OF_UNCOMMITTED` if a job waits for a job that it enqueued in its own uncommitted transaction.
    * @throws The abort reason of `signal`, if the signal is aborted first.
    *
    * @example

@@ -3,13 +3,13 @@
  * line call `resolveOptions`. Each option is read in one place, which states the key, the default and the bounds.
  */
 import { types } from 'node:util';
+import { isRatchetError } from '../errors/catalogue.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import type { SpoolSettings } from '../client/spool/spool.js';
 import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
-import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { showValue, nearest, wrongValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
 import {
@@ -84,7 +84,7 @@ export interface ResolvedOptions {
  *
  * @param providesStore - True if the option `store` is a provider that the module has registered.
  * @param instance - The name of the instance that the options are for.
- * @throws InvalidOptionError with every problem that was found.
+ * @throws `INVALID_OPTION` with every problem that was found.
  */
 export function resolveOptions(
   raw: RatchetOptionsInput,
@@ -109,7 +109,7 @@ export function resolveOptions(
 /**
  * Checks that the options are an object. The error does not show the value, because it could be a URL with a password.
  *
- * @throws InvalidOptionError
+ * @throws `INVALID_OPTION`
  */
 export function requireOptions(raw: unknown): asserts raw is Record<string, unknown> {
   if (isPlainObject(raw)) return;
@@ -120,7 +120,7 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
 /**
  * Checks the argument of `forRootAsync`.
  *
- * @throws InvalidOptionError if it has no source for the options, or if `store`, `handlerTransactions` or `encryption`
+ * @throws `INVALID_OPTION` if it has no source for the options, or if `store`, `handlerTransactions` or `encryption`
  * is in the wrong place.
  */
 export function requireFactory(given: unknown): void {
@@ -147,7 +147,7 @@ export function requireFactory(given: unknown): void {
 /**
  * Runs `read`. If a getter or a proxy in the options throws, the error is wrapped.
  *
- * @throws InvalidOptionError with the original error as its cause.
+ * @throws `INVALID_OPTION` with the original error as its cause.
  */
 export function readingOptions<T>(read: () => T): T {
   const refusal: InputRefusal = (option, _, allowed, thrown) =>
@@ -160,7 +160,7 @@ export function namingInstance<T>(instance: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    if (instance === DEFAULT_INSTANCE || !(error instanceof InvalidOptionError)) throw error;
+    if (instance === DEFAULT_INSTANCE || !isRatchetError(error, 'INVALID_OPTION')) throw error;
     throw new InvalidOptionError(error.problems, { cause: error.cause }, `RatchetModule "${instance}"`);
   }
 }
@@ -489,7 +489,9 @@ function readTimeZone(recurring: OptionSection): string {
   try {
     return zoneName(zone, 'recurring');
   } catch (error) {
-    const problem = error instanceof InvalidTimeZoneError ? error.problem : describeError(error).message;
+    const problem = isRatchetError(error, 'RECURRING_BAD_TIME_ZONE')
+      ? error.problem
+      : describeError(error).message;
     recurring.refuse('timeZone', `${showValue(zone)} ${problem}`);
     return DEFAULTS.recurring.timeZone;
   }

@@ -2,7 +2,7 @@
  * Declares and validates the options that `@Recurring` and `RecurringScheduler` share, and builds a schedule from them
  * with all defaults filled in.
  */
-import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { defined } from '../support/collections/defined.js';
 import { pick } from '../support/collections/pick.js';
 import {
@@ -185,7 +185,7 @@ export function scheduleOptionsOf({ timeout, jitter, ...sameName }: ScheduleFiel
  * @param owner - The method or call to name in the error, such as `ReportJobs.daily` or `create("digest")`.
  */
 export function scheduleRefusal(owner: string): InputRefusal {
-  return (...fault) => new InvalidRecurringOptionError(owner, ...fault);
+  return (...fault) => ratchetError('INVALID_RECURRING_OPTION', owner, ...fault);
 }
 
 /**
@@ -227,7 +227,7 @@ function readJitter(input: Input): number {
  * checked.
  *
  * @param owner - The method or call to name in the error, such as `ReportJobs.daily` or `create("digest")`.
- * @throws InvalidRecurringOptionError
+ * @throws `INVALID_RECURRING_OPTION`
  */
 export function refuseLongJitter(owner: string, jitterMs: number | undefined, rule: RecurrenceRule): void {
   const { everyMs } = rule;
@@ -236,7 +236,7 @@ export function refuseLongJitter(owner: string, jitterMs: number | undefined, ru
   const allowed =
     `a duration shorter than the interval of ${interval} (${everyMs} ms). ` +
     'Otherwise a job that is delayed by jitter could overlap with the next occurrence.';
-  throw new InvalidRecurringOptionError(owner, 'jitter', jitterMs, allowed);
+  throw ratchetError('INVALID_RECURRING_OPTION', owner, 'jitter', jitterMs, allowed);
 }
 
 /** The fields that identify a schedule and its origin. `ScheduleOptions` cannot change these fields. */
@@ -272,7 +272,7 @@ export function templateOf(
  * Builds a complete schedule from its options, with all defaults filled in.
  *
  * @param owner - The method or call to name in an error, such as `ReportJobs.daily` or `create("digest")`.
- * @throws InvalidRecurringOptionError if `until` is earlier than `from`.
+ * @throws `INVALID_RECURRING_OPTION` if `until` is earlier than `from`.
  */
 export function scheduleSpecOf(
   identity: ScheduleIdentity,

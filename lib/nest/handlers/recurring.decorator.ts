@@ -2,7 +2,7 @@
  * Defines the decorator `@Recurring`. The decorator validates the arguments when the class is loaded, and stores
  * metadata that `JobExplorer` finds at boot.
  */
-import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
 import { readSharedLimits } from '../../jobs/define-job.js';
@@ -181,7 +181,7 @@ export function Recurring<T extends Transactional | undefined = undefined>(
  *
  * @param expression - A cron expression with five or six fields, an alias such as `@daily`, a `CronExpression` of
  * `@nestjs/schedule`, or an interval such as `{ every: '15s' }`.
- * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, JobDecoratorMisplacedError
+ * @throws `INVALID_RECURRING_OPTION`, `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`, `JOB_DECORATOR_MISPLACED`
  *
  * @example
  * ```ts
@@ -211,7 +211,7 @@ export function Recurring<const P, T extends Transactional | undefined = undefin
  *
  * @param expression - A cron expression with five or six fields, an alias such as `@daily`, a `CronExpression` of
  * `@nestjs/schedule`, or an interval such as `{ every: '15s' }`.
- * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, JobDecoratorMisplacedError
+ * @throws `INVALID_RECURRING_OPTION`, `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`, `JOB_DECORATOR_MISPLACED`
  */
 export function Recurring<T extends Transactional | undefined = undefined>(
   expression: RuleSource,
@@ -230,7 +230,8 @@ export function Recurring(
       : readRecurring(owner, { source: first as RuleSource }, options);
     const earlier = Reflect.getOwnMetadata(RECURRING_MARK, method) as RecurringMark | undefined;
     if (declaration.id === undefined && earlier?.declarations.some(({ id }) => id === undefined)) {
-      throw new JobDecoratorMisplacedError(
+      throw ratchetError(
+        'JOB_DECORATOR_MISPLACED',
         owner,
         '@Recurring',
         'is used twice on this method without an id, so both schedules would get the same default id. ' +
@@ -273,7 +274,7 @@ const JOB_ONLY_OPTIONS = [
  *
  * @param owner - The class and the method, such as `ReportJobs.daily`.
  * @param timing - Undefined if the decorator leaves the expression to the configuration.
- * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError
+ * @throws `INVALID_RECURRING_OPTION`, `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`
  */
 function readRecurring(
   owner: string,

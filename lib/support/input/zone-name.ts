@@ -2,7 +2,7 @@
  * Validates the name of a time zone, and suggests a correct name for an invalid one. Recurring schedules and the module
  * option `recurring.timeZone` use this.
  */
-import { InvalidTimeZoneError } from '../../errors/recurring-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { nearest } from '../../errors/wording.js';
 
 /**
@@ -20,7 +20,7 @@ const known = new Set<string>();
  * @throws `RECURRING_BAD_TIME_ZONE` if the value is an unknown zone, an offset or an abbreviation.
  */
 export function zoneName(value: unknown, owner: string): string {
-  const refusal = (problem: string) => new InvalidTimeZoneError(owner, value, problem);
+  const refusal = (problem: string) => ratchetError('RECURRING_BAD_TIME_ZONE', owner, value, problem);
   if (typeof value !== 'string') throw refusal(`is not an IANA time zone. ${EXAMPLE}`);
   if (known.has(value)) return value;
   if (value.trim() === '')
