@@ -1,4 +1,5 @@
-/** The errors about tenants. The classes are not exported from the package, so users compare the code. */
+/** Creates the error for a key that another tenant holds. The message must not name that tenant. */
+import { ratchetError, type RatchetErrorOf } from './catalogue.js';
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 
@@ -16,15 +17,6 @@ export class TenantRequiredError extends RatchetError {
   }
 }
 
-/** The tenant is empty, or is neither a string nor an integer. Or the module option `context.tenant` is missing. */
-export class InvalidTenantError extends RatchetError {
-  readonly code = 'INVALID_TENANT';
-
-  constructor(message: string) {
-    super(`INVALID_TENANT: ${message}`);
-  }
-}
-
 /**
  * The call would affect another tenant, for example through a key that all tenants share. The message names the fix.
  *
@@ -38,8 +30,13 @@ export class TenantConflictError extends RatchetError {
   }
 }
 
-export function keyConflictError(subject: string, option: string, key: string): TenantConflictError {
-  return new TenantConflictError(
+export function keyConflictError(
+  subject: string,
+  option: string,
+  key: string,
+): RatchetErrorOf<'TENANT_CONFLICT'> {
+  return ratchetError(
+    'TENANT_CONFLICT',
     `${subject}: ${option} ${showValue(key, 200)} belongs to another tenant. All tenants share the keys of a job, ` +
       'unless its definition has perTenant: true. Add that option, or use a key that is unique among all tenants.',
   );

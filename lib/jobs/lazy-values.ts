@@ -5,7 +5,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
-import { RatchetError } from '../errors/ratchet-error.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { redactedHeadline } from '../support/logging/redact-error.js';
 import type { JobWarnings } from '../support/logging/engine-logger.js';
 import { realTime } from '../support/timing/clock.js';
@@ -50,24 +50,11 @@ export interface LazySource {
 }
 
 /**
- * A handler or step returned work that has not started, such as a generator. Run the work, and return its result.
- *
- * This error is not retried.
- */
-export class LazyValueError extends RatchetError {
-  override readonly code = 'LAZY_VALUE';
-
-  constructor(subject: string, problem: string) {
-    super(`LAZY_VALUE: ${subject} returned ${problem}`);
-  }
-}
-
-/**
  * Returns an ordinary value unchanged. For a promise or an Observable, returns a promise of the final value. The final
  * value of an Observable is the last value that it emits, or undefined if it emits nothing. If the signal is aborted
  * while the Observable is open, the promise rejects with the abort reason.
  *
- * @throws LazyValueError if the value is work that has not started.
+ * @throws `LAZY_VALUE` if the value is work that has not started.
  */
 export function runLazy(returned: unknown, source: LazySource): unknown {
   if (isThenable(returned)) return Promise.resolve(returned).then((value) => runLazy(value, source));
@@ -136,7 +123,8 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
 
 function checkEmitted(last: unknown, source: LazySource): unknown {
   if (isColdObservable(last)) {
-    throw new LazyValueError(
+    throw ratchetError(
+      'LAZY_VALUE',
       source.subject,
       'an Observable that emitted another Observable, which nothing subscribes to. Use mergeMap or concatMap instead of map.',
     );
@@ -149,11 +137,11 @@ function checkEmitted(last: unknown, source: LazySource): unknown {
  * Checks that a value is a finished result, and not work that has yet to start. A returned function only causes a
  * warning, because many APIs return a function that the caller does not need.
  *
- * @throws LazyValueError if the value is work that has not started.
+ * @throws `LAZY_VALUE` if the value is work that has not started.
  */
 export function checkFinished(value: unknown, { subject, log }: LazySource): void {
   const problem = unstartedWorkIn(value);
-  if (problem !== undefined) throw new LazyValueError(subject, problem);
+  if (problem !== undefined) throw ratchetError('LAZY_VALUE', subject, problem);
   if (typeof value === 'function')
     log.warn('FUNCTION_RETURNED', { subject, function: subject.replace(/\d+/g, '') });
 }
