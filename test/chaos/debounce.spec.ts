@@ -131,8 +131,10 @@ describe('debounced jobs on three nodes', () => {
       const backwards = `select * from (select *, lag(no) over (partition by key order by seq) as before from side_run) r
                         where no < before`;
       expect(await database.query(backwards)).toEqual([]);
-      const summary =
-        'select array_agg(distinct status) as statuses, max(crashes) > 0 as has_crashed from ratchet.jobs';
+      // A job whose node was killed gives way to the next job of its key.
+      const gaveWay = `status = 'canceled' and crashes > 0 and error like 'superseded by %'`;
+      const summary = `select array_agg(distinct status) filter (where (${gaveWay}) is not true) as statuses,
+                              max(crashes) > 0 as has_crashed from ratchet.jobs`;
       expect(await database.query(summary)).toEqual([{ statuses: ['succeeded'], has_crashed: true }]);
       expect(await database.query(DUE_AFTER_MAX_WAIT)).toEqual([]);
       expect(await database.query(LATE_STARTS)).toEqual([]);

@@ -331,7 +331,7 @@ describeWithTransactions('ctx.progress in a transactional handler', () => {
       await write(ctx);
       ctx.progress('half');
       // The exchange that claims the other job takes the report along.
-      await ended((await scheduler.enqueueNamed('other')).id);
+      await ended((await scheduler.enqueueNamed('other', null, { transaction: false })).id);
       seen = (await scheduler.get(ctx.jobId))?.progress;
     });
     const { scheduler, ended } = await fixture.boot([Works, Others]);

@@ -105,7 +105,7 @@ describe('ctx.progress()', () => {
     body = async (ctx) => {
       ctx.progress('half');
       // An exchange that claims it takes reports along.
-      await ended((await scheduler.enqueue(Other)).id);
+      await ended((await scheduler.enqueue(Other, undefined, { transaction: false })).id);
     };
     const { id } = await scheduler.enqueue(definition);
     expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 1, progress: 'half' });
