@@ -1,4 +1,4 @@
--- The PostgreSQL schema of Ratchet after migration 21. "npm run docs:schema" generates this file, so do not edit it.
+-- The PostgreSQL schema of Ratchet after migration 22. "npm run docs:schema" generates this file, so do not edit it.
 --
 -- This file is for reading, and most of what it shows may change in any release. To create or upgrade a schema, use
 -- "npx nestjs-ratchet migrate" or "npx nestjs-ratchet sql", which also take care of the privileges of roles.
@@ -22,8 +22,7 @@ create schema "ratchet";
 create table "ratchet".job (
   id uuid not null,
   name text not null,
-  -- The version of the format of the payload. A job that has recorded steps has 2 050 000 000 or 2 100 000 000 added,
-  -- so that older nodes skip the job.
+  -- The version of the format of the payload. A job that has recorded steps has 2 050 000 000 or 2 100 000 000 added.
   version integer not null,
   lane text not null,
   -- 0 lowest, 1 low, 2 normal, 3 high, 4 critical.
@@ -64,7 +63,7 @@ create table "ratchet".job (
   line uuid,
   -- 0 unordered, 1 ordered by the first permit, 2 ordered, and a failed or paused job also blocks the key queue.
   line_order smallint,
-  -- The permits that the job needs. A permit of the limit "#feature" reserves the job for nodes that know that feature.
+  -- The permits that the job needs. A permit of the limit "#feature" reserves the job for nodes that have that feature.
   turns text[],
   -- The permits under which rates count the job. Null if they equal "turns".
   rate_turns text[],
@@ -126,7 +125,7 @@ create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) whe
 --
 -- The table notes which failed or paused debounced jobs a later success of the same tenant has superseded, for
 -- control/workflows.ts. The history cannot answer that question, because it has no keys and may be dropped. A trigger
--- keeps the notes, so that nodes of 0.2.0 keep them too.
+-- keeps the notes, because many statements end a job.
 create or replace function "ratchet".note_debounced_end()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -231,7 +230,7 @@ create trigger line_left after delete on "ratchet".job
 
 -- Adds a row to schedule_success if the job of a schedule has succeeded.
 --
--- A trigger does this, so that the note commits with the outcome, also on a node of an older release. The notes are
+-- A trigger does this, so that the note commits with the outcome. The notes are
 -- rows of their own, because the app may have locked the schedule's row.
 create or replace function "ratchet".note_run_success()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
@@ -364,8 +363,8 @@ create trigger line_freed after delete on "ratchet".dead_letter
   for each row when (old.line_order = 2)
   execute function "ratchet".note_line_change();
 
--- Updates the batch, the undo state and the key queue of a redriven job. A trigger does this, so that a redrive by an
--- older release has the same effect. The trigger runs at the end of the statement, when the job is live again.
+-- Updates the batch, the undo state and the key queue of a redriven job. A trigger does this, so that every kind of
+-- redrive has the same effect. The trigger runs at the end of the statement, when the job is live again.
 create or replace function "ratchet".note_redrive()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 begin
@@ -394,30 +393,6 @@ $ratchet$;
 create trigger redriven after delete on "ratchet".dead_letter
   for each row when (old.version > 2050000000 or old.parent_id is not null)
   execute function "ratchet".note_redrive();
-
--- The job of a failure handler inherits the context of the failed job, so it must be reserved like that job. The trigger
--- fires at the end of the statement, which has inserted the handler's job by then. That job is due at the time of the
--- failure.
---
--- The failure job inherits the context and the tenant, which a node of an older release would ignore.
-create or replace function "ratchet".reserve_failure_job()
-returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
-declare
-  permit constant text := case when E'#feature\ttenant' = any (new.turns) then E'#feature\ttenant' else E'#feature\tcontext' end;
-begin
-  update job j
-     set status = 3, turns = array[permit], line_order = 0,
-         line = left(encode(sha256(convert_to(concat_ws(E'\t', j.name, j.lane, j.priority, permit), 'UTF8')), 'hex'), 32)::uuid
-   where j.status = 0 and j.crashes < 2 and j.lane = (select h.lane from failure_handler h where h.job_name = new.name)
-     and j.priority = new.priority and j.scheduled_at >= new.ended_at
-     and j.parent_id = new.id and j.name = new.name || '#failed';
-  return null;
-end
-$ratchet$;
-
-create trigger reserved_job_failed after insert on "ratchet".dead_letter
-  for each row when (new.turns && array[E'#feature\tcontext'::text, E'#feature\ttenant'::text])
-  execute function "ratchet".reserve_failure_job();
 
 -- The debounced jobs that have failed, were paused while a later job of their key ran, or got their key only after a
 -- job of that key had failed. A row stays until its job has succeeded, was canceled or was deleted. The function
@@ -485,7 +460,7 @@ create table "ratchet".idempotency_key (
   expires_at timestamptz not null,
   -- The job name of the call that took the key.
   name text,
-  -- The name and the tenant count only if this equals expires_at, because a node of 0.2.0 can take an expired key
+  -- The name and the tenant count only if this equals expires_at, because 0.2.0 stored a key over an expired one
   -- without changing the name.
   named_until timestamptz,
   -- The tenant of the call that took the key, or else of the job that the key refers to.
@@ -542,17 +517,15 @@ create table "ratchet".node (
   grace_ms float8 not null default 0,
   -- The priorities that the node has disabled, as {"lane": [0, 1]}.
   disabled jsonb not null default '{}'::jsonb,
-  -- Always false. Nodes of 0.1.0 to 0.3.0 write and read the column.
-  buffers boolean not null default false,
   -- When an operator drained the node.
   cordoned_at timestamptz,
   profile jsonb,
   -- The measurements of the last heartbeat. They are text, so that no value can make a heartbeat fail.
   vitals text,
   vitals_at timestamptz,
-  -- The features that the node knows. Null for a node of an older release.
+  -- The features that the node knows.
   features text[],
-  -- The epoch of the registration that wrote "features". An older node that takes over the id changes only "epoch".
+  -- Always null. The registration of a node of 0.4.0 names the column.
   features_epoch bigint,
   constraint node_pkey primary key (id),
   constraint node_epoch_key unique (epoch),
@@ -606,33 +579,28 @@ create trigger departure after delete or update of epoch on "ratchet".node
 
 -- Rejects a node that lacks an active feature.
 --
--- This is a trigger, because the rule must also apply to the statements of older releases. The statement that the error
--- suggests must deactivate only the features that the node lacks, because the others still keep older nodes out.
+-- This is a trigger, so that the check commits with the registration. The statement that the error suggests deactivates only
+-- the features that the node lacks.
 create or replace function "ratchet".check_node_features()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
   lacking text;
   literals text;
 begin
-  if tg_op = 'UPDATE' then
-    if new.features_epoch is distinct from new.epoch then new.features := '{}'; end if;
-    return new;
-  end if;
   perform pg_advisory_xact_lock_shared(hashtext('nestjs-ratchet features'), 'feature'::regclass::oid::integer);
   select string_agg(f.name, ', ' order by f.name), string_agg(quote_literal(f.name), ', ' order by f.name) into lacking, literals
     from feature f where f.activated_at is not null and (f.name = any (new.features)) is not true;
   if lacking is not null then
     raise exception 'Node "%" (nestjs-ratchet %) may not start, because the app uses features that this node lacks: %. '
       'The node would handle some jobs wrongly. Deploy a build that has these features. To roll back on purpose, stop the newer '
-      'processes, run "delete from %.feature where name in (%)", and start this node again. First read "Rolling back" in docs/upgrading.md',
+      'processes, run "delete from %.feature where name in (%)", and start this node again. First read "Turning encryption off" in docs/security.md',
       new.id, new.version, lacking, quote_ident(tg_table_schema), literals;
   end if;
-  new.features_epoch := new.epoch;
   return new;
 end
 $ratchet$;
 
-create trigger features_checked before insert or update of epoch on "ratchet".node
+create trigger features_checked before insert on "ratchet".node
   for each row
   execute function "ratchet".check_node_features();
 
@@ -674,7 +642,7 @@ create table "ratchet".bucket (
 create unique index bucket_fallback on "ratchet".bucket (lane) where kind = 'fallback'::text and status = 'active'::text;
 create index bucket_node on "ratchet".bucket (node_id, node_epoch);
 
--- Always empty. The statements of nodes of 0.1.0 to 0.3.0 read this table.
+-- Always empty. Release 0.4.0 needs this table to tell the version of a schema whose table "migration" was emptied.
 create table "ratchet".start_mark (
   bucket uuid not null,
   no bigint not null,
@@ -720,26 +688,8 @@ create table "ratchet".lease (
   constraint lease_pkey primary key (name)
 );
 
--- While archiving is on, denies the lease for retention to nodes of older releases, which would delete jobs that are
--- not archived.
-create or replace function "ratchet".check_retention_lease()
-returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
-begin
-  if exists (select from archive)
-     and not exists (select from node n where n.id = new.node_id and 'archive' = any (n.features)) then
-    -- Without a row, the node concludes that another node holds the lease.
-    return null;
-  end if;
-  return new;
-end
-$ratchet$;
-
-create trigger retention_checked before insert or update on "ratchet".lease
-  for each row when (new.name = 'ratchet:retention'::text)
-  execute function "ratchet".check_retention_lease();
-
--- The features that the app uses, and that nodes of older releases would handle wrongly. A node that lacks an active
--- feature cannot register.
+-- The features that a process has tried to activate, such as encryption. A node that lacks an active feature cannot
+-- register.
 create table "ratchet".feature (
   name text not null,
   -- When a process last tried to activate the feature.
@@ -800,7 +750,7 @@ create table "ratchet".schedule (
   until_at timestamptz,
   -- What each job gets under the key ratchet:extras of its metadata.
   extras jsonb,
-  -- The features that a node must know to run the jobs.
+  -- Only nodes of 0.4.0 write and read this column.
   features text[],
   constraint schedule_pkey primary key (id),
   constraint schedule_finite check (isfinite(anchor_at) and isfinite(next_at)),
@@ -834,20 +784,6 @@ create trigger dates_changed after update of from_at, until_at on "ratchet".sche
   for each row when (new.from_at is distinct from old.from_at or new.until_at is distinct from old.until_at)
   execute function "ratchet".skip_waiting_out_of_range();
 
--- Moves a due time before the start of a schedule to that start, and removes a due time after its end. Older nodes
--- write such times.
-create or replace function "ratchet".keep_due_time_in_range()
-returns trigger language plpgsql as $ratchet$
-begin
-  new.next_at := case when new.next_at < new.from_at then new.from_at end;
-  return new;
-end
-$ratchet$;
-
-create trigger due_time_out_of_range before update on "ratchet".schedule
-  for each row when (new.next_at < new.from_at or new.next_at > new.until_at)
-  execute function "ratchet".keep_due_time_in_range();
-
 -- What became of each due time of a schedule. The primary key ensures that a due time fires only once.
 create table "ratchet".occurrence (
   schedule_id text not null,
@@ -867,7 +803,7 @@ create table "ratchet".occurrence (
   held_by uuid,
   tags text[],
   extras jsonb,
-  -- False if the writer has left the schedule's dates, extras and features to the triggers, as older nodes do.
+  -- Nothing reads this column. Nodes of 0.4.0 write it.
   is_checked boolean not null default false,
   constraint occurrence_pkey primary key (schedule_id, due_at),
   constraint occurrence_outcome_check check (outcome = any (array['enqueued'::text, 'waiting'::text, 'skipped'::text, 'missed'::text]))
@@ -878,75 +814,6 @@ create table "ratchet".occurrence (
 );
 create index occurrence_decided on "ratchet".occurrence (decided_at);
 create index occurrence_waiting on "ratchet".occurrence (schedule_id, due_at) where outcome = 'waiting'::text;
-
--- Adds the schedule's extras to a job that an older node has created, and reserves the job for the schedule's features.
--- This runs at the end of the statement that has inserted the job, so no node can claim the job in between.
---
--- Nodes of older releases keep firing schedules that have dates, a context or derived tags, so that no occurrence is
--- lost during a deploy. The triggers of this folder correct what those nodes write. A statement of a newer node sets
--- occurrence.is_checked if there is nothing to correct, and then no trigger function runs.
-create or replace function "ratchet".complete_occurrence_job()
-returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
-declare
-  job_extras jsonb;
-  permits text[];
-begin
-  select nullif(coalesce(new.extras, s.extras), '{}'),
-         array(select E'#feature\t' || f.name from unnest(s.features) as f (name)
-                -- A feature has no row if only tests have used it. Then only a registered older node is a reason to reserve.
-                where coalesce((select a.activated_at is null from feature a where a.name = f.name),
-                               exists (select from node n where (f.name = any (n.features)) is not true)))
-    into job_extras, permits from schedule s where s.id = new.schedule_id;
-  if job_extras is not null then
-    update job j set metadata = j.metadata || jsonb_build_object('ratchet:extras', job_extras)
-     where j.id = new.job_id and not j.metadata ? 'ratchet:extras';
-  end if;
-  if new.tags is not null then
-    update job j set tags = nullif(new.tags, '{}') where j.id = new.job_id and coalesce(j.tags, '{}') <> new.tags;
-  end if;
-  if permits <> '{}' then
-    update job j
-       set status = 3, line_order = 0, turns = permits,
-           -- This is the key queue of a job without limits, as permitFields computes it.
-           line = left(encode(sha256(
-             convert_to(j.name, 'UTF8') || decode('00', 'hex') || convert_to(j.version::text, 'UTF8') || decode('00', 'hex')
-             || convert_to(j.lane, 'UTF8') || decode('00', 'hex') || convert_to(j.priority::text, 'UTF8') || decode('00', 'hex')
-             || convert_to(to_json(permits)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
-     where j.id = new.job_id and j.status = 0;
-  end if;
-  return null;
-end
-$ratchet$;
-
-create trigger occurrence_enqueued after insert or update of outcome on "ratchet".occurrence
-  for each row when (new.outcome = 'enqueued'::text and not new.is_checked)
-  execute function "ratchet".complete_occurrence_job();
-
--- Drops an occurrence that an older node has planned after the end of its schedule. Without its row, an occurrence gets
--- no job.
-create or replace function "ratchet".drop_occurrence_after_end()
-returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
-declare
-  s record;
-begin
-  select until_at, next_at, misfire into s from schedule where id = new.schedule_id and until_at < new.through_at;
-  if not found then
-    return new;
-  end if;
-  -- After a misfire, the older node has chosen the newest occurrences to run. Dropping those would lose the runs that the
-  -- misfire policy owes. The error leaves the schedule due, and does not affect the node's other schedules.
-  if s.misfire <> 'skip' and s.next_at < new.decided_at - interval '10 seconds' then
-    raise exception 'The schedule "%" has missed occurrences before its end. A node of a newer release of Ratchet will run them.',
-      new.schedule_id;
-  end if;
-  new.through_at := s.until_at;
-  return case when new.due_at <= s.until_at then new end;
-end
-$ratchet$;
-
-create trigger occurrence_unchecked before insert on "ratchet".occurrence
-  for each row when (not new.is_checked and not new.triggered)
-  execute function "ratchet".drop_occurrence_after_end();
 
 -- =====================================================================================================================
 -- Limits
@@ -1216,8 +1083,8 @@ create table "ratchet".step (
   constraint step_pkey primary key (job_id, name)
 );
 
--- Deletes the step_commit rows of a deleted step. A trigger does this, so that the rows are also deleted when a node
--- of an older release runs the retention or a redrive.
+-- Deletes the step_commit rows of a deleted step. A trigger does this, because the retention and a redrive both
+-- delete steps.
 create or replace function "ratchet".forget_step_commit()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 begin
@@ -1594,7 +1461,7 @@ $ratchet$;
 -- "limits" holds the limits that the node declares:
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
 --    "breakers": {name: scope}}
--- Nodes of schema 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
+-- Every node sends "hashed_keys". Nodes without a breaker leave out "breakers".
 -- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.
@@ -1642,7 +1509,7 @@ declare
   moved_queues uuid[];
   start_rows tid[];
 begin
-  -- The call is made here, so that nodes of older releases also get claim numbers from the current generation of the database.
+  -- Claim numbers come from the current generation of the database.
   a.claim_base := enter_generation(0);
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
   -- "uncalled" is removed, because the rest of "limits" tells which buckets are of the same kind.
@@ -2812,7 +2679,7 @@ returns table(stream bigint, due_at timestamptz, name text, lane text, priority 
 $ratchet$;
 
 -- True if the handler can run the job. A job with steps has 2100000000 added to its version, or 2050000000 if the keys of
--- its steps are hashed. For a node that does not know hashed keys, such a job counts as too new.
+-- its steps are hashed.
 create or replace function "ratchet".fits_version(
   a "ratchet".admission_state, job_version integer, handler_version integer
 )
@@ -2840,6 +2707,10 @@ returns boolean language sql immutable return true;
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function "ratchet".has_migration_21("ratchet".job)
+returns boolean language sql immutable return true;
+
+-- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
+create or replace function "ratchet".has_migration_22("ratchet".job)
 returns boolean language sql immutable return true;
 
 -- True if every stream with due jobs starts with an ordered key that needs no other permit. Null if no job is due.
@@ -2916,9 +2787,9 @@ $ratchet$;
 -- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction. The
 -- only exception is a key that another transaction takes while its twin is being replaced.
 -- Besides the job, "given" can have these flags:
---   explains   Nodes of 0.2.0 and 0.3.0 and mark_and_insert_job lack this flag. They get null instead of "rejected", and
+--   explains   mark_and_insert_job lacks this flag. It gets null instead of "rejected", and
 --              "repeated" only with key_check. With the flag, the id after "created" may be 0.
---   key_check  Asks for the status after "repeated", and with the value "all", which 0.3.0 does not send, also after
+--   key_check  Asks for the status after "repeated", and with the value "all" also after
 --              "existing". With is_strict, an idempotency key of another job name is rejected.
 --   is_check   Stops before the job is written, and returns "accepted".
 --   has_key    The caller has already taken the idempotency key for this job.
@@ -3110,7 +2981,7 @@ $ratchet$;
 -- Inserts several jobs with keys, either all of them or none. Returns {"replies": [...], "statuses": {...}}, with a reply
 -- of insert_job for each job. One statement inserts the jobs whose keys are free, and insert_job decides about the others.
 --
--- Locks are taken in one order, which nodes of 0.2.0 and 0.3.0 keep too: idempotency keys, the jobs to replace, business
+-- Locks are taken in one order: idempotency keys, the jobs to replace, business
 -- keys and debounce keys, each sorted by key. The function undoes a rejected call itself, because an exception block
 -- would add a subtransaction to the caller's transaction. So what cannot be undone comes last: cancels and merges.
 create or replace function "ratchet".insert_jobs(given json, offset_ms float8, sent_at_ms float8)
@@ -3606,7 +3477,7 @@ $ratchet$;
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
 -- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
 --
--- insert_job and older nodes call this function. The rules must match jobs/debounce.ts. The function never waits in
+-- insert_job calls this function. The rules must match jobs/debounce.ts. The function never waits in
 -- PostgreSQL's lock queue, but polls. So it cannot cause a deadlock or a lock timeout, which would abort the app's
 -- transaction. If the key stays locked, the call becomes a separate job. That is safe, because the jobs of a key run
 -- one after another. One transaction takes at most 50 advisory locks for new keys, because the server's lock table is
@@ -4450,9 +4321,6 @@ $ratchet$;
 -- - A JSON null counts as an absent option.
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
--- - A job that needs a feature is reserved as JobCompleter does it. The function never activates the feature, because
---   the lock of an activation would be held until the caller commits, and no node could start in the meantime. A call
---   without such an option needs no right to read the table "feature".
 -- - The option orderKey follows statedPermits and placedPermits in jobs/permits.ts.
 create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
@@ -4472,7 +4340,6 @@ declare
   words text[];
   expires_in_ms bigint;
   order_key text;
-  is_reserved boolean := false;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
@@ -4607,20 +4474,10 @@ begin
   new_job.id := (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
                  || right(gen_random_uuid()::text, 17))::uuid;
 
-  if expires_in_ms is not null or own_tenant is not null then
-    select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
-      from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
-     where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
-    if new_job.turns is not null then
-      is_reserved := true;
-      new_job.line_order := 0;
-      new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
-    end if;
-  end if;
   if order_key is not null then
     -- The job's first claim replaces this provisional permit, which has the job's id as its rate key.
-    new_job.rate_turns := (new_job.name || E'\t' || new_job.id) || new_job.turns;
-    new_job.turns := (new_job.name || E'\t' || order_key) || new_job.turns;
+    new_job.rate_turns := array[new_job.name || E'\t' || new_job.id];
+    new_job.turns := array[new_job.name || E'\t' || order_key];
     new_job.line_order := 1;
     new_job.line := left(encode(sha256(convert_to(new_job.turns[1], 'UTF8')), 'hex'), 32)::uuid;
   end if;
@@ -4671,14 +4528,9 @@ begin
       '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
       words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
-  if new_job.line is not null then
-    if order_key is null then
-      insert into line_change (line, name) values (new_job.line, new_job.name);
-    else
-      perform place_jobs(array[new_job.id]);
-      if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
-    end if;
-    if notifies and is_reserved then perform _enqueue_wake('#feature', 2::smallint, false); end if;
+  if order_key is not null then
+    perform place_jobs(array[new_job.id]);
+    if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
   end if;
   -- A node does not look for jobs with limits after the wakeup for a due job.
   if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, order_key is null and new_job.scheduled_at <= clock_timestamp()); end if;
@@ -4909,7 +4761,8 @@ insert into "ratchet".migration (version, name, oldest_node) values
   (18, 'job options', 3),
   (19, 'data keys and archive', 3),
   (20, 'refinements', 3),
-  (21, 'single rules', 11);
+  (21, 'single rules', 11),
+  (22, 'recent nodes', 21);
 
 select "ratchet".ensure_partitions(14);
 select "ratchet".enter_generation(0);

@@ -93,13 +93,14 @@ describe('docs/mongodb-schema.md', () => {
  */
 async function listContents(client: pg.Client): Promise<string[]> {
   // Oids, expression trees that contain oids, and statistics differ between equal databases. A dropped column shifts the numbers of columns.
+  // A table keeps `relhastriggers` after its last trigger was dropped, until the next vacuum. `pg_trigger` lists the triggers themselves.
   // `pg_identify_object` rejects the rows of `pg_enum`, but `pg_type` shows an enum too.
   const { rows: queries } = await client.query<{ text: string }>(`
     select format('select concat_ws('' '', %L, (pg_identify_object(%s, %I, 0)).identity, to_jsonb(t) - %L::text[]) as text from %s t where %3$I >= 16384',
              c.relname, case k.attname when 'oid' then c.oid else 'pg_class'::regclass::oid end, k.attname,
              array(select attname from pg_attribute where attrelid = c.oid and (
                atttypid = any ('{oid,oid[],oidvector,xid,pg_node_tree,int2vector,int2[]}'::regtype[]) or
-               attname ~ '^(relpages|reltuples|relall.*|relnatts|atthasmissing|attmissingval|attnum|adnum|indcheckxmin)$')),
+               attname ~ '^(relpages|reltuples|relall.*|relhastriggers|relnatts|atthasmissing|attmissingval|attnum|adnum|indcheckxmin)$')),
              c.oid::regclass) as text
       from pg_class c join pg_attribute k on k.attrelid = c.oid and k.attname in ('oid', 'attrelid', 'indexrelid', 'seqrelid')
      where c.relnamespace = 'pg_catalog'::regnamespace and c.relkind = 'r' and not c.relisshared and c.relname <> 'pg_enum'

@@ -63,7 +63,10 @@ export const SECTIONS: Sections = {
   },
 
   'Nodes, buckets and lanes': {
-    node: { about: 'The registered worker processes, with what each can run and its last heartbeat.' },
+    node: {
+      about:
+        'The registered worker processes, with what each can run and its last heartbeat. A validator rejects the nodes of releases before 0.4.0, if the user who migrated was allowed to add one.',
+    },
     departure: {
       about: 'The nodes that have left or died, so that a diagnosis can say which node last had a handler.',
       parts: { leftAt: 'Finds the oldest departures, in order to delete them.' },
