@@ -349,152 +349,17 @@ export type { BucketKind, BucketStatus, NodeRef } from './store/nodes/membership
 export { StoreError, type StoreFaultKind } from './store/faults/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
-// Error classes. To identify an error, compare its `code`.
+// Errors. To identify an error, call `isRatchetError`.
 export { isRatchetError, type RatchetErrorCode, type RatchetErrorOf } from './errors/catalogue.js';
 export type { RatchetWarningCode } from './support/warnings/catalogue.js';
-export {
-  DataSourceNotFoundError,
-  DataSourceUnfitError,
-  InvalidOptionError,
-  InvalidStartupActionError,
-  ModuleImportedTwiceError,
-  type OptionProblem,
-  PackageLoadedTwiceError,
-  PortOutsideModuleError,
-} from './errors/boot-errors.js';
-export {
-  BucketNotFoundError,
-  BulkInterruptedError,
-  InvalidActionError,
-  InvalidBucketArgumentError,
-  InvalidJobFilterError,
-  InvalidListenerError,
-  JobNotFailedError,
-  JobNotFoundError,
-  JobRowHeldError,
-  NodeCordonedError,
-  NodeNotFoundError,
-  PriorityDisabledError,
-  type RowHolder,
-  UnknownEventError,
-} from './errors/control-errors.js';
-export {
-  BusinessKeyHeldError,
-  EnqueueAbandonedError,
-  EnqueueConflictError,
-  EnqueueInDoubtError,
-  ForeignTransactionError,
-  IntakeFullError,
-  InvalidEnqueueOptionError,
-  PayloadInvalidError,
-  type PayloadIssue,
-  PayloadNotJsonError,
-  PayloadTooLargeError,
-  PayloadUpcastError,
-  TransactionNotActiveError,
-  TransactionReleasedError,
-} from './errors/enqueue-errors.js';
-export {
-  type AbortKind,
-  ClaimLostError,
-  GuardRefusedError,
-  InvalidSnoozeError,
-  JobTimeoutError,
-  NestedTransactionOpenError,
-  NodeRunError,
-  NoEntityManagerError,
-  RatchetAbort,
-  TransactionalNeedsDataSourceError,
-  TransactionalPoolTooSmallError,
-  TransactionBrokenError,
-  TransactionCutOffError,
-  TransactionEndedByHandlerError,
-  TransactionOverError,
-  UnrecoverableError,
-} from './errors/execution-errors.js';
-export {
-  CronNotAdoptableError,
-  CronStillLocalError,
-  DuplicateHandlerError,
-  EnhancerUnreachableError,
-  HandlerHiddenError,
-  InvalidJobDefinitionError,
-  JobDecoratorMisplacedError,
-  TransientHandlerError,
-} from './errors/handler-errors.js';
-export {
-  DuplicateLimitError,
-  InvalidLimitError,
-  InvalidLimitKeyError,
-  LimitNotFoundError,
-  LimitsUnsupportedError,
-} from './errors/limit-errors.js';
-export { FencingUnsupportedError, InvalidLockArgumentError } from './errors/lock-errors.js';
+export type { OptionProblem } from './errors/table/boot-errors.js';
+export type { PayloadIssue } from './errors/table/enqueue-errors.js';
+export { JobRowHeldError, type RowHolder } from './errors/control-errors.js';
+export { BusinessKeyHeldError } from './errors/enqueue-errors.js';
+export { type AbortKind, RatchetAbort, UnrecoverableError } from './errors/execution-errors.js';
 export { RatchetError } from './errors/ratchet-error.js';
-export {
-  AnnotatedScheduleError,
-  DuplicateScheduleError,
-  InvalidRecurrenceError,
-  InvalidRecurringOptionError,
-  InvalidTimeZoneError,
-  NodeScheduleError,
-  RecurringPayloadError,
-  RecurringScheduleExistsError,
-  RecurringScheduleNotFoundError,
-  ScheduleContendedError,
-  ScheduleIdTakenError,
-  ScheduleKeyHeldError,
-  ScheduleRegistrationError,
-} from './errors/recurring-errors.js';
-export {
-  InvalidJobIdError,
-  InvalidResultOptionError,
-  JobCanceledError,
-  JobFailedError,
-  type JobFailureFacts,
-  ResultAbandonedError,
-  ResultNotKeptError,
-  ResultOfItselfError,
-  ResultOfOtherJobError,
-  ResultOfUncommittedError,
-  ResultTimeoutError,
-} from './errors/result-errors.js';
-export {
-  BatchFailedError,
-  BatchNotFoundError,
-  InvalidStepError,
-  StepFailedError,
-  StepsChangedError,
-  StepsUnsupportedError,
-  UndoFailedError,
-} from './errors/step-errors.js';
-export {
-  DatabaseUnavailableError,
-  DatabaseVersionError,
-  DataSourceUnsupportedError,
-  NodeDeposedError,
-  SchemaNameError,
-  SchemaNewerError,
-  SchemaOlderError,
-  SchemaPrivilegeError,
-  StoreClosedError,
-  TravelRefusedError,
-} from './errors/store-errors.js';
-export {
-  BrokerPackageMissingError,
-  ClassSchemaPackageMissingError,
-  DashboardListenError,
-  DashboardUnguardedError,
-  DashboardWithoutEngineError,
-  EmbeddedFolderError,
-  EmbeddedInProductionError,
-  EmbeddedMissingError,
-  EmbeddedStartError,
-  EmbeddedVersionError,
-  HealthPackageMissingError,
-  InvalidClassSchemaError,
-  MetricsPackageMissingError,
-} from './errors/subpath-errors.js';
+export { JobCanceledError, JobFailedError, type JobFailureFacts } from './errors/result-errors.js';
+export { BatchFailedError, StepFailedError } from './errors/step-errors.js';
 
 // Statistics for the whole cluster.
 export type { JobAction } from './jobs/job-status.js';

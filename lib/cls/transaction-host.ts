@@ -1,6 +1,6 @@
 /** Connects `fromCls` to `@nestjs-cls/transactional`. If the app's services cannot join a job's transaction, this file throws. */
 import { ClsServiceManager } from 'nestjs-cls';
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { requireMember } from '../errors/private-member.js';
 import { showValue } from '../errors/wording.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
@@ -91,5 +91,5 @@ function clientOf(handle: unknown): unknown {
 }
 
 function refuse(problem: string): never {
-  throw new InvalidOptionError([{ option: 'transactionHost', problem }], undefined, 'fromCls');
+  throw ratchetError('INVALID_OPTION', [{ option: 'transactionHost', problem }], undefined, 'fromCls');
 }

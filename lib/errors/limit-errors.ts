@@ -3,7 +3,7 @@
  * enqueued.
  */
 import { RatchetError } from './ratchet-error.js';
-import { nearest, showValue, withFullStop, wrongValue } from './wording.js';
+import { nearest, showValue, wrongValue } from './wording.js';
 
 const MAX_NAMED_LIMITS = 20;
 
@@ -29,48 +29,6 @@ export class InvalidLimitError extends RatchetError {
     options?: { cause?: unknown },
   ) {
     super(`INVALID_LIMIT: ${call}: ${path} ${wrongValue(value, allowed)}`, options);
-  }
-}
-
-/** The `key` function of a limit or of `debounce` threw, or returned no key. See docs/limits-reference.md#options. */
-export class InvalidLimitKeyError extends RatchetError {
-  override readonly code = 'INVALID_LIMIT_KEY';
-
-  constructor(
-    readonly jobName: string,
-    readonly limit: string,
-    /** Completes the sentence "The key function of the limit X …". */
-    problem: string,
-    options?: { cause?: unknown },
-  ) {
-    const [subject, fix] =
-      limit === `${jobName}#debounce`
-        ? ['The function debounce.key', 'Fix the payload or the function.']
-        : [
-            `The key function of the limit ${showValue(limit)}`,
-            'Fix the payload or the function, or enqueue the job with a limitKey.',
-          ];
-    super(
-      `INVALID_LIMIT_KEY: Job ${showValue(jobName)}: ${subject} ${withFullStop(problem)} ${fix}`,
-      options,
-    );
-  }
-
-  /**
-   * Creates the error for a `key` function that returned an invalid key.
-   * @param allowed - The valid keys, as a noun phrase that follows "must return".
-   */
-  static returned(jobName: string, limit: string, value: unknown, allowed: string): InvalidLimitKeyError {
-    return new InvalidLimitKeyError(
-      jobName,
-      limit,
-      `must return ${allowed}, but it returned ${showValue(value)}`,
-    );
-  }
-
-  /** Creates the error for a `key` function that threw. */
-  static threw(jobName: string, limit: string, message: string, cause: unknown): InvalidLimitKeyError {
-    return new InvalidLimitKeyError(jobName, limit, `threw an error: ${message.slice(0, 300)}`, { cause });
   }
 }
 
@@ -101,19 +59,6 @@ export class LimitNotFoundError extends RatchetError {
         (near
           ? `Did you mean ${showValue(near)}?`
           : `${listed.length > 0 ? `Known limits: ${listed.join(', ')}. ` : ''}${fix}`),
-    );
-  }
-}
-
-/** Two handlers of one app use limits that have the same name but different settings. */
-export class DuplicateLimitError extends RatchetError {
-  override readonly code = 'DUPLICATE_LIMIT';
-
-  constructor(limit: string, first: string, second: string) {
-    super(
-      `DUPLICATE_LIMIT: ${second} and ${first} both use a limit named ${showValue(limit)}, but with different ` +
-        'settings. Share one defineLimit() between them, or rename one of the limits. ' +
-        'The concurrency and rateLimit options of a job create a limit with the name of that job.',
     );
   }
 }

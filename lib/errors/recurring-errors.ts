@@ -2,49 +2,7 @@
  * The errors of recurring schedules. They are thrown for `@Recurring` when the app starts, and by `RecurringScheduler`.
  */
 import { RatchetError } from './ratchet-error.js';
-import { counted, showValue, withFullStop, wrongValue } from './wording.js';
-
-/** The cron expression or interval of a schedule is invalid or never due. See docs/recurring/times.md. */
-export class InvalidRecurrenceError extends RatchetError {
-  override readonly code = 'RECURRING_BAD_EXPRESSION';
-
-  constructor(
-    /** Identifies the schedule, by its class and method or by its id. */
-    readonly owner: string,
-    readonly value: unknown,
-    /**
-     * The text that follows the invalid value in the message, such as `never occurs`. It says what is wrong and how to
-     * fix it.
-     */
-    readonly problem: string,
-    options?: { cause?: unknown },
-  ) {
-    super(`RECURRING_BAD_EXPRESSION: ${owner}: ${showValue(value)} ${withFullStop(problem)}`, options);
-  }
-}
-
-/**
- * The time zone is invalid. Use an IANA name, such as `Europe/Lisbon`.
- *
- * Offsets and most abbreviations are rejected too.
- */
-export class InvalidTimeZoneError extends RatchetError {
-  override readonly code = 'RECURRING_BAD_TIME_ZONE';
-
-  constructor(
-    /** Identifies the schedule, by its class and method or by its id. */
-    readonly owner: string,
-    readonly value: unknown,
-    /**
-     * The text that follows the invalid value in the message, such as `is not an IANA time zone.` It says what is wrong
-     * and how to fix it.
-     */
-    readonly problem: string,
-    options?: { cause?: unknown },
-  ) {
-    super(`RECURRING_BAD_TIME_ZONE: ${owner}: ${showValue(value)} ${problem}`, options);
-  }
-}
+import { counted, showValue, wrongValue } from './wording.js';
 
 /**
  * An option of `@Recurring` or an argument of `RecurringScheduler` is invalid.
@@ -68,44 +26,6 @@ export class InvalidRecurringOptionError extends RatchetError {
     options?: { cause?: unknown },
   ) {
     super(`INVALID_RECURRING_OPTION: ${owner}: ${option} ${wrongValue(value, allowed)}`, options);
-  }
-}
-
-/** The payload of a `@Recurring` is not JSON, or does not fit the job's schema or the schedule's `limits`. */
-export class RecurringPayloadError extends RatchetError {
-  override readonly code = 'RECURRING_BAD_PAYLOAD';
-
-  constructor(
-    /** The decorated method, such as `ReportJobs.daily`. */
-    readonly owner: string,
-    readonly scheduleId: string,
-    /** Why the payload was rejected. This is the message of the error in `cause`, and is appended unchanged. */
-    problem: string,
-    options: { cause: unknown },
-  ) {
-    super(
-      `RECURRING_BAD_PAYLOAD: ${owner}: The payload of @Recurring ${showValue(scheduleId)} was rejected. ${problem}`,
-      options,
-    );
-  }
-}
-
-/** Two `@Recurring` or `@Cron` decorators share an id, or two modules provide the same class. */
-export class DuplicateScheduleError extends RatchetError {
-  override readonly code = 'DUPLICATE_SCHEDULE';
-
-  constructor(
-    readonly scheduleId: string,
-    first: string,
-    second: string,
-    /** The decorator that the advice in the message names: `@Recurring` or `@Cron`. */
-    decorator = '@Recurring',
-    /** The advice at the end of the message. */
-    fix = decorator === '@Cron' ? 'Give each @Cron a unique name.' : 'Give each @Recurring a unique id.',
-  ) {
-    super(
-      `DUPLICATE_SCHEDULE: ${second}: The schedule id ${showValue(scheduleId, 200)} is already used by ${first}. ${fix}`,
-    );
   }
 }
 
@@ -230,51 +150,6 @@ export class ScheduleContendedError extends RatchetError {
       `RECURRING_SCHEDULE_CONTENDED: ${call}: Another caller kept changing the schedule ` +
         `${showValue(scheduleId, 200)}, ` +
         `so this call gave up after ${counted(tries, 'attempt')}. Try again.`,
-    );
-  }
-}
-
-/**
- * A `@Recurring` decorator uses the id of a schedule that was made by `recurring.create`.
- *
- * A decorator never replaces such a schedule.
- */
-export class ScheduleIdTakenError extends RatchetError {
-  override readonly code = 'RECURRING_SCHEDULE_ID_TAKEN';
-
-  constructor(
-    readonly scheduleId: string,
-    /** The decorated method, such as `ReportJobs.daily`. */
-    owner: string,
-    /** The name of the existing schedule. */
-    name: string,
-  ) {
-    super(
-      `RECURRING_SCHEDULE_ID_TAKEN: ${owner}: The id ${showValue(scheduleId, 200)} is already used by the schedule ` +
-        `${showValue(name, 200)}, which was made by RecurringScheduler.create. ` +
-        'Give the @Recurring another id, or delete that schedule.',
-    );
-  }
-}
-
-/**
- * This node could not save a `@Recurring` schedule, because other nodes kept changing the schedule. Restart this node.
- *
- * This can happen when nodes with different code start at the same time.
- */
-export class ScheduleRegistrationError extends RatchetError {
-  override readonly code = 'RECURRING_REGISTRATION_CONTENDED';
-  override readonly retryable = true;
-
-  constructor(
-    readonly scheduleIds: readonly string[],
-    tries: number,
-  ) {
-    super(
-      `RECURRING_REGISTRATION_CONTENDED: Other nodes kept changing the ` +
-        `${scheduleIds.length === 1 ? 'schedule' : 'schedules'} ` +
-        `${scheduleIds.map((id) => showValue(id, 200)).join(', ')}, so this node gave up registering after ` +
-        `${counted(tries, 'attempt')}. Restart this node.`,
     );
   }
 }

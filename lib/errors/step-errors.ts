@@ -1,34 +1,10 @@
 /**
- * The errors of steps, waits, signals and batches. Most are thrown by lib/worker/steps.
+ * Declares the error classes of steps and batches, and writes and reads the stored errors of held and undone jobs.
  * support/logging/redact-error.ts matches the start of these messages up to the step name, so change both files
  * together.
  */
 import { RatchetError } from './ratchet-error.js';
-import { counted, showValue, withFullStop, wrongValue } from './wording.js';
-
-/**
- * An argument or result of a step, wait, signal or batch is invalid. In a handler, this error fails the job without
- * retries.
- */
-export class InvalidStepError extends RatchetError {
-  override readonly code = 'INVALID_STEP';
-
-  constructor(
-    /** The call that failed, such as `ctx.step("charge")` or `signal`. */
-    readonly call: string,
-    /** The path of the invalid value. */
-    readonly path: string,
-    readonly value: unknown,
-    /**
-     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
-     * "cannot be combined with …").
-     */
-    readonly allowed: string,
-    options?: { cause?: unknown },
-  ) {
-    super(`INVALID_STEP: ${call}: ${path} ${wrongValue(value, allowed)}`, options);
-  }
-}
+import { counted, showValue } from './wording.js';
 
 /**
  * Builds the error message for a name that two `ctx` calls have used. The message advises renaming the second call,
@@ -128,44 +104,7 @@ export class BatchFailedError extends RatchetError {
   }
 }
 
-/** The batch was never committed, or retention has removed it. */
-export class BatchNotFoundError extends RatchetError {
-  override readonly code = 'BATCH_NOT_FOUND';
-
-  constructor(readonly batchId: string) {
-    super(
-      `BATCH_NOT_FOUND: There is no batch with the id ${showValue(batchId)}. ` +
-        'The batch was never committed, or was deleted after its retention period.',
-    );
-  }
-}
-
-/**
- * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step. A held job
- * then continues by itself, and a failed job needs a redrive. See docs/steps.md#changing-a-handler.
- *
- * No new step was run, and no step is undone.
- */
-export class StepsChangedError extends RatchetError {
-  override readonly code = 'STEPS_CHANGED';
-
-  constructor(
-    owner: string,
-    readonly step: string,
-    /** The words that complete the message "<handler> … the recorded step X", such as `no longer reaches`. */
-    how: string,
-    /** How long the replay waited for a parallel branch to reach the step, in milliseconds. */
-    waitedMs?: number,
-    /** The handler's first call that has no record, such as `ctx.step("mail")`. */
-    newCall?: string,
-  ) {
-    super(
-      `STEPS_CHANGED: ${describeChange({ owner, step, how, waitedMs, newCall }, 'Then redrive the job.')}`,
-    );
-  }
-}
-
-/** The arguments of `StepsChangedError`. */
+/** The facts of the error `STEPS_CHANGED`. */
 export interface StepsChange {
   readonly owner: string;
   readonly step: string;
@@ -215,47 +154,8 @@ export const slowBranchMend = (waitedMs: number): string =>
   'move the slow work of that branch into a step';
 
 /**
- * The `compensate` function of a step failed permanently. A redrive continues the undo. See docs/steps.md#undo.
- *
- * The job is in the dead letter, and may be only partly undone.
- */
-export class UndoFailedError extends RatchetError {
-  override readonly code = 'UNDO_FAILED';
-
-  /**
-   * @param problem - The reason why the undo failed, as a clause that follows `undo failed: `.
-   * @param cause - The error or event that started the undo. The message ends with it.
-   */
-  constructor(problem: string, cause: string) {
-    super(
-      `UNDO_FAILED: undo failed: ${withFullStop(problem)} Fix the problem, and redrive the job to continue the undo. ` +
-        `The undo started for this reason: ${cause}`,
-    );
-  }
-}
-
-/**
  * True if a job's error starts with "undo failed: ". The store adds that prefix after a failure or crash during an
- * undo. `UndoFailedError` uses the same prefix for a failed compensation.
+ * undo. `UNDO_FAILED` uses the same prefix for a failed compensation.
  */
 export const isFailedUndo = (errorText: string): boolean =>
   /^(?:(?:\S+ )?UNDO_FAILED: )?undo failed: /.test(errorText);
-
-/**
- * Steps, signals or batches were used where they are not available, such as in a transactional handler, in a handler
- * with `chunk`, or with a store that does not support them. See docs/steps-reference.md#limits-and-cost.
- */
-export class StepsUnsupportedError extends RatchetError {
-  override readonly code = 'STEPS_UNSUPPORTED';
-
-  constructor(
-    /** The feature that was used, such as `ctx.step`. The message starts with this name. */
-    call: string,
-    /**
-     * The text that follows `call` in the message. It says why the feature is not available, and may say what to do.
-     */
-    why = "needs a store with steps, but this app's store or jobStore has none. Use another store.",
-  ) {
-    super(`STEPS_UNSUPPORTED: ${call} ${withFullStop(why)}`);
-  }
-}

@@ -4,7 +4,7 @@
  */
 
 import { ratchetError } from '../errors/catalogue.js';
-import { InvalidOptionError, type RatchetInstances, RatchetMonitor, type RatchetSnapshot } from '../index.js';
+import { type RatchetInstances, RatchetMonitor, type RatchetSnapshot } from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
 
 /**
@@ -141,7 +141,7 @@ function requireValidOptions(options: HealthCheckOptions): HealthCheckOptions {
     Object.entries(given).every(([key, value]) => value === undefined || typeof value === types[key]);
   if (isValid) return options;
   const problem = `must be an object such as { instance: 'billing' } or { requireAll: true }, but it is ${JSON.stringify(given)}.`;
-  throw new InvalidOptionError([{ option: 'options', problem }], undefined, 'RatchetHealthIndicator');
+  throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }], undefined, 'RatchetHealthIndicator');
 }
 
 interface InstanceResult {

@@ -2,7 +2,7 @@
  * Defines and validates the options of `RatchetMetricsModule`. The types must not refer to `prom-client` or
  * `@opentelemetry/api`, because either package may not be installed.
  */
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
 import { type Duration, parseBoolean, plainPath } from '../support/input/values.js';
@@ -151,8 +151,12 @@ const MODULE = 'RatchetMetricsModule';
  *
  * @param problem - The text that follows the option's name in the message.
  */
-export function optionError(option: string, problem: string, cause?: unknown): InvalidOptionError {
-  return new InvalidOptionError([{ option, problem }], { cause }, MODULE);
+export function optionError(
+  option: string,
+  problem: string,
+  cause?: unknown,
+): RatchetErrorOf<'INVALID_OPTION'> {
+  return ratchetError('INVALID_OPTION', [{ option, problem }], { cause }, MODULE);
 }
 
 /**

@@ -3,12 +3,11 @@
  * line call `resolveOptions`. Each option is read in one place, which states the key, the default and the bounds.
  */
 import { types } from 'node:util';
-import { isRatchetError } from '../errors/catalogue.js';
+import { isRatchetError, ratchetError } from '../errors/catalogue.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import type { SpoolSettings } from '../client/spool/spool.js';
 import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { showValue, nearest, wrongValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
@@ -114,7 +113,7 @@ export function resolveOptions(
 export function requireOptions(raw: unknown): asserts raw is Record<string, unknown> {
   if (isPlainObject(raw)) return;
   const problem = 'must be an object that sets at least a database, such as { connection: url }.';
-  throw new InvalidOptionError([{ option: 'options', problem }]);
+  throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }]);
 }
 
 /**
@@ -136,12 +135,12 @@ export function requireFactory(given: unknown): void {
     const problem =
       'has no effect next to useFactory, useClass or useExisting. ' +
       'Return it from the factory, together with the other options.';
-    throw new InvalidOptionError([{ option: misplaced, problem }]);
+    throw ratchetError('INVALID_OPTION', [{ option: misplaced, problem }]);
   }
   if (typeof useFactory === 'function' || typeof useClass === 'function' || (useExisting ?? null) !== null)
     return;
   const problem = 'must come from a factory. Pass useFactory, useClass or useExisting to forRootAsync.';
-  throw new InvalidOptionError([{ option: 'options', problem }]);
+  throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }]);
 }
 
 /**
@@ -151,7 +150,7 @@ export function requireFactory(given: unknown): void {
  */
 export function readingOptions<T>(read: () => T): T {
   const refusal: InputRefusal = (option, _, allowed, thrown) =>
-    new InvalidOptionError([{ option, problem: wrongValue(undefined, allowed) }], thrown);
+    ratchetError('INVALID_OPTION', [{ option, problem: wrongValue(undefined, allowed) }], thrown);
   return readInput(undefined, 'options', refusal, read);
 }
 
@@ -161,7 +160,12 @@ export function namingInstance<T>(instance: string, read: () => T): T {
     return read();
   } catch (error) {
     if (instance === DEFAULT_INSTANCE || !isRatchetError(error, 'INVALID_OPTION')) throw error;
-    throw new InvalidOptionError(error.problems, { cause: error.cause }, `RatchetModule "${instance}"`);
+    throw ratchetError(
+      'INVALID_OPTION',
+      error.problems,
+      { cause: error.cause },
+      `RatchetModule "${instance}"`,
+    );
   }
 }
 

@@ -4,8 +4,8 @@ import { Restorer } from '../client/spool/restorer.js';
 import { SpoolReasons } from '../client/spool/spool-reasons.js';
 import { Spool } from '../client/spool/spool.js';
 import { EntryCipher } from '../encryption/entry-cipher.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
 import { awaitWork } from './await-work.js';
 import { InstanceDirectory, type InstanceEntry } from './instances/instance-directory.js';
@@ -77,6 +77,6 @@ function spareOf(directory: InstanceDirectory, name: string): InstanceEntry {
     return directory.entry(name);
   } catch (error) {
     const problem = `must name an instance of this app. ${describeError(error).message.replace(/^[A-Z_]+: /, '')}`;
-    throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
+    throw ratchetError('INVALID_OPTION', [{ option: 'spool.instance', problem }]);
   }
 }

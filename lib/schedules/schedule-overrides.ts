@@ -2,8 +2,7 @@
  * Reads the module option `overrides.schedules`, and combines it with the arguments of a decorator. `buildSchedule`
  * calls this at boot. An expression is only checked then, because a disabled schedule needs no valid expression.
  */
-import { InvalidOptionError } from '../errors/boot-errors.js';
-import { isRatchetError } from '../errors/catalogue.js';
+import { isRatchetError, ratchetError } from '../errors/catalogue.js';
 import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
 import type { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
@@ -79,7 +78,7 @@ export function requireExpressions(annotated: readonly AnnotatedSchedule[]): voi
         `must be set, because the decorator on ${owner} has no expression. Use a value such as "0 6 * * *" or ` +
         `"@every 15s", or set ${optionName(id, 'enabled')} to false.`,
     }));
-  if (problems.length > 0) throw new InvalidOptionError(problems);
+  if (problems.length > 0) throw ratchetError('INVALID_OPTION', problems);
 }
 
 /** Says why a declared schedule is not stored, if it has no expression. */

@@ -3,7 +3,7 @@
  * registry, `JobMaker` and schedules call `apply` where a definition enters. An override never changes the keys or the
  * order of a limit, so the permits from a producer without the override stay valid.
  */
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { escapeControls } from '../errors/wording.js';
 import {
   type Backoff,
@@ -184,7 +184,7 @@ function mergeBackoff(base: ResolvedBackoff, input: Input): ResolvedBackoff {
 }
 
 function refuse(option: string, problem: string): never {
-  throw new InvalidOptionError([{ option, problem }]);
+  throw ratchetError('INVALID_OPTION', [{ option, problem }]);
 }
 
 function readByName<T extends object>(

@@ -27,7 +27,6 @@ export {
   type FireOptions,
 } from './ratchet-tester.js';
 export { RatchetTestingModule, type RatchetTestingOptions } from './ratchet-testing.module.js';
-export { TestingNeedsDatabaseError } from './testing-errors.js';
 
 export { describeCoordinatorContract, type CoordinatorSubject } from './contract/coordinator-contract.js';
 export { describeLockStoreContract, type LockStoreSubject } from './contract/lock-store-contract.js';

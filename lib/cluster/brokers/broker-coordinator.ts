@@ -3,7 +3,7 @@
  * broker), and replaces each lost link until the coordinator is closed. `RatchetModule` imports this file, so it must
  * not load a client package.
  */
-import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { asSentence, wrongValue } from '../../errors/wording.js';
 import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
 import {
@@ -253,7 +253,7 @@ function fixFor(reason: string): string {
 function limitsOf(broker: unknown): BroadcastOptions {
   const { name, open, maxBytes } = Object(broker) as Partial<Record<keyof Broker, unknown>>;
   const refuse = (problem: string): never => {
-    throw new InvalidOptionError([{ option: 'coordinator', problem }]);
+    throw ratchetError('INVALID_OPTION', [{ option: 'coordinator', problem }]);
   };
   if (typeof name !== 'string' || name.trim() === '' || typeof open !== 'function')
     refuse('must pass a broker to super(): an object with the string name and the method open.');

@@ -6,7 +6,6 @@ import { Module } from 'node:module';
 import { ratchetError } from '../../errors/catalogue.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { defined } from '../../support/collections/defined.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import { escapeControls, listOf } from '../../errors/wording.js';
 import { isPlainObject } from '../../support/input/reader.js';
@@ -122,7 +121,7 @@ export class SourceReader {
 
   /** Throws for an invalid source. `what` completes the sentence "RedisCoordinator was given …", and may add a fix. */
   refuse(what: string): never {
-    throw new InvalidOptionError([
+    throw ratchetError('INVALID_OPTION', [
       { option: 'coordinator', problem: `${this.form.coordinator} was given ${what}` },
     ]);
   }

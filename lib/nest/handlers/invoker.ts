@@ -5,7 +5,6 @@
 import { types } from 'node:util';
 import type { OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { differingKey } from '../../jobs/define-job.js';
 import { HandlerRegistry, type HandlerWatcher, type RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -148,7 +147,12 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
         ? `the schedule "${schedule.spec.id}" of ${handler.owner} needs its handler. Pause that schedule instead.`
         : 'its handler is part of Ratchet. Unregister only the jobs of the app.';
       const problem = `cannot be "${name}", because ${reason}`;
-      throw new InvalidOptionError([{ option: 'job', problem }], undefined, 'RatchetHandlers.unregister');
+      throw ratchetError(
+        'INVALID_OPTION',
+        [{ option: 'job', problem }],
+        undefined,
+        'RatchetHandlers.unregister',
+      );
     }
     if (this.#scanned.has(handler)) this.#unregistered.add(name);
     this.#delete(handler);

@@ -4,7 +4,7 @@
  * other files import only its types.
  */
 import type { MongoClient } from 'mongodb';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { StoreContext } from '../../store/store.js';
 import { at, hasMethods } from '../../support/input/shapes.js';
@@ -89,6 +89,6 @@ export async function closeClient(client: MongoClient): Promise<void> {
     (at(topology, method) as (() => void) | undefined)?.call(topology);
 }
 
-function invalid(option: string, problem: string, cause?: unknown): InvalidOptionError {
-  return new InvalidOptionError([{ option, problem }], cause ? { cause } : undefined, 'mongoStore');
+function invalid(option: string, problem: string, cause?: unknown): RatchetErrorOf<'INVALID_OPTION'> {
+  return ratchetError('INVALID_OPTION', [{ option, problem }], cause ? { cause } : undefined, 'mongoStore');
 }

@@ -3,7 +3,7 @@
  * Release 0.2.0 chose another database for some options. An upgrade must not leave the jobs of that database behind unnoticed.
  */
 import type { Db, Document, MongoClient } from 'mongodb';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { at } from '../../support/input/shapes.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { CollectionName } from './collections.js';
@@ -73,6 +73,6 @@ export async function requireNoFormerData(
       `To leave that data behind, set database: ${chosen}. ` +
       "If several apps have shared that database, only one may stay, because they would run each other's jobs.";
     if (former.isDoubtful) return void logger.warn('MONGODB_DATABASE_CHANGED', { problem, chosen });
-    throw new InvalidOptionError([{ option: 'database', problem }], undefined, 'mongoStore');
+    throw ratchetError('INVALID_OPTION', [{ option: 'database', problem }], undefined, 'mongoStore');
   }
 }

@@ -4,13 +4,7 @@
  * and its number is only recorded after it has finished.
  */
 import type { Document, IndexDescription } from 'mongodb';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
-import {
-  DatabaseVersionError,
-  SchemaNewerError,
-  SchemaOlderError,
-  SchemaPrivilegeError,
-} from '../../errors/store-errors.js';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { withFullStop } from '../../errors/wording.js';
 import { command } from '../../store/findings/fixes.js';
 import {
@@ -109,7 +103,7 @@ export class MongoMigrations implements Required<Migrations> {
   async compatibleVersion(): Promise<number> {
     const { _id: found = 0, compatibleFrom = 0 } = (await this.#latest()) ?? {};
     if (compatibleFrom <= MIGRATIONS.length) return found;
-    throw new SchemaNewerError(this.database.context.schema, found, MIGRATIONS.length);
+    throw ratchetError('SCHEMA_NEWER', this.database.context.schema, found, MIGRATIONS.length);
   }
 
   migrate(): Promise<void> {
@@ -127,7 +121,7 @@ export class MongoMigrations implements Required<Migrations> {
     const { schema } = this.database.context;
     const found = await this.compatibleVersion();
     if (mode === 'check' && found < MIGRATIONS.length)
-      throw new SchemaOlderError(schema, found, MIGRATIONS.length, {
+      throw ratchetError('SCHEMA_OLDER', schema, found, MIGRATIONS.length, {
         migration: command('migrate', `--schema=${schema}`),
       });
     const missing = MIGRATIONS.slice(found);
@@ -199,7 +193,7 @@ export class MongoMigrations implements Required<Migrations> {
   /** Only an unfit server fails the boot. If the server does not reply in time, the first request checks it. */
   async #checkServerIfReachable(): Promise<void> {
     const checking = this.#checkServer().catch((error: unknown) => {
-      if (error instanceof InvalidOptionError || error instanceof DatabaseVersionError) throw error;
+      if (isRatchetError(error, 'INVALID_OPTION') || isRatchetError(error, 'DATABASE_VERSION')) throw error;
     });
     if (await within(realTime, CHECK_MS, checking)) await checking;
   }
@@ -234,7 +228,7 @@ export class MongoMigrations implements Required<Migrations> {
       const fix = this.database.client.options.credentials
         ? `Give the database user ${role}.`
         : `Put a user and a password into the MongoDB URL. That user needs ${role}.`;
-      throw new SchemaPrivilegeError(schema, needed, refusalOf(error), { cause: error }, fix);
+      throw ratchetError('SCHEMA_PRIVILEGE', schema, needed, refusalOf(error), { cause: error }, fix);
     }
   }
 }

@@ -1,5 +1,5 @@
 /** Declares and checks the options of `mongoStore`. An error must not show the URL, which may contain a password. */
-import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import type { OptionProblem } from '../../errors/table/boot-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { hasMethods } from '../../support/input/shapes.js';
@@ -76,7 +76,7 @@ export function checkOptions(given: unknown): MongoStoreOptions {
       'database',
       `must be a name of 1 to 63 characters without spaces or any of "$./\\, but it is ${JSON.stringify(database)}.`,
     );
-  if (problems.length > 0) throw new InvalidOptionError(problems, undefined, 'mongoStore');
+  if (problems.length > 0) throw ratchetError('INVALID_OPTION', problems, undefined, 'mongoStore');
   return { client, url: (url as string | undefined)?.trim(), database, trimDatabase } as MongoStoreOptions;
 }
 

@@ -3,8 +3,7 @@
  * server. So the check also precedes the first request of an app that has started without its server.
  */
 import type { Db, Document } from 'mongodb';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { DatabaseVersionError } from '../../errors/store-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import type { ClientLink } from './client.js';
 
 /** The wire version of MongoDB 7.0. */
@@ -18,7 +17,7 @@ export const MAKE_REPLICA_SET =
 export async function requireFitServer(link: ClientLink, db: Db, hello: Document): Promise<void> {
   if ((hello['maxWireVersion'] as number) < MIN_WIRE_VERSION) {
     const { version } = await db.command({ buildInfo: 1 });
-    throw new DatabaseVersionError(String(version), { product: 'MongoDB', version: 7 });
+    throw ratchetError('DATABASE_VERSION', String(version), { product: 'MongoDB', version: 7 });
   }
   if (hello['msg'] === 'isdbgrid' || hello['setName'] !== undefined || hello['isreplicaset']) return;
   throw unfitServer(
@@ -28,7 +27,7 @@ export async function requireFitServer(link: ClientLink, db: Db, hello: Document
   );
 }
 
-export function unfitServer(link: ClientLink, server: string): InvalidOptionError {
+export function unfitServer(link: ClientLink, server: string): RatchetErrorOf<'INVALID_OPTION'> {
   const problems = [{ option: link.isApps ? 'client' : 'url', problem: `points to ${server}` }];
-  return new InvalidOptionError(problems, undefined, 'mongoStore');
+  return ratchetError('INVALID_OPTION', problems, undefined, 'mongoStore');
 }

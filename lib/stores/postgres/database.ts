@@ -8,7 +8,6 @@ import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import pg, { type ClientConfig } from 'pg';
 import { ratchetError } from '../../errors/catalogue.js';
 import type { DataSource } from '../../jobs/transaction-types.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { StoreContext } from '../../store/store.js';
 import { type DatabaseChoice, isDataSource, missingUrlProblem } from './database-choice.js';
@@ -69,7 +68,9 @@ export async function openDatabase(
 function requireDefaults(): void {
   const { host, port, database, connectionString } = pg.defaults;
   if (host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString)) return;
-  throw new InvalidOptionError([{ option: 'connection.url', problem: missingUrlProblem('undefined') }]);
+  throw ratchetError('INVALID_OPTION', [
+    { option: 'connection.url', problem: missingUrlProblem('undefined') },
+  ]);
 }
 
 function pooled(engine: () => Promise<ClientConfig>, size: number, stop?: () => Promise<void>): DatabaseLink {

@@ -2,8 +2,7 @@
  * Reads and validates the options of modules and factory functions, such as `RatchetModule.forRoot`. `OptionSection`
  * collects all problems into one `INVALID_OPTION`, so that a user can fix them in one go.
  */
-import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { isRatchetError } from '../../errors/catalogue.js';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import type { OptionProblem } from '../../errors/table/boot-errors.js';
 import { escapeControls, listOf, nearest, wrongValue } from '../../errors/wording.js';
 import {
@@ -20,7 +19,7 @@ import { type Duration, DURATION_FORMS, durationMs } from './values.js';
 
 /** Creates the error for a single invalid option of `RatchetModule`. */
 export const optionRefusal: InputRefusal = (option, value, allowed) =>
-  new InvalidOptionError([{ option, problem: problemWith(value, allowed) }]);
+  ratchetError('INVALID_OPTION', [{ option, problem: problemWith(value, allowed) }]);
 
 /**
  * Reads the options of a helper function such as `fromPrisma`, whose result is passed to a module. Throws at the first
@@ -33,7 +32,7 @@ export function readOption<T>(value: unknown, option: string, rule: InputRule<T>
 /** Creates the error for an invalid argument of `call`, which defaults to `RatchetModule`. */
 export function argumentRefusal(call?: string): InputRefusal {
   return (option, value, allowed) =>
-    new InvalidOptionError([{ option, problem: wrongValue(value, allowed) }], undefined, call);
+    ratchetError('INVALID_OPTION', [{ option, problem: wrongValue(value, allowed) }], undefined, call);
 }
 
 function problemWith(value: unknown, allowed: string): string {
@@ -68,7 +67,7 @@ export class OptionSection {
   static collect<T>(given: Readonly<Record<string, unknown>>, read: (options: OptionSection) => T): T {
     const problems: OptionProblem[] = [];
     const result = read(new OptionSection(given, problems, ''));
-    if (problems.length > 0) throw new InvalidOptionError(problems);
+    if (problems.length > 0) throw ratchetError('INVALID_OPTION', problems);
     return result;
   }
 
@@ -84,7 +83,7 @@ export class OptionSection {
     const options = new OptionSection(fieldsOf(given), problems, '');
     const result = read(options);
     options.refuseUnasked();
-    if (problems.length > 0) throw new InvalidOptionError(problems, undefined, owner);
+    if (problems.length > 0) throw ratchetError('INVALID_OPTION', problems, undefined, owner);
     return result;
   }
 

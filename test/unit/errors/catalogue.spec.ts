@@ -76,10 +76,9 @@ describe('an error', () => {
   });
 
   it('of the table has a stack that starts with its name and its caller', () => {
-    function useClosedStore(): Error {
-      return ratchetError('STORE_CLOSED');
-    }
-    expect(useClosedStore().stack).toMatch(/^StoreClosedError: STORE_CLOSED: .*\n\s+at useClosedStore /);
+    expect(ratchetError('STORE_CLOSED').stack).toMatch(
+      /^StoreClosedError: STORE_CLOSED: .*\n\s+at .*catalogue\.spec\.ts:/,
+    );
   });
 });
 

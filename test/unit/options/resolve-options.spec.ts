@@ -1,6 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { DataSource } from 'typeorm';
-import { type InvalidOptionError } from '../../../lib/errors/boot-errors.js';
+import type { RatchetErrorOf } from '../../../lib/errors/catalogue.js';
 import {
   RatchetModule,
   type RatchetModuleAsyncOptions,
@@ -23,7 +23,9 @@ function problems(options: unknown): string[] {
     resolveOptions(options as RatchetOptions);
   } catch (error) {
     expect(error).toMatchObject({ code: 'INVALID_OPTION' });
-    return (error as InvalidOptionError).problems.map(({ option, problem }) => `${option} ${problem}`);
+    return (error as RatchetErrorOf<'INVALID_OPTION'>).problems.map(
+      ({ option, problem }) => `${option} ${problem}`,
+    );
   }
   return [];
 }

@@ -3,7 +3,6 @@
  * `mongo-store.ts` creates this class. A session only works with its own client, so the store needs the app's client.
  */
 import type { ClientSession } from 'mongodb';
-import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { ratchetError } from '../../../errors/catalogue.js';
 import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
 import type {
@@ -34,7 +33,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
   ) {
     if (database.context.handlerTransactions !== undefined) {
       const problem = `cannot be combined with mongoStore, whose handlers need no such option. Remove it. ${GIVE_CLIENT}`;
-      throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+      throw ratchetError('INVALID_OPTION', [{ option: 'handlerTransactions', problem }]);
     }
     this.forHandlers = database.link.isApps ? new MongoHandlerTransactions(database) : undefined;
     this.context = mongooseContextOf(client);

@@ -4,7 +4,7 @@
  * is the object that the app passes. A *root handle* is the client itself, outside any transaction. Clients are
  * recognized by their shape and never imported, because the app chooses the client and its version.
  */
-import { InvalidOptionError } from '../../../errors/boot-errors.js';
+import { ratchetError } from '../../../errors/catalogue.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -168,7 +168,7 @@ export function withMethods<T extends object>(original: T, methods: Record<strin
 export function requireRoot(call: string, isRoot: boolean, allowed: string): void {
   if (isRoot) return;
   const problem = `is invalid. The first argument of ${call}() must be ${allowed}.`;
-  throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+  throw ratchetError('INVALID_OPTION', [{ option: 'handlerTransactions', problem }]);
 }
 
 /**

@@ -59,7 +59,7 @@ export function recordSql(schema: string, migration: Migration): string {
  *
  * @param schema - The name of the database schema. Defaults to `ratchet`.
  * @param fromVersion - The number of the last migration that the schema already has. Defaults to 0, for a new schema.
- * @throws SchemaNameError if `schema` is not a valid schema name.
+ * @throws `SCHEMA_NAME` if `schema` is not a valid schema name.
  * @example
  * ```ts
  * await writeFile('ratchet.sql', migrationSql('ratchet'));

@@ -2,13 +2,8 @@
  * Prepares the database when the PostgreSQL store starts. `Migrator` checks or migrates the schema. The command line
  * and `diagnose` also use it. A migration must not block running nodes for long.
  */
+import { ratchetError } from '../../../errors/catalogue.js';
 import { describeError } from '../../../errors/describe-error.js';
-import {
-  DatabaseVersionError,
-  SchemaNewerError,
-  SchemaOlderError,
-  SchemaPrivilegeError,
-} from '../../../errors/store-errors.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { describeApplied, describeSessions } from '../../../store/upkeep/migrations.js';
@@ -104,7 +99,7 @@ export class Migrator {
   /**
    * Checks or migrates the schema, depending on the mode.
    *
-   * @throws DatabaseVersionError, SchemaOlderError, SchemaNewerError or SchemaPrivilegeError if the database cannot be
+   * @throws `DATABASE_VERSION`, `SCHEMA_OLDER`, `SCHEMA_NEWER` or `SCHEMA_PRIVILEGE` if the database cannot be
    * used.
    * @throws StoreError if the database is unreachable, or if a node is too old for the migrated schema.
    */
@@ -113,7 +108,7 @@ export class Migrator {
     // On most starts the schema is already up to date, so check that first without taking a lock.
     const { found, recorded } = await this.#readVersions();
     if (isCurrent({ found, recorded }) || (found >= SCHEMA_VERSION && this.mode === 'check')) return;
-    if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
+    if (this.mode === 'check') throw ratchetError('SCHEMA_OLDER', this.schema, found, SCHEMA_VERSION);
     const observer = new PoolSqlClient(this.session.engineConfig, 1);
     const run: Run = { observer, isUpgrade: found > 0, blockers: [], lockWaitMs: FIRST_LOCK_WAIT_MS };
     const applied: Migration[] = [];
@@ -258,7 +253,7 @@ export class Migrator {
       [this.schema, Object.keys(LANDMARKS)],
     );
     if (Number(server?.['number']) < MIN_SERVER_VERSION)
-      throw new DatabaseVersionError(String(server?.['name']));
+      throw ratchetError('DATABASE_VERSION', String(server?.['name']));
     const landmarks = (server?.['landmarks'] as string | null | undefined)?.split(' ') ?? [];
     const shown = versionShownBy(landmarks);
     if (server?.['present'] !== 'true') return { found: shown, recorded: 0 };
@@ -269,13 +264,13 @@ export class Migrator {
     );
     const version = Number(row?.['version']);
     if (version > SCHEMA_VERSION && Number(row?.['oldest_node']) > SCHEMA_VERSION) {
-      throw new SchemaNewerError(this.schema, version, SCHEMA_VERSION);
+      throw ratchetError('SCHEMA_NEWER', this.schema, version, SCHEMA_VERSION);
     }
     const hasTables = landmarks.some((landmark) => !landmark.endsWith('()'));
     return { found: hasTables ? Math.max(version, shown) : 0, recorded: version };
   }
 
-  /** Runs `work`, and converts a database error into a `SchemaPrivilegeError` or a `StoreError`. */
+  /** Runs `work`, and converts a database error into the error `SCHEMA_PRIVILEGE` or a `StoreError`. */
   async #withSchemaErrors<T>(what: 'migrate' | 'use', work: () => Promise<T>): Promise<T> {
     try {
       return await work();
@@ -284,7 +279,7 @@ export class Migrator {
       if (code !== undefined && /^(SCHEMA|DATABASE)_/.test(code)) throw error;
       const fault = toStoreError(error);
       throw fault.sourceCode === '42501'
-        ? new SchemaPrivilegeError(this.schema, what, message, { cause: error })
+        ? ratchetError('SCHEMA_PRIVILEGE', this.schema, what, message, { cause: error })
         : fault;
     }
   }

@@ -8,7 +8,6 @@ import { randomUUID } from 'node:crypto';
 import { ratchetError } from '../../../errors/catalogue.js';
 import { clientOf } from '../clients/any-client.js';
 import type { ClientTransaction, HandlerTransactionSource } from '../clients/client.js';
-import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { withFullStop } from '../../../errors/wording.js';
 import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
@@ -201,7 +200,7 @@ class LentTransaction implements StartedTransaction {
     if (!own) {
       const problem =
         'has a client that did not begin a transaction. Turn on transactions in the settings of that client.';
-      throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+      throw ratchetError('INVALID_OPTION', [{ option: 'handlerTransactions', problem }]);
     }
     if (own.hasEscapingQueries) parts.logger.warn('PRISMA_EXTENSION_ESCAPES');
     this.#own = own;
@@ -267,7 +266,7 @@ class LentTransaction implements StartedTransaction {
     const problem =
       `was exceeded. ${this.owner} took longer than ${timeoutMs} ms, so the client rolled its transaction back. ` +
       'Raise the timeout, or do less work in one transaction.';
-    throw new InvalidOptionError([{ option: 'handlerTransactions.timeout', problem }]);
+    throw ratchetError('INVALID_OPTION', [{ option: 'handlerTransactions.timeout', problem }]);
   }
 
   async commit(
