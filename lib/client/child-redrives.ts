@@ -57,7 +57,7 @@ export class ChildRedrives {
 
   /** Returns undefined unless the job has failed and has steps. */
   async workflow(id: string): Promise<FailedWorkflow | undefined> {
-    return (await this.store.failedWorkflows?.({ ids: [id] }, {}))?.workflows[0];
+    return (await this.store.failedWorkflows({ ids: [id] }, {})).workflows[0];
   }
 
   /** Yields the repair of each parent that a redrive by this filter would redrive. */
@@ -167,16 +167,16 @@ export class ChildRedrives {
   }
 
   async #leavesOut(parents: readonly FailedWorkflow[]): Promise<boolean> {
-    const counts = await this.store.countWorkflows?.('redrive', { ids: parents.map(({ id }) => id) });
-    return counts?.leftOut !== undefined;
+    const counts = await this.store.countWorkflows('redrive', { ids: parents.map(({ id }) => id) });
+    return counts.leftOut !== undefined;
   }
 
   async *#pages(query: JobQuery, onlyParents: boolean): AsyncGenerator<readonly FailedWorkflow[]> {
     let after: string | undefined;
     do {
-      const page = await this.store.failedWorkflows?.(query, { after, onlyParents });
-      if (page?.workflows.length) yield page.workflows;
-      after = page?.next;
+      const page = await this.store.failedWorkflows(query, { after, onlyParents });
+      if (page.workflows.length > 0) yield page.workflows;
+      after = page.next;
     } while (after !== undefined);
   }
 }

@@ -36,7 +36,6 @@ import {
   type PageRequest,
   type TimeRange,
 } from '../store/jobs/job-control.js';
-import type { JobRecords } from '../store/jobs/job-records.js';
 import type { KnownJob } from './results/lane-waits.js';
 import { transactionRule } from './transaction-option.js';
 
@@ -102,37 +101,6 @@ export function readActionFilter(
 /** Adds the statuses that `started: false` implies, because a canceled or prefetched job may also have no execution. */
 function narrowToUnstarted(query: JobQuery): JobQuery {
   return query.started === false ? narrowedTo(UNSTARTED_STATUSES, query) : query;
-}
-
-/**
- * Checks that the store supports every condition of the query, and returns the query. A store that ignored a condition
- * would act on more jobs than the caller meant.
- *
- * @throws `INVALID_JOB_FILTER`
- */
-export function requireSupported(
-  store: Pick<JobRecords, 'features'>,
-  call: string,
-  query: JobQuery,
-): JobQuery {
-  const { errorGroups, limit, batchId } = query;
-  const refuse = (path: string, value: unknown, lack: string): never => {
-    throw ratchetError(
-      'INVALID_JOB_FILTER',
-      call,
-      path,
-      value,
-      `cannot be used, because this job store ${lack}.`,
-    );
-  };
-  if (errorGroups && !store.features?.errorGroups) refuse('errorGroup', errorGroups, 'does not group errors');
-  if (limit !== undefined && !store.features?.limits) refuse('limit', limit, 'does not support limits');
-  if (batchId !== undefined && !store.features?.steps) refuse('batchId', batchId, 'does not support batches');
-  if (query.tenant !== undefined && !store.features?.tenants)
-    refuse('tenant', query.tenant, 'does not support tenants');
-  if (query.started === false && !store.features?.started)
-    refuse('started', false, 'does not support that condition');
-  return query;
 }
 
 /**

@@ -26,8 +26,6 @@ import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 import type { JobOrigin, OriginOptions } from './job-origin.js';
 
 export interface JobCompleterOptions extends OriginOptions {
-  /** True if the store does not support limits. Enqueuing a job with limits then throws. */
-  readonly refusesLimits?: boolean;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
 }
@@ -50,7 +48,7 @@ export class JobCompleter {
     origin: JobOrigin | undefined,
     isKnown: boolean,
   ): MaybePromise<NewJob> {
-    const { name, limitKey, orderKey } = draft;
+    const { name, limitKey } = draft;
     if (definition.perTenant && origin?.tenant === undefined)
       throw ratchetError('TENANT_REQUIRED', `The job ${showValue(name)}`);
     for (const limit of definition.limits ?? []) {
@@ -66,8 +64,6 @@ export class JobCompleter {
         "cannot be combined with perTenant and breaker.scope: 'all'. Give the breaker a limit of its own.";
       throw ratchetError('INVALID_ENQUEUE_OPTION', name, 'limitKey', limitKey, why);
     }
-    if (this.options.refusesLimits && (definition.limits ?? limitKey ?? orderKey) !== undefined)
-      throw ratchetError('LIMITS_UNSUPPORTED', name);
     if (isKnown && limitKey !== undefined && !takesLimitKey(definition)) {
       const allowed =
         'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';

@@ -35,7 +35,6 @@ import { LIMITS_LANE } from '../store/limits/limit-store.js';
 import { isLockTimeout } from '../store/faults/store-fault.js';
 import {
   isSingleJob,
-  requireSupported,
   readActionFilter,
   readBulkOptions,
   readJobId,
@@ -69,7 +68,6 @@ export type ControlStore = Pick<
   | 'countWorkflows'
   | 'failedWorkflows'
   | 'now'
-  | 'features'
 >;
 
 /**
@@ -104,7 +102,7 @@ export class JobControl {
     private readonly intake?: Pick<Intake, 'warnCannotJoin'>,
     /** Absent if the app has no tenants. */
     private readonly keyFilter?: KeyFilter,
-    /** Absent if the store cannot list its lanes. */
+    /** Absent for the engine's own actions, which move no job. */
     private readonly buckets?: Pick<BucketStore, 'lanes'>,
   ) {}
 
@@ -115,8 +113,6 @@ export class JobControl {
     target: unknown,
     options: unknown,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    if (action.kind === 'move' && !this.store.features?.move)
-      throw ratchetError('STORE_UNSUPPORTED', 'custom', 'scheduler.move', 'the feature move');
     return isSingleJob(call, target, options)
       ? await this.#changeOne(call, action, readJobId(call, target))
       : await this.bulk(call, action, target, options);
@@ -274,7 +270,7 @@ export class JobControl {
   }
 
   #queryOf(call: string, action: ControlAction['kind'] | 'discard', filter: unknown): JobQuery {
-    return requireSupported(this.store, call, readActionFilter(call, action, filter, this.route));
+    return readActionFilter(call, action, filter, this.route);
   }
 
   #addUp(
@@ -321,8 +317,6 @@ export class JobControl {
   }
 
   async #countWaiting(query: JobQuery): Promise<Pick<BulkOutcome, 'waitingLeftOut'>> {
-    // A store without limits and steps may not know the status `waiting`.
-    if (!this.store.features?.limits && !this.store.features?.steps) return {};
     const waitingLeftOut = await this.store.count({ ...query, statuses: ['waiting'] });
     return waitingLeftOut > 0 ? { waitingLeftOut } : {};
   }
@@ -352,17 +346,11 @@ export class JobControl {
     return await this.#addUp('discard', signal, chunksOf(discardChunk));
   }
 
-  /**
-   * Returns the function that discards one chunk of jobs.
-   *
-   * @throws `STORE_UNSUPPORTED` if the store cannot discard jobs.
-   */
+  /** Returns the function that discards one chunk of jobs. */
   #discarder(query: JobQuery, results: Results, signal?: AbortSignal): RunChunk {
-    const discard = this.store.discard?.bind(this.store);
-    if (!discard) throw ratchetError('STORE_UNSUPPORTED', 'custom', 'scheduler.discard', 'a discard method');
     return async (cursor) => {
       if (!cursor) await results.deliverOutcomes(query.ids);
-      const step = await discard(query, cursor, signal);
+      const step = await this.store.discard(query, cursor, signal);
       this.#wakeLimits([step]);
       return { ...step, changed: step.deleted };
     };
@@ -373,7 +361,7 @@ export class JobControl {
     const hasWorkflows = action.kind === 'redrive' || (action.kind === 'cancel' && !action.abandon);
     return {
       matched,
-      ...(hasWorkflows && matched > 0 && (await this.store.countWorkflows?.(action.kind, query))),
+      ...(hasWorkflows && matched > 0 && (await this.store.countWorkflows(action.kind, query))),
       ...(action.kind === 'redrive' && matched > 0 && (await new ChildRedrives(this.store).count(query))),
     };
   }

@@ -7,7 +7,7 @@ import type { PlainJobRules } from './reasons/encryption-reasons.js';
 import type { BucketStore } from '../store/buckets/bucket-store.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
-import type { ReasonStore } from '../store/operations/reason-store.js';
+import type { ReasonSource } from '../store/operations/reason-store.js';
 import { DebounceOrder } from './debounce-order.js';
 import { type ControlStore, JobControl } from './job-control.js';
 import type { StepParts } from './step-parts.js';
@@ -28,15 +28,14 @@ export interface JobSchedulerParts {
   /** Absent if the app has no tenants, and in the scheduler of `forTenant`, whose filters all have the tenant. */
   readonly keyFilter?: KeyFilter | undefined;
   readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
-  /** Absent if the store cannot list its lanes. */
-  readonly buckets?: Pick<BucketStore, 'lanes'> | undefined;
+  readonly buckets: Pick<BucketStore, 'lanes'>;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   readonly events: EngineEvents;
   readonly results: Results;
   /** Set for one tenant. It narrows `handle` and `watch`, but not the handle of an enqueue, whose job may be unsaved. */
   readonly scope?: JobScope;
   readonly remover: Pick<TenantRemover, 'remove'>;
-  readonly reasons: ReasonStore;
+  readonly reasons: ReasonSource;
   /** The module option `cancelSuperseded`. */
   readonly cancelsSuperseded?: boolean | undefined;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
@@ -45,15 +44,14 @@ export interface JobSchedulerParts {
   /** The encryption of this process, for `diagnose`. Undefined if the process is a node. */
   readonly encryption?: EncryptionSource | undefined;
   readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
-  /** `null` if the store does not support steps, signals and batches. */
-  readonly steps: StepParts | null;
+  readonly steps: StepParts;
   /** Returns what this process knows about jobs that are meant to be plain or encrypted. */
   readonly plainJobRules?: () => PlainJobRules;
 }
 
 export function controlOf(parts: JobSchedulerParts): JobControl {
   const { store, messages, events, steps, maker, intake, keyFilter, buckets } = parts;
-  const onCanceled = (id: string): void => steps?.waker.childEnded(id);
+  const onCanceled = (id: string): void => steps.waker.childEnded(id);
   const logger = events.logger.named('RatchetDebounce');
   const order = new DebounceOrder(store, parts.reasons, logger);
   return new JobControl(store, messages, events, onCanceled, maker.route, order, intake, keyFilter, buckets);

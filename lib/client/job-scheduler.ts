@@ -3,7 +3,6 @@
  * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
  * the actions.
  */
-import { ratchetError } from '../errors/catalogue.js';
 import type { TransactionOption } from '../jobs/transaction-types.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
@@ -43,7 +42,6 @@ import {
   readHandleTarget,
   filterRefusal,
   isSingleJob,
-  requireSupported,
   readBatchId,
   readFilter,
   readJobId,
@@ -57,7 +55,6 @@ import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
 import { controlOf, type JobSchedulerParts } from './job-scheduler-parts.js';
-import type { StepParts } from './step-parts.js';
 import { AwaitableHandle, enqueueMany, enqueueOne } from './job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
@@ -198,7 +195,7 @@ export class JobScheduler {
     payloads: BatchPayloads<NoInfer<In>>,
     options?: EnqueueBatchOptions<TransactionOption>,
   ): Promise<BatchHandle<Result>> {
-    const { batches } = this.#steps('enqueueBatch');
+    const { batches } = this.#parts.steps;
     return (await batches.enqueue(definition, payloads, options)) as BatchHandle<Result>;
   }
 
@@ -209,7 +206,7 @@ export class JobScheduler {
    * @throws `INVALID_STEP` if `id` is not a batch id.
    */
   batch<Result = unknown>(id: string): BatchHandle<Result> {
-    return this.#steps('batch').batches.handle(
+    return this.#parts.steps.batches.handle(
       readStepInput('batch', 'id', id, readBatchId),
     ) as BatchHandle<Result>;
   }
@@ -241,7 +238,7 @@ export class JobScheduler {
     signal: SignalDefinition<Payload>,
     ...[payload, options]: EnqueueArgs<NoInfer<Payload>, SignalOptions<TransactionOption>>
   ): Promise<void> {
-    await sendSignal(this.#steps('signal'), signal, payload, options);
+    await sendSignal(this.#parts.steps, signal, payload, options);
   }
 
   /**
@@ -255,7 +252,7 @@ export class JobScheduler {
       input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
     );
     if (!isUuid(id)) return [];
-    return markUndone((await this.#parts.steps?.store.steps(id, results)) ?? []);
+    return markUndone(await this.#parts.steps.store.steps(id, results));
   }
 
   /**
@@ -562,7 +559,7 @@ export class JobScheduler {
    *
    * @returns For an id: true if the job was deleted, or false if it is live, is still needed or does not exist. For a
    * filter: the same counts as {@link JobScheduler.cancel}, with the jobs that are still needed in `leftOut`.
-   * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot discard.
+   * @throws The same errors as {@link JobScheduler.cancel}.
    *
    * @example
    * const { changed, leftOut } = await scheduler.discard({ tag: 'import-42' });
@@ -617,7 +614,7 @@ export class JobScheduler {
    * @returns For an id: true if the job now has this lane and priority. False if it could not be moved because it is
    * running, has ended or does not exist. For a filter: the same counts as {@link JobScheduler.cancel}.
    * @throws `PRIORITY_DISABLED` if a job would get a priority that every node of its lane has disabled.
-   * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot move jobs.
+   * @throws The same errors as {@link JobScheduler.cancel}.
    *
    * @example
    * await scheduler.move(id, { priority: 'critical' });
@@ -664,16 +661,7 @@ export class JobScheduler {
   }
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
-    const query = requireSupported(
-      this.#parts.store,
-      call,
-      readFilter(call, filter, this.#parts.maker.route),
-    );
+    const query = readFilter(call, filter, this.#parts.maker.route);
     return this.#parts.keyFilter ? inAnyScope(query) : query;
-  }
-
-  #steps(call: string): StepParts {
-    if (!this.#parts.steps) throw ratchetError('STEPS_UNSUPPORTED', call);
-    return this.#parts.steps;
   }
 }

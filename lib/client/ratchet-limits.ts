@@ -119,8 +119,6 @@ export class RatchetLimits {
   }
 
   readonly #parts: RatchetLimitsParts;
-  /** Each limit as it was last read from a store without `declarationOf`, to check which of its settings have keys. */
-  readonly #seen = new Map<string, LimitShape>();
 
   /** @internal Inject this service instead of constructing it. */
   constructor(parts: RatchetLimitsParts) {
@@ -324,14 +322,7 @@ export class RatchetLimits {
     }
     if ((key ?? tenant) === undefined)
       return await this.#change(name, numbers ? { kind: 'set', numbers } : { kind: 'clear' });
-    let { shape } = await this.#find(call, name);
-    if (!store.changeKey) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'values for single keys');
-    if (numbers && !shape) {
-      // Reading a limit counts its jobs. That is too slow for an app that sets the values of thousands of keys.
-      const known = this.#seen.get(name);
-      shape = known && !sharedSetting(known, numbers) ? known : await this.get(name);
-      this.#seen.set(name, shape);
-    }
+    const { shape } = await this.#find(call, name);
     // Values from before `perTenant` was turned on or off stay in the other scope, and must be removable.
     const isLeftover = !numbers && key && !tenant !== !shape?.perTenant;
     if (isLeftover && (await store.changeKey(name, tenant ? tenantKey(tenant, key) : key, undefined)))
@@ -366,7 +357,7 @@ export class RatchetLimits {
       // A change of a limit needs no context, so a `capture` that throws outside a request must not fail it.
       return;
     }
-    const { perTenant } = shape ?? (await this.#parts.store.declarationOf?.(name)) ?? {};
+    const { perTenant } = shape ?? (await this.#parts.store.declarationOf(name)) ?? {};
     if (!perTenant) return;
     const instead = call === 'pause' ? 'hold' : call;
     this.#parts.logger
@@ -388,13 +379,13 @@ export class RatchetLimits {
     this.#parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
   }
 
-  /** Like `#requireKnown`, but also returns the declaration, if the store can read that without counting jobs. */
+  /** Like `#requireKnown`, but also returns the declaration. */
   async #find(call: string, limit: LimitName): Promise<{ name: string; shape: LimitShape | undefined }> {
     const { store } = this.#parts;
     const name = readName(call, limit);
-    const shape = await store.declarationOf?.(name);
+    const shape = await store.declarationOf(name);
     if (!shape) await this.#requireKnown(call, name);
-    return { name, shape: shape ?? (await store.declarationOf?.(name)) };
+    return { name, shape: shape ?? (await store.declarationOf(name)) };
   }
 
   async #requireKnown(call: string, limit: LimitName): Promise<string> {

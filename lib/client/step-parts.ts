@@ -40,10 +40,10 @@ export class StepParts {
 }
 
 /** Returns the function to call when a `perTenant` signal is sent or awaited. It checks the nodes once, in the background. */
-export function tenantNodesCheck(reasons: ReasonStore | undefined, logger: EngineLogger): () => void {
+export function tenantNodesCheck(reasons: ReasonStore, logger: EngineLogger): () => void {
   let checking: Promise<unknown> | undefined;
   const check = async (): Promise<void> => {
-    const nodes = (await reasons?.examination?.nodes())?.cluster.nodes ?? [];
+    const { nodes } = (await reasons.examination.nodes()).cluster;
     const ids = nodes.flatMap(({ id, silent, features }) =>
       silent || features?.includes(TENANT_OPTION) ? [] : id,
     );

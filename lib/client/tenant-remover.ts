@@ -4,7 +4,6 @@
  * A job that asks for the removal must be able to finish, so `spared-jobs.ts` hides some jobs from the removal.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import { ratchetError } from '../errors/catalogue.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import { batchIdOf } from '../jobs/batches.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
@@ -13,7 +12,7 @@ import { extrasOf, tenantOf } from '../jobs/job-extras.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { contextTenant, requireTenant } from '../jobs/tenants.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
-import type { ReasonStore } from '../store/operations/reason-store.js';
+import type { ReasonSource } from '../store/operations/reason-store.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { accept, readInput } from '../support/input/reader.js';
@@ -69,8 +68,8 @@ export interface TenantRemoval {
 export interface TenantRemoverParts {
   readonly store: Pick<StoreConnection, 'jobs' | 'limits' | 'actions' | 'nodes'>;
   readonly schedules: ScheduleStore;
-  readonly steps: StepParts | null;
-  readonly reasons: ReasonStore;
+  readonly steps: StepParts;
+  readonly reasons: ReasonSource;
   readonly results: Results;
   readonly maker: Pick<JobMaker, 'context' | 'route'>;
   readonly messages: ClusterMessages;
@@ -90,7 +89,7 @@ export class TenantRemover {
 
   constructor(private readonly parts: TenantRemoverParts) {
     const { store, messages, events, steps } = parts;
-    this.#control = new JobControl(store.jobs, messages, events, (id) => steps?.waker.childEnded(id));
+    this.#control = new JobControl(store.jobs, messages, events, (id) => steps.waker.childEnded(id));
   }
 
   /** @param field - Replaces the module option `context.tenant`, which the command line does not have. */
@@ -104,8 +103,6 @@ export class TenantRemover {
     const { scanContexts } = readInput(options, 'options', filterRefusal('removeTenant'), (input) =>
       input.orEmpty().fields({ scanContexts: accept.flag }),
     );
-    if (!store.jobs.features?.tenants)
-      throw ratchetError('STORE_UNSUPPORTED', 'custom', 'removeTenant', 'the feature tenants');
     this.#warnOfOtherInstances();
     const sparedJobs = await findSparedJobs(store.jobs, (job) => ownerOf(job, field) === tenant);
     const sparedIds = new Set<string>();
@@ -195,7 +192,7 @@ export class TenantRemover {
 
   /** A job's own limit needs no key function, because an enqueue can give it a key with `limitKey`. */
   async #globalLimitsWithKeys(): Promise<string[]> {
-    return ((await this.parts.store.limits?.list()) ?? []).flatMap(({ name, keyed, perTenant, jobs }) =>
+    return (await this.parts.store.limits.list()).flatMap(({ name, keyed, perTenant, jobs }) =>
       !perTenant && (keyed.concurrency || keyed.rateLimit || jobs.includes(name)) ? name : [],
     );
   }
@@ -203,7 +200,7 @@ export class TenantRemover {
   async #limitsWithKey(candidates: readonly string[], key: string): Promise<string[]> {
     const names: string[] = [];
     for (const name of candidates) {
-      const [state] = (await this.parts.store.limits?.keys(name, { most: 1, key })) ?? [];
+      const [state] = await this.parts.store.limits.keys(name, { most: 1, key });
       if (state?.changed ?? state?.heldUntil ?? state?.breaker) names.push(name);
     }
     return names;
@@ -231,20 +228,22 @@ export class TenantRemover {
   async #endBatches(jobs: readonly JobView[]): Promise<void> {
     const { steps } = this.parts;
     const ids = [...new Set(jobs.flatMap(({ id }) => batchIdOf(id) ?? []))];
-    if (!steps || ids.length === 0) return;
+    if (ids.length === 0) return;
     for (const id of ids) await steps.store.closeBatch(id, 'stopped');
     if ((await steps.store.checkBatches({ ids })).ended.length > 0) steps.waker.signaled();
   }
 
   async #removeRecords(tenant: string, hasSparedJobs: boolean): Promise<number> {
-    const { store, results } = this.parts;
-    // A spared workflow reads its batches and the payloads of its signals again in every replay.
-    const steps = hasSparedJobs ? null : this.parts.steps;
+    const { store, steps, results } = this.parts;
     // This filter matches no job. But a discard by tag erases the errors, logs and steps of dropped and expired jobs.
     await this.#control.discardAll({ id: newId(), tag: 'none' }, undefined, results);
-    let records = (await steps?.store.removeBatches?.(tenant)) ?? 0;
-    for (const part of [steps?.store, store.jobs, store.limits, store.actions])
-      records += (await part?.removeTenant?.(tenant)) ?? 0;
+    let records = 0;
+    // A spared workflow reads its batches and the payloads of its signals again in every replay.
+    if (!hasSparedJobs) {
+      records += await steps.store.removeBatches(tenant);
+      records += await steps.store.removeTenant(tenant);
+    }
+    for (const part of [store.jobs, store.limits, store.actions]) records += await part.removeTenant(tenant);
     return records;
   }
 }

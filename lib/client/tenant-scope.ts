@@ -27,7 +27,7 @@ export function partsForTenant(parts: JobSchedulerParts, tenant: TenantId): JobS
     maker,
     scope,
     store: scope.jobs(),
-    steps: steps && scope.steps(steps, maker),
+    steps: scope.steps(steps, maker),
     logs: { read: async (id) => ((await scope.owns(id)) ? logs.read(id) : []) },
     reasons: {
       job: async (id) => ((await scope.owns(id)) ? scope.facts(await reasons.job(id)) : undefined),
@@ -61,14 +61,11 @@ class TenantScope implements JobScope {
 
   jobs(): JobSchedulerParts['store'] {
     const { store, tenant } = this;
-    const discard = store.discard?.bind(store);
     const cancelWithin = store.cancelWithin?.bind(store);
-    const failedWorkflows = store.failedWorkflows?.bind(store);
     // A filter that names another tenant matches no job.
     const narrow = (query: JobQuery): JobQuery =>
       (query.tenant ?? tenant) === tenant ? { ...query, tenant } : { ...query, tenant, ids: [] };
     return {
-      features: store.features,
       get: async (id) => {
         const job = await store.get(id);
         return job && tenantOf(job.metadata) === tenant ? (await this.#hideOthers([job]))[0] : undefined;
@@ -88,10 +85,10 @@ class TenantScope implements JobScope {
       count: (query) => store.count(narrow(query)),
       control: (action, query, ...rest) => store.control(action, narrow(query), ...rest),
       countControllable: (action, query) => store.countControllable(action, narrow(query)),
-      countWorkflows: async (action, query) => (await store.countWorkflows?.(action, narrow(query))) ?? {},
-      failedWorkflows: failedWorkflows && ((query, page) => failedWorkflows(narrow(query), page)),
+      countWorkflows: (action, query) => store.countWorkflows(action, narrow(query)),
+      failedWorkflows: (query, page) => store.failedWorkflows(narrow(query), page),
       now: () => store.now(),
-      discard: discard && ((query, ...rest) => discard(narrow(query), ...rest)),
+      discard: (query, ...rest) => store.discard(narrow(query), ...rest),
       cancelWithin: cancelWithin && ((query, transaction) => cancelWithin(narrow(query), transaction)),
     };
   }

@@ -7,7 +7,6 @@ import { ratchetError } from '../errors/catalogue.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/locks/lock-store.js';
-import { requirePart } from '../store/missing-part.js';
 
 /** The result of {@link RatchetLocks.acquire}: whether the lock was acquired and, if so, its fencing token. */
 export type LockAcquisition = { acquired: true; fencingToken: number } | { acquired: false };
@@ -46,9 +45,6 @@ export class RatchetLocks {
    * @throws `TESTING_NEEDS_DATABASE` if your app uses `RatchetTestingModule`.
    */
   constructor(store: LockStore, storage?: LocksRegistry) {
-    // The testing module supplies a placeholder store. Its error is thrown here, because calling `fencedLeases()` on
-    // the placeholder would cause an unhandled rejection.
-    requirePart(store, 'fencedLeases');
     if (!store.fencedLeases) throw ratchetError('FENCING_UNSUPPORTED', store.constructor.name);
     this.#leases = store.fencedLeases();
     storage?.registerSource(this);

@@ -22,17 +22,18 @@ import type { ScheduleWrappers, WithinWrappers, Wrapped } from './wrap-store.js'
 export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStoreParts): ScheduleStore {
   const { cipher, optionCheck } = parts;
   const store = optionCheck?.guardSchedules(given) ?? given;
+  const within = store.within?.bind(store);
   return withMembers(store, {
     ...valueWrappers(store, parts),
-    async within(transaction) {
-      const inside = await store.within(transaction);
-      return withMembers(inside, {
-        ...valueWrappers(inside, parts, transaction),
-        trigger:
-          inside.trigger &&
-          ((request) => trigger(inside as Required<SchedulesWithin>, request, parts, transaction)),
-      } satisfies WithinWrappers<Wrapped>);
-    },
+    within:
+      within &&
+      (async (transaction) => {
+        const inside = await within(transaction);
+        return withMembers(inside, {
+          ...valueWrappers(inside, parts, transaction),
+          trigger: (request) => trigger(inside, request, parts, transaction),
+        } satisfies WithinWrappers<Wrapped>);
+      }),
     trigger: (request) => trigger(store, request, parts),
     async due(request) {
       const answer = await store.due(request);
@@ -43,7 +44,7 @@ export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStorePa
 }
 
 async function trigger(
-  store: Required<SchedulesWithin>,
+  store: SchedulesWithin,
   request: TriggerRequest,
   parts: EncryptedStoreParts,
   transaction?: unknown,

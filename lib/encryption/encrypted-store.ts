@@ -34,7 +34,7 @@ import { type StoreWrappers, wrapStore } from './wrap-store.js';
 type Readers = StoreWrappers<'client reads'>;
 
 export function encryptedStore(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
-  const schedules = store.schedules && encryptedSchedules(store.schedules, parts);
+  const schedules = encryptedSchedules(store.schedules, parts);
   const readable = forReading(withMembers(store, { schedules }), parts.cipher);
   if (parts.optionCheck) return parts.optionCheck.guardStore(readable);
   const writable = parts.guardsWrites ? forWriting(readable, parts.cipher) : readable;
@@ -45,10 +45,10 @@ function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, reasons, archive, statistics } = store;
   return wrapStore<'client reads'>(store, {
     jobs: readableJobs(jobs, cipher),
-    steps: steps && readableSteps(steps, cipher),
-    reasons: reasons && readableReasons(reasons, cipher),
-    archive: archive && readableArchive(archive, cipher),
-    statistics: statistics && readableStatistics(statistics, cipher),
+    steps: readableSteps(steps, cipher),
+    reasons: readableReasons(reasons, cipher),
+    archive: readableArchive(archive, cipher),
+    statistics: readableStatistics(statistics, cipher),
   });
 }
 
@@ -139,31 +139,28 @@ function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Reader
         jobs: found.jobs.map((job) => ({ ...job, error: reader.headline(job.error) })),
       }));
     },
-    payloads:
-      statistics.payloads &&
-      (async (ids, maxBytes) => {
-        const maxStoredBytes = cipher.keys.isConfigured
-          ? Math.ceil((maxBytes * 4) / 3) + ENVELOPE_OVERHEAD
-          : maxBytes;
-        const listed = (await statistics.payloads?.(ids, maxStoredBytes)) ?? [];
-        if (!JSON.stringify(listed).includes(RESERVED)) return listed;
-        // A payload can be decrypted only together with its job's name.
-        const { jobs } = await statistics.search({ ids }, { limit: ids.length });
-        const names = new Map(jobs.map(({ id, name }) => [id, name]));
-        return cipher.read((reader) =>
-          listed.map((job) =>
-            job.isTooLarge
-              ? job
-              : { ...job, payload: readPayload(reader, names.get(job.id) ?? '', job.payload) },
-          ),
-        );
-      }),
+    async payloads(ids, maxBytes) {
+      const maxStoredBytes = cipher.keys.isConfigured
+        ? Math.ceil((maxBytes * 4) / 3) + ENVELOPE_OVERHEAD
+        : maxBytes;
+      const listed = await statistics.payloads(ids, maxStoredBytes);
+      if (!JSON.stringify(listed).includes(RESERVED)) return listed;
+      // A payload can be decrypted only together with its job's name.
+      const { jobs } = await statistics.search({ ids }, { limit: ids.length });
+      const names = new Map(jobs.map(({ id, name }) => [id, name]));
+      return cipher.read((reader) =>
+        listed.map((job) =>
+          job.isTooLarge
+            ? job
+            : { ...job, payload: readPayload(reader, names.get(job.id) ?? '', job.payload) },
+        ),
+      );
+    },
   };
 }
 
 function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, transactions } = store;
-  const restore = jobs.restore?.bind(jobs);
   return wrapStore<'client writes'>(store, {
     jobs: {
       insert(given, transaction) {
@@ -174,12 +171,10 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
         // Jobs that opt out do not wait for a slow KMS.
         return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send, transaction);
       },
-      restore:
-        restore &&
-        ((given) =>
-          cipher.write((writer) => restore(given.map((job) => ({ ...job, ...storedJob(writer, job) }))))),
+      restore: (given) =>
+        cipher.write((writer) => jobs.restore(given.map((job) => ({ ...job, ...storedJob(writer, job) })))),
     },
-    steps: steps && {
+    steps: {
       signal: (signal, transaction) =>
         cipher.write(
           (writer) =>

@@ -269,7 +269,7 @@ export class KeyRing implements OnApplicationBootstrap {
       this.#blockedBy = this.faultOf(FIRST_KEY);
       return false;
     }
-    const states = (await nodes.activateFeatures?.([ENCRYPTION_FEATURE])) ?? [];
+    const states = await nodes.activateFeatures([ENCRYPTION_FEATURE]);
     const feature = states.find(({ name }) => name === ENCRYPTION_FEATURE);
     if (feature && !feature.isActive) {
       if (!this.#waitingFor) logger.warn('ENCRYPTION_WAITING');

@@ -37,13 +37,12 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
 
   guardStore(store: StoreConnection): StoreConnection {
     const { jobs, steps, transactions } = store;
-    const restore = jobs.restore?.bind(jobs);
     return wrapStore<'client writes'>(store, {
       jobs: {
         insert: (given, transaction) => this.#before(transaction, () => jobs.insert(given, transaction)),
-        restore: restore && ((given) => this.#before(undefined, () => restore(given))),
+        restore: (given) => this.#before(undefined, () => jobs.restore(given)),
       },
-      steps: steps && {
+      steps: {
         signal: (signal, transaction) => this.#before(transaction, () => steps.signal(signal, transaction)),
       },
       transactions: transactions && {
@@ -57,17 +56,19 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
   }
 
   guardSchedules(store: ScheduleStore): ScheduleStore {
+    const within = store.within?.bind(store);
     return withMembers(store, {
       write: (writes) => this.#before(undefined, () => store.write(writes)),
       trigger: (request) => this.#before(undefined, () => store.trigger(request)),
-      within: async (transaction): Promise<SchedulesWithin> => {
-        const inside = await store.within(transaction);
-        const trigger = inside.trigger?.bind(inside);
-        return withMembers(inside, {
-          write: (writes) => this.#before(transaction, () => inside.write(writes)),
-          trigger: trigger && ((request) => this.#before(transaction, () => trigger(request))),
-        } satisfies WithinWrappers<'client writes'>);
-      },
+      within:
+        within &&
+        (async (transaction): Promise<SchedulesWithin> => {
+          const inside = await within(transaction);
+          return withMembers(inside, {
+            write: (writes) => this.#before(transaction, () => inside.write(writes)),
+            trigger: (request) => this.#before(transaction, () => inside.trigger(request)),
+          } satisfies WithinWrappers<'client writes'>);
+        }),
     } satisfies ScheduleWrappers<'client writes'>);
   }
 

@@ -30,7 +30,6 @@ export const STORE_TREATMENTS = {
   name: 'has no values',
   databaseName: 'has no values',
   jobs: {
-    features: 'has no values',
     insert: 'client writes',
     restore: 'client writes',
     restoredIds: 'has no values',
@@ -117,7 +116,6 @@ export const STORE_TREATMENTS = {
   },
   schedules: {
     ...SCHEDULES_WITHIN,
-    supportsExtendedSchedules: 'has no values',
     now: 'has no values',
     within: 'has no values',
     'within()': SCHEDULES_WITHIN,

@@ -51,13 +51,11 @@ export function forWorker(store: StoreConnection, parts: EncryptedStoreParts): S
   return wrapStore<'worker uses'>(store, {
     queue: workerQueue(queue, claims, parts.cipher),
     jobs: workerLogs(jobs, claims),
-    limits: limits && workerLimits(limits, claims),
-    steps: steps && workerSteps(steps, claims, parts.cipher),
+    limits: workerLimits(limits, claims),
+    steps: workerSteps(steps, claims, parts.cipher),
     transactions: transactions && workerTransactions(transactions, claims),
-    testing: testing && {
-      keepPermits:
-        testing.keepPermits &&
-        (async (job, ...rest) => testing.keepPermits?.({ ...job, ...NO_INPUT }, ...rest)),
+    testing: {
+      keepPermits: (job, ...rest) => testing.keepPermits({ ...job, ...NO_INPUT }, ...rest),
     },
   });
 }
@@ -135,14 +133,12 @@ function workerQueue(queue: JobQueue, claims: Claims, cipher: Cipher): Wrappers[
       queue.recordLate(
         late.error ? { ...late, error: claims.writers()(late.jobId).error(late.error) } : late,
       ),
-    insertClaimed:
-      queue.insertClaimed &&
-      (async (bucket, jobs) => {
-        const writer = cipher.writerNow();
-        if (!writer) return [];
-        const stored = jobs.map((job) => storedJob(writer, job));
-        return claims.read((await queue.insertClaimed?.(bucket, stored)) ?? []);
-      }),
+    async insertClaimed(bucket, jobs) {
+      const writer = cipher.writerNow();
+      if (!writer) return [];
+      const stored = jobs.map((job) => storedJob(writer, job));
+      return claims.read(await queue.insertClaimed(bucket, stored));
+    },
   };
 }
 

@@ -34,8 +34,7 @@ export interface ClusterFigures {
 
 export interface BacklogReporterParts {
   readonly statistics: Pick<RatchetStatistics, 'backlog'>;
-  /** Undefined if the job store does not support limits. */
-  readonly limits: Pick<LimitStore, 'names' | 'list'> | undefined;
+  readonly limits: Pick<LimitStore, 'names' | 'list'>;
   readonly locks: LockStore;
   readonly nodeId: string;
   readonly leaseMs: number;
@@ -90,7 +89,7 @@ export class BacklogReporter {
   }
 
   async #poll(): Promise<void> {
-    const { locks, leaseMs, statistics, limits } = this.parts;
+    const { locks, leaseMs, statistics } = this.parts;
     const requestedAtMs = realTime.monotonicMs();
     if (!this.#holdsLease()) this.#figures = {};
     this.#figures.backlog = await this.#attempt('the backlog', async () => {
@@ -100,14 +99,14 @@ export class BacklogReporter {
     });
     // Do not read the limits if the backlog was not read. Either another process holds the lease, or the database
     // failed and a warning has already been logged.
-    this.#figures.limits =
-      limits && this.#figures.backlog && (await this.#attempt('the limits', () => this.#list(limits)));
+    this.#figures.limits = this.#figures.backlog && (await this.#attempt('the limits', () => this.#list()));
   }
 
   /**
    * Lists the limits. The names are read first, so that an app without limits runs only one query, which finds nothing.
    */
-  #list(limits: Pick<LimitStore, 'names' | 'list'>): Promise<readonly LimitInfo[]> {
+  #list(): Promise<readonly LimitInfo[]> {
+    const { limits } = this.parts;
     return this.#shared.get('limits', async () => ((await limits.names()).length > 0 ? limits.list() : []));
   }
 

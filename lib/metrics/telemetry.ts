@@ -27,7 +27,6 @@ import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import type { StoreConnection } from '../store/store.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
-import { unlessMissing } from '../store/missing-part.js';
 import { BacklogReporter } from './backlog-reporter.js';
 import { EngineMeter } from './engine-meter.js';
 import {
@@ -199,7 +198,7 @@ export class Telemetry
         ? undefined
         : new BacklogReporter({
             statistics: instance.get(RatchetStatistics),
-            limits: unlessMissing(instance.get(LimitStore)),
+            limits: instance.get(LimitStore),
             locks: instance.get(LockStore),
             nodeId: instance.get(RatchetMonitor).snapshot().node.id,
             leaseMs,

@@ -48,7 +48,6 @@ type KeysWithoutPromise<Part> = Part extends object
 const EXCEPTIONS: Partial<Record<PropertyKey, Exception>> = {
   features: 'sends no request',
   isInProcess: 'sends no request',
-  supportsExtendedSchedules: 'sends no request',
   travel: 'sends no request',
   watchFailovers: 'sends no request',
   noteCommitted: 'sends no request',
@@ -85,25 +84,24 @@ export class BackgroundOpen {
 
   /** Returns a connection whose requests fail until the store is open. Its `open` does not wait for an outage to end. */
   guard(store: StoreConnection): StoreConnection {
-    const guard = <Part extends object | undefined>(part: Part) => this.#guardPart(part) as Part;
     return withTreatments(store, {
       name: 'sends no request',
       databaseName: 'sends no request',
-      jobs: guard(store.jobs),
-      queue: guard(store.queue),
-      nodes: guard(store.nodes),
-      locks: guard(store.locks),
-      buckets: guard(store.buckets),
-      schedules: guard(store.schedules),
-      limits: guard(store.limits),
-      steps: guard(store.steps),
-      waitGraph: guard(store.waitGraph),
-      statistics: guard(store.statistics),
-      tallies: guard(store.tallies),
-      reasons: guard(store.reasons),
-      actions: guard(store.actions),
-      dataKeys: guard(store.dataKeys),
-      archive: guard(store.archive),
+      jobs: this.#guardPart(store.jobs),
+      queue: this.#guardPart(store.queue),
+      nodes: this.#guardPart(store.nodes),
+      locks: this.#guardPart(store.locks),
+      buckets: this.#guardPart(store.buckets),
+      schedules: this.#guardPart(store.schedules),
+      limits: this.#guardPart(store.limits),
+      steps: this.#guardPart(store.steps),
+      waitGraph: this.#guardPart(store.waitGraph),
+      statistics: this.#guardPart(store.statistics),
+      tallies: this.#guardPart(store.tallies),
+      reasons: this.#guardPart(store.reasons),
+      actions: this.#guardPart(store.actions),
+      dataKeys: this.#guardPart(store.dataKeys),
+      archive: this.#guardPart(store.archive),
       transactions: store.transactions && this.#guardTransactions(store.transactions),
       migrations: 'opens or closes',
       location: 'opens or closes',
@@ -145,15 +143,14 @@ export class BackgroundOpen {
     } satisfies Treatments<Transactions, Unguarded>);
   }
 
-  #guardPart<Part extends object>(part: Part | undefined): Part | undefined {
-    if (!part) return part;
+  #guardPart<Part extends object>(part: Part): Part {
     // A `Proxy` may not replace the members of a frozen target.
     return new Proxy(Object.isFrozen(part) ? (Object.create(part) as Part) : part, {
       get: (_, key): unknown => {
         const member: unknown = Reflect.get(part, key);
         if (key in Object.prototype) return member;
         const exception = EXCEPTIONS[key];
-        if (exception === 'is a part') return this.#guardPart(member as object | undefined);
+        if (exception === 'is a part') return this.#guardPart(member as object);
         if (typeof member !== 'function') return member;
         return (...parameters: unknown[]): unknown => {
           if (this.#state !== 'open' && !exception) return Promise.reject(this.#refusal());

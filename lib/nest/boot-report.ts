@@ -71,8 +71,8 @@ export class BootReport implements OnApplicationBootstrap {
     const own = route.groupMembers;
     if (!own) return;
     await background?.whenOpen(false);
-    const facts = await store.reasons?.examination?.nodes();
-    for (const { id, silent, profile } of facts?.cluster.nodes ?? []) {
+    const { cluster } = await store.reasons.examination.nodes();
+    for (const { id, silent, profile } of cluster.nodes) {
       const other = profile?.groupMembers ?? own;
       if (silent || id === nodeId || other.join() === own.join()) continue;
       return void this.#logger.warn('GROUP_MEMBERS_DIFFER', {

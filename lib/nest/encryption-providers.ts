@@ -10,7 +10,6 @@ import { EncryptionOptionCheck } from '../encryption/option-check.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
-import type { DataKeyStore } from '../store/data-keys/data-key-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { realTime } from '../support/timing/clock.js';
@@ -18,12 +17,6 @@ import { InstanceDirectory } from './instances/instance-directory.js';
 import { PlainInstanceCheck } from './instances/plain-instance.js';
 import { ENCRYPTED_STORE, factoryProvider, OPEN_STORE, RESOLVED_OPTIONS } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
-
-const NO_DATA_KEYS: DataKeyStore = {
-  list: () => Promise.resolve([]),
-  add: () => Promise.resolve(),
-  rewrap: () => Promise.resolve(),
-};
 
 export function encryptionProviders(): Provider[] {
   return [
@@ -45,14 +38,14 @@ export function encryptionProviders(): Provider[] {
     factoryProvider(
       RatchetEncryption,
       [OPEN_STORE, KeyRing, RESOLVED_OPTIONS],
-      ({ dataKeys = NO_DATA_KEYS }: StoreConnection, keys, { encryption }: ResolvedOptions) =>
+      ({ dataKeys }: StoreConnection, keys, { encryption }: ResolvedOptions) =>
         new RatchetEncryption({ settings: encryption, store: dataKeys, keys }),
     ),
   ];
 }
 
 function keyRing(
-  { dataKeys = NO_DATA_KEYS, nodes }: StoreConnection,
+  { dataKeys, nodes }: StoreConnection,
   options: ResolvedOptions,
   { logger }: EngineEvents,
 ): KeyRing {

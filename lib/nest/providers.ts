@@ -26,8 +26,7 @@ import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { Intake, type IntakeOptions } from '../client/intake/intake.js';
 import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
 import { DefinitionTags } from '../store/jobs/definition-tags.js';
-import type { JobRecords } from '../store/jobs/job-records.js';
-import { type JobContextOptions, optionalTransactions } from '../jobs/job-hooks.js';
+import { optionalTransactions } from '../jobs/job-hooks.js';
 import { DefaultRetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -39,7 +38,6 @@ import type { RatchetOptions } from './root-options.js';
 import { namingInstance, type ResolvedOptions, resolveOptions } from './resolve-options.js';
 import { explain } from '../client/reasons/examiner.js';
 import { StalledWaits } from '../client/results/stalled-waits.js';
-import { listedNodes, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
 import { FeatureActivator } from '../client/feature-activator.js';
 import { JobMaker } from '../client/job-maker.js';
@@ -74,7 +72,6 @@ import { providerWithServices, type Services } from './services.js';
 import { spoolProviders } from './spool-providers.js';
 import { storeProviders } from './store-providers.js';
 import type { StoreConnection } from '../store/store.js';
-import { unlessMissing } from '../store/missing-part.js';
 import type { Transactions } from '../store/transactions/transactions.js';
 import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
@@ -288,8 +285,8 @@ function enqueueProviders(): Provider[] {
     providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
     providerWithServices(
       JobMaker,
-      ['options', 'handlers', 'store', 'features', 'route', 'events'],
-      ({ options, handlers, store, features, route, events }) =>
+      ['options', 'handlers', 'features', 'route', 'events'],
+      ({ options, handlers, features, route, events }) =>
         new JobMaker({
           logger: events.logger.named('RatchetTenants'),
           route,
@@ -298,8 +295,7 @@ function enqueueProviders(): Provider[] {
           strictIdempotencyKeys: options.strictIdempotencyKeys,
           handlers,
           overrides: options.overrides.jobs,
-          refusesLimits: !store.limits,
-          context: supportedContext(options.engine.context, store.jobs),
+          context: options.engine.context,
           features: features ?? undefined,
         }),
     ),
@@ -317,10 +313,7 @@ function enqueueProviders(): Provider[] {
           stalls: new StalledWaits((id) => explain(reasons, id), rest.events.logger.named('RatchetResults')),
         }),
     ),
-    providerWithServices(ReasonStore, ['store', 'buckets', 'options'], (given) => {
-      const { store, options } = given;
-      return store.reasons ?? portReasons(given, listedNodes(store.nodes, options.engine.heartbeat.graceMs));
-    }),
+    providerWithServices(ReasonStore, ['store'], ({ store }) => store.reasons),
     providerWithServices(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
     providerWithServices(
       TenantRemover,
@@ -346,13 +339,12 @@ function enqueueProviders(): Provider[] {
         'encryption',
         'handlers',
         'plainInstance',
-        'buckets',
       ],
       ({ store, options, encryption, handlers, plainInstance, ...rest }) =>
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
-          buckets: unlessMissing(rest.buckets),
+          buckets: store.buckets,
           cancelsSuperseded: options.engine.cancelSuperseded,
           store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
           keyFilter: mayHaveTenants(options)
@@ -419,13 +411,13 @@ export const RECURRING_SERVICES = [
   'intake',
 ] as const;
 
-/** Returns null if no job needs to be reserved during a deploy, or if the store cannot reserve jobs. */
+/** Returns null if no job needs to be reserved during a deploy. */
 function featureActivator({
-  store: { nodes, limits },
+  store: { nodes },
   options,
   ...rest
 }: Services<typeof FEATURE_SERVICES>): FeatureActivator | null {
-  if (!limits || !nodes.activateFeatures || nodes.isInProcess) return null;
+  if (nodes.isInProcess) return null;
   return new FeatureActivator({
     ...rest,
     activate: nodes.activateFeatures.bind(nodes),
@@ -458,17 +450,6 @@ export function intakeOptions({
   };
 }
 
-/** A store that knows no tenants would merge their jobs without an error. */
-function supportedContext(
-  context: JobContextOptions | undefined,
-  jobs: JobRecords,
-): JobContextOptions | undefined {
-  if (context?.tenant === undefined || jobs.features?.tenants) return context;
-  const problem =
-    "cannot be used, because this store lacks the feature tenants. Use one of Ratchet's stores, or remove the option.";
-  throw new InvalidOptionError([{ option: 'context.tenant', problem }]);
-}
-
 /** The command line does not know the app's option `context`. Only the command line has these two forms of `encryption`. */
 function mayHaveTenants({ engine, mayLackKeys, encryption }: Services<['options']>['options']): boolean {
   return Boolean(engine.context?.tenant ?? mayLackKeys ?? encryption?.isPassive);
@@ -478,9 +459,9 @@ export function ratchetStatistics(
   given: Services<typeof STATISTICS_SERVICES>,
   clock: Clock,
 ): RatchetStatistics {
-  const { statisticsStore, store, route, options } = given;
+  const { statisticsStore, route, options } = given;
   const scoped = mayHaveTenants(options) ? withScopedKeys(statisticsStore) : statisticsStore;
-  return new RatchetStatistics(definitionTags(given).inStatistics(scoped), clock, route, store.jobs);
+  return new RatchetStatistics(definitionTags(given).inStatistics(scoped), clock, route);
 }
 
 function definitionTags(given: Services<['store', 'handlers', 'events', 'options']>): DefinitionTags {
@@ -490,15 +471,13 @@ function definitionTags(given: Services<['store', 'handlers', 'events', 'options
 
 export function stepParts(
   { store: { jobs, waitGraph, reasons }, ...rest }: Services<typeof STEP_SERVICES>,
-  steps: StepStore | undefined,
-): StepParts | null {
-  return steps && waitGraph
-    ? new StepParts(
-        { ...rest, store: steps, jobs, waitGraph },
-        rest.messages,
-        tenantNodesCheck(reasons, rest.events.logger),
-      )
-    : null;
+  steps: StepStore,
+): StepParts {
+  return new StepParts(
+    { ...rest, store: steps, jobs, waitGraph },
+    rest.messages,
+    tenantNodesCheck(reasons, rest.events.logger),
+  );
 }
 
 export function recurringScheduler(
@@ -533,17 +512,6 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
 }
 
 /**
- * Returns a `ReasonStore`, which explains why a job is waiting, for a store that does not supply one. This fallback
- * gets its data from the store's ordinary queries.
- */
-export function portReasons(
-  { store: { jobs, waitGraph, reasons }, buckets }: Services<['store', 'buckets']>,
-  nodes: ReturnType<typeof listedNodes>,
-): ReasonStore {
-  return new PortReasonStore({ store: jobs, nodes, buckets: unlessMissing(buckets), waitGraph, reasons });
-}
-
-/**
  * Returns the provider of `Operator`, through which the dashboard and the command line read data and perform actions.
  */
 function operatorProvider(): Provider {
@@ -568,14 +536,14 @@ function operatorProvider(): Provider {
         buckets,
         limits,
         redact: options.redact,
-        examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
+        examination: options.encryption || options.mayLackKeys ? store.reasons.examination : undefined,
         store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
         steps: store.steps,
         reasons: store.reasons,
         log: store.actions,
         searcher: store.statistics,
         instance: options.engine.instance,
-        archiving: { archive: store.archive, examination: store.reasons?.examination },
+        archiving: { archive: store.archive, examination: store.reasons.examination },
       }),
   );
 }

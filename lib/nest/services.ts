@@ -30,7 +30,7 @@ import { BucketStore } from '../store/buckets/bucket-store.js';
 import { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
-import { ReasonStore } from '../store/operations/reason-store.js';
+import { type ReasonSource, ReasonStore } from '../store/operations/reason-store.js';
 import { StatisticsStore } from '../store/operations/statistics-store.js';
 import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
@@ -60,7 +60,7 @@ const TOKENS = {
   plainInstance: PlainInstanceCheck,
   buckets: BucketStore,
   limits: LimitStore,
-  reasons: ReasonStore,
+  reasons: ReasonStore as Token<ReasonSource>,
   coordinator: ClusterCoordinator,
   identity: NodeIdentityProvider,
   retryPolicy: RetryPolicy,
@@ -86,8 +86,7 @@ const TOKENS = {
   results: ResultWaiter,
   transactions: HandlerTransactions,
   logs: LogKeeper,
-  /** The service is `null` if the store does not support steps. */
-  steps: StepParts as Token<StepParts | null>,
+  steps: StepParts,
   remover: TenantRemover,
   scheduler: JobScheduler,
   recurring: RecurringScheduler,

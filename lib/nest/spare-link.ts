@@ -24,11 +24,10 @@ export class SpareLink implements OnModuleInit {
   ) {
     const restore = (entry: unknown, entryId: string): Promise<void> =>
       main.get(Restorer).restore(entry, (own) => this.entries.originOfWriter(entryId, own));
-    const ordered = moverDefinition(main.name, schema, spare.name);
-    // The spare's store decides whether entries can have a limit. The handlers are discovered after all providers exist.
+    const definition = moverDefinition(main.name, schema, spare.name);
+    // The handlers are discovered after all providers exist.
     const parts = spare.created.then(() => {
-      const { jobs, limits } = spare.get<StoreConnection>(ENCRYPTED_STORE);
-      const definition = limits ? ordered : moverDefinition(main.name, schema, spare.name, false);
+      const { jobs } = spare.get<StoreConnection>(ENCRYPTED_STORE);
       spare.builtInHandlers.push(moverHandler(definition, restore));
       return { intake: spare.get(Intake), jobs, definition };
     });

@@ -11,9 +11,7 @@ import { withInstanceName } from '../errors/instance-error.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
-import { NoCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { declaredLimits, LimitStore } from '../store/limits/limit-store.js';
-import { missingPart } from '../store/missing-part.js';
 import { RatchetStore } from '../store/ratchet-store.js';
 import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { StatisticsStore } from '../store/operations/statistics-store.js';
@@ -38,7 +36,15 @@ import { getRatchetToken } from './instances/instance-tokens.js';
 import { exclusiveStore } from './instances/exclusive-store.js';
 import { InstanceDirectory } from './instances/instance-directory.js';
 
-const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
+type RequiredKeys<T> = { [Key in keyof T]-?: undefined extends T[Key] ? never : Key }[keyof T];
+
+/** The compiler asks for every required member of a connection. */
+// prettier-ignore
+const REQUIRED_MEMBERS = Object.keys({
+  name: 0, jobs: 0, queue: 0, nodes: 0, locks: 0, buckets: 0, schedules: 0, limits: 0, steps: 0, waitGraph: 0,
+  statistics: 0, tallies: 0, reasons: 0, actions: 0, dataKeys: 0, archive: 0, testing: 0,
+  open: 0, close: 0, coordinator: 0, location: 0,
+} satisfies Record<RequiredKeys<StoreConnection>, 0>) as (keyof StoreConnection)[];
 
 export function storeProviders(ports: Replacements): Provider[] {
   /**
@@ -80,23 +86,11 @@ export function storeProviders(ports: Replacements): Provider[] {
     ),
     factoryProvider(OPEN_STORE, [CONNECTION, RESOLVED_OPTIONS], open),
     fromStore('lockStore', (store) => store.locks),
-    fromStore('coordinator', (store) => store.coordinator?.() ?? new NoCoordinator()),
-    providerWithServices(
-      ScheduleStore,
-      ['store'],
-      ({ store }) => store.schedules ?? missing(ScheduleStore, store, 'RecurringScheduler', 'schedules'),
-    ),
-    providerWithServices(
-      BucketStore,
-      ['store'],
-      ({ store }) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets'),
-    ),
-    providerWithServices(
-      StatisticsStore,
-      ['store'],
-      ({ store }) => store.statistics ?? missing(StatisticsStore, store, 'RatchetStatistics', 'statistics'),
-    ),
-    providerWithServices(LimitStore, ['store'], ({ store }) => store.limits ?? missingLimits()),
+    fromStore('coordinator', (store) => store.coordinator()),
+    providerWithServices(ScheduleStore, ['store'], ({ store }) => store.schedules),
+    providerWithServices(BucketStore, ['store'], ({ store }) => store.buckets),
+    providerWithServices(StatisticsStore, ['store'], ({ store }) => store.statistics),
+    providerWithServices(LimitStore, ['store'], ({ store }) => store.limits),
   ];
 }
 
@@ -113,10 +107,6 @@ function backgroundOpen(
   return checksLate || options.startup.onDatabaseDown === 'continue'
     ? new BackgroundOpen(options, logger.named('RatchetStore'))
     : null;
-}
-
-export function missingLimits(): LimitStore {
-  return missingPart(LimitStore, () => ratchetError('LIMITS_UNSUPPORTED', 'RatchetLimits'));
 }
 
 function storeContext(
@@ -167,8 +157,7 @@ async function connect(
   const connection = await connecting().catch((error: unknown) => {
     throw withInstanceName(error, options.engine.instance);
   });
-  const lacking: string[] = REQUIRED_PARTS.filter((part) => !connection?.[part]);
-  if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
+  const lacking = REQUIRED_MEMBERS.filter((part) => !connection?.[part]);
   if (lacking.length === 0) {
     const exclusive = exclusiveStore(connection as StoreConnection, options, directory);
     return background?.guard(exclusive) ?? exclusive;
@@ -207,16 +196,4 @@ function requireSupport(store: StoreConnection, options: ResolvedOptions): void 
     refuse('transaction', 'transactions');
   if (options.handlerTransactions && !store.transactions?.forHandlers)
     refuse('handlerTransactions', 'transactions for handlers');
-  if (options.encryption && !store.dataKeys) refuse('encryption', 'data keys');
-  if (options.archive && !store.archive) refuse('retention.archive', 'support for archiving');
-  if (options.spool && !store.jobs.restore) refuse('spool', 'receipts for the spool');
-}
-
-function missing<Part extends object>(
-  port: { readonly prototype: Part },
-  { name }: StoreConnection,
-  feature: string,
-  part: string,
-): Part {
-  return missingPart(port, () => ratchetError('STORE_UNSUPPORTED', name, feature, part));
 }

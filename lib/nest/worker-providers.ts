@@ -111,24 +111,14 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
   const settings = options.engine;
   const features = services.features ?? undefined;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
-  const tally = store.tallies && new NodeCounters(store.tallies, realTime, events);
+  const tally = new NodeCounters(store.tallies, realTime, events);
   const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
   // An embedded server writes its data to disk when it stops. If the process ended first, the next start would have to wait.
   const isSlow = options.store instanceof PostgresStore && options.store.database.kind === 'embedded';
   const disconnect = { close: async () => store.disconnect?.(), isSlow };
   // These services may still write to the store while closing, so the store is closed after them.
-  const writers = [
-    features,
-    logs,
-    services.results,
-    transactions,
-    intake,
-    steps?.waker,
-    tally,
-    services.keys,
-  ];
+  const writers = [features, logs, services.results, transactions, intake, steps.waker, tally, services.keys];
   const resources = [...writers, ownCoordinator, store, disconnect];
-  const outages = store.queue.features?.outages;
   return assembleWorker({
     ...services,
     settings,
@@ -136,7 +126,7 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
     tally,
     features,
     archive: options.archive,
-    waker: steps?.waker,
+    waker: steps.waker,
     version: PACKAGE_VERSION,
     groupMembers: services.route.groupMembers,
     resources: resources.filter((resource) => resource !== undefined),
@@ -145,10 +135,9 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
       new Executor({
         ...services,
         settings,
-        outages,
         holdLimit,
         breakers,
-        steps: steps ? nodeSteps(steps) : undefined,
+        steps: nodeSteps(steps),
       }),
   });
 }

@@ -19,7 +19,7 @@ import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
 import { beforeSuspension, warnOfRunsLeftOut } from './schedule-suspension.js';
-import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
+import { activateFeatures, parseExtras } from './template-extras.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
 import type { RecurringParts } from './recurring-parts.js';
@@ -66,7 +66,6 @@ export class ScheduleRegistration {
   /** @throws `RECURRING_SCHEDULE_ID_TAKEN`, `RECURRING_REGISTRATION_CONTENDED`, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
-    for (const { spec } of annotated) if (spec.scope === 'cluster') requireSupport(this.parts.store, spec);
     let left = annotated;
     for (let tries = 0; left.length > 0; tries += 1) {
       if (tries === MAX_ATTEMPTS)

@@ -3,7 +3,6 @@
  * tenant, the derived tags, and the features that the job needs. The jobs of a schedule do not pass through `enqueue`, so these
  * values are computed when the schedule is written.
  */
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, FEATURES } from '../jobs/features.js';
@@ -13,7 +12,6 @@ import type { AllTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 import { needsTenant } from '../jobs/tenants.js';
-import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 
 export interface TemplateAdditions extends AllTags {
   readonly context?: unknown;
@@ -71,21 +69,4 @@ export function activateFeatures(
 ): void {
   if (from ?? until) gate?.isActive('schedule-dates');
   for (const feature of FEATURES) if (template.features?.includes(feature)) gate?.isActive(feature);
-}
-
-/** @throws `INVALID_OPTION` if a custom store would silently drop the schedule's dates or extras. */
-export function requireSupport(
-  store: ScheduleStore<unknown>,
-  { id, from, until, template }: ScheduleSpec,
-): void {
-  if (from ?? until) requireExtended(store, `cannot store from and until of the schedule ${showValue(id)}`);
-  if (template.extras !== undefined)
-    requireExtended(store, `cannot store the context and the derived tags of the schedule ${showValue(id)}`);
-}
-
-/** @throws `INVALID_OPTION` unless the store has `supportsExtendedSchedules`. */
-export function requireExtended(store: ScheduleStore<unknown>, lack: string): void {
-  if (store.supportsExtendedSchedules) return;
-  const problem = `${lack}. Add support for that to your scheduleStore, and set its supportsExtendedSchedules to true.`;
-  throw new InvalidOptionError([{ option: 'scheduleStore', problem }]);
 }

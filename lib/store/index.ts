@@ -27,6 +27,7 @@ export {
 } from './buckets/bucket-store.js';
 export {
   ClusterCoordinator,
+  NoCoordinator,
   type ClusterSignal,
   type CoordinatorHealth,
   type Wakeup,

@@ -50,8 +50,7 @@ export interface Store {
 }
 
 /**
- * The parts of a store that one app uses. If an optional part is missing, an app that uses the corresponding feature
- * gets an error. `Tx` is the store's own type for a transaction of the app. See {@link Transactions}.
+ * The parts of a store that one app uses. A member is optional only if one of the built-in stores lacks it. `Tx` is the store's own type for a transaction of the app. See {@link Transactions}.
  *
  * @experimental
  */
@@ -65,40 +64,31 @@ export interface StoreConnection<Tx = unknown> {
   readonly queue: JobQueue;
   readonly nodes: NodeRegistry;
   readonly locks: LockStore;
-
-  /** Needed for `RatchetBuckets`. */
-  readonly buckets?: BucketStore | undefined;
-  /** Needed for `@Recurring` and `RecurringScheduler`. */
-  readonly schedules?: ScheduleStore<Tx> | undefined;
-  /** Needed for the job options `concurrency`, `rateLimit` and `limits`, and for `RatchetLimits`. */
-  readonly limits?: LimitStore | undefined;
-  /** Needed for steps, signals and batches. */
-  readonly steps?: StepStore<Tx> | undefined;
-  /** Finds jobs that wait for each other. A store with `steps` must have this part too. */
-  readonly waitGraph?: WaitGraph | undefined;
-  /** Needed for `RatchetStatistics`, the dashboard's charts and the backlog metrics. */
-  readonly statistics?: StatisticsStore | undefined;
-  /**
-   * Stores the job counts that workers report. Only needed if the `statistics` part of the store reads these counts.
-   */
-  readonly tallies?: TallyStore | undefined;
-  /**
-   * Reads the state of jobs and nodes for `explain` and `diagnose`. Without it, `explain` uses only the queries that
-   * every store has.
-   */
-  readonly reasons?: ReasonStore | undefined;
+  readonly buckets: BucketStore;
+  readonly schedules: ScheduleStore<Tx>;
+  readonly limits: LimitStore;
+  readonly steps: StepStore<Tx>;
+  /** Finds jobs that wait for each other. */
+  readonly waitGraph: WaitGraph;
+  /** Answers the queries of `RatchetStatistics`, the dashboard's charts and the backlog metrics. */
+  readonly statistics: StatisticsStore;
+  /** Stores the job counts that workers report, which `statistics` reads. */
+  readonly tallies: TallyStore;
+  /** Reads the state of jobs and nodes for `explain` and `diagnose`. */
+  readonly reasons: ReasonStore;
   /** Logs the manual actions that operators take from the command line and the dashboard. */
-  readonly actions?: ActionLog | undefined;
-  /** Needed for the module option `encryption`. */
-  readonly dataKeys?: DataKeyStore | undefined;
-  /** Needed for the module option `retention.archive`. */
-  readonly archive?: ArchiveStore | undefined;
+  readonly actions: ActionLog;
+  /** Stores the wrapped keys of the module option `encryption`. */
+  readonly dataKeys: DataKeyStore;
+  /** Serves the module option `retention.archive`. */
+  readonly archive: ArchiveStore;
+  /** Lets `manualRatchet` clean up after a test. */
+  readonly testing: TestSupport;
+
   /** Needed for the commands `migrate` and `status`. */
   readonly migrations?: Migrations | undefined;
   /** Needed for the option `transaction` and for transactional handlers. */
   readonly transactions?: Transactions<Tx> | undefined;
-  /** Lets `manualRatchet` clean up after a test. */
-  readonly testing?: TestSupport | undefined;
 
   /**
    * Creates or checks the tables, depending on the option `migrations`. Many nodes may call this method at the same
@@ -117,10 +107,10 @@ export interface StoreConnection<Tx = unknown> {
   disconnect?(): Promise<void>;
 
   /**
-   * Creates the default coordinator, for an app that does not configure its own. Without a coordinator, nodes find new
+   * Creates the default coordinator, for an app that does not configure its own. With a `NoCoordinator`, nodes find new
    * work by polling.
    */
-  coordinator?(): ClusterCoordinator;
+  coordinator(): ClusterCoordinator;
   /**
    * Prepares a worker thread for heartbeats. Without a thread, the main thread sends the heartbeats with `nodes.beat`.
    */
@@ -134,10 +124,9 @@ export interface StoreConnection<Tx = unknown> {
   repairFor?(error: unknown): Repair | undefined;
   /**
    * Identifies the data of this connection, such as its server, database and schema. Connections that see the same jobs
-   * return the same string, and other connections do not. The string may change when the server restarts. Without this
-   * method, Ratchet cannot notice that two instances of an app share their jobs.
+   * return the same string, and other connections do not. The string may change when the server restarts. Ratchet uses it to notice that two instances of an app share their jobs.
    */
-  location?(): Promise<string>;
+  location(): Promise<string>;
   /** Counts the database connections, for the log line at boot. Must not reject. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;
   /**

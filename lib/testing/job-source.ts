@@ -5,11 +5,10 @@
  * On its first claim, this class registers as a node, and rescues the jobs that an earlier process with the same node
  * id left running. It opens a bucket for each lane that it searches.
  */
-import { ratchetError } from '../errors/catalogue.js';
 import { unqueuedNames } from '../jobs/permits.js';
 import { hostname } from 'node:os';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { featuresOf } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
@@ -47,7 +46,7 @@ const PAGE_SIZE = 500;
 const SILENT = new EngineLogger(undefined, {});
 
 export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
-  readonly store: Pick<StoreConnection, 'name' | 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
+  readonly store: Pick<StoreConnection, 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
   /**
    * Set if other applications may use the same store. Undefined if the app has its own memory store, whose clock only
    * moves when the test moves it.
@@ -106,14 +105,6 @@ export class JobSource {
     return (this.#registering ??= this.#register());
   }
 
-  /** Throws if the store cannot support a handler that the app is about to register. */
-  checkHandler({ definition, owner }: RegisteredHandler): void {
-    const { name, limits, nodes } = this.store;
-    if (definition.limits && !limits) throw ratchetError('LIMITS_UNSUPPORTED', owner);
-    if (this.#node && !nodes.updateNode)
-      throw ratchetError('STORE_UNSUPPORTED', name, 'RatchetHandlers after the start', 'nodes.updateNode');
-  }
-
   /** Notes that a handler was added or removed. Returns false if the store is not in use yet, and may not be open. */
   noteHandlerChange(): boolean {
     this.#revision += 1;
@@ -161,7 +152,7 @@ export class JobSource {
    */
   async keepPermits(job: ClaimedJob, forMs: number): Promise<void> {
     const bucket = this.#claims.get(job.id);
-    if (bucket) await this.store.testing?.keepPermits?.(job, bucket.ref.id, forMs);
+    if (bucket) await this.store.testing.keepPermits(job, bucket.ref.id, forMs);
   }
 
   /** Returns the jobs that this application enqueued, in the order in which they were enqueued. */
@@ -174,7 +165,7 @@ export class JobSource {
    * data of other applications.
    */
   async clear(all: boolean): Promise<void> {
-    await (this.shared ? this.shared.clear(all) : this.store.testing?.erase?.('all'));
+    await (this.shared ? this.shared.clear(all) : this.store.testing.erase('all'));
   }
 
   /**
@@ -255,22 +246,20 @@ export class JobSource {
   /**
    * Writes the handlers, and their limits and scopes, to the store, unless the store knows them already.
    *
-   * @throws `LIMITS_UNSUPPORTED`, `DUPLICATE_LIMIT`
+   * @throws `DUPLICATE_LIMIT`
    */
   async declareHandlers(): Promise<void> {
     const revision = this.#revision;
     if (this.#declaredRevision === revision) return;
-    if (this.#node) await this.store.nodes.updateNode?.(this.#node, this.#registration());
+    if (this.#node) await this.store.nodes.updateNode(this.#node, this.#registration());
     const handlers = this.parts.handlers.all();
     const declared = declaredLimits(handlers);
-    const limited = handlers.find(({ definition }) => definition.limits);
-    if (limited) {
-      if (!this.store.limits) throw ratchetError('LIMITS_UNSUPPORTED', limited.owner);
+    if (handlers.some(({ definition }) => definition.limits)) {
       await this.store.limits.declare(declared);
       this.#usesLimits = true;
     }
-    await this.store.limits?.forgetQueues?.(unqueuedNames(handlers));
-    if (this.parts.settings.context?.tenant) await this.store.jobs.declareScopes?.(declaredScopes(handlers));
+    await this.store.limits.forgetQueues(unqueuedNames(handlers));
+    if (this.parts.settings.context?.tenant) await this.store.jobs.declareScopes(declaredScopes(handlers));
     this.#declared = declared;
     this.#declaredRevision = revision;
     // A handler may have been added meanwhile, and must not get a job before its limits are declared.
@@ -281,7 +270,7 @@ export class JobSource {
   async #admit(exchange: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer | undefined> {
     const { limits } = this.store;
     const request = { ...exchange, wantAhead: 0, alone, limits: this.#declared };
-    if (!limits || !this.#usesLimits) return undefined;
+    if (!this.#usesLimits) return undefined;
     let answer = await limits.admit(request);
     // `busy` means that an `admit` call of a parallel test is still running. Each attempt waits for that call, so this
     // loop does not spin.
@@ -304,7 +293,7 @@ export class JobSource {
   ): Promise<{ nextInMs: number; mayStart: boolean }> {
     const names = handlers.map(({ name }) => name);
     // A job may have been enqueued with limits that its handler's definition does not have.
-    this.#usesLimits ||= ((await this.store.limits?.waitingNames(names)) ?? []).length > 0;
+    this.#usesLimits ||= (await this.store.limits.waitingNames(names)).length > 0;
     let [nextInMs, mayStart] = [Infinity, false];
     if (!this.#usesLimits) return { nextInMs, mayStart };
     const nowMs = (await this.store.jobs.now()).getTime();
@@ -338,7 +327,7 @@ export class JobSource {
   async #registeredNode(): Promise<NodeRef> {
     if (this.#node) return this.#node;
     const { store, nodeId, settings } = this.parts;
-    await store.testing?.prepare?.();
+    await store.testing.prepare?.();
     const node = await store.nodes.registerNode(this.#registration());
     // Jobs that an earlier process with this node id left running belong to this application.
     const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });

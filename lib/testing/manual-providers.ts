@@ -1,21 +1,20 @@
 /** The provider overrides that `manualRatchet` and `RatchetTestingModule` share, and the factory for their tester. */
 import type { FactoryProvider } from '@nestjs/common';
 import { FeatureActivator } from '../client/feature-activator.js';
-import { singleNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { factoryProvider } from '../nest/ports.js';
-import { portReasons, RESULT_SERVICES } from '../nest/providers.js';
+import { RESULT_SERVICES } from '../nest/providers.js';
 import { providerWithServices, type Services } from '../nest/services.js';
 import { ClusterCoordinator, NoCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { ClaimedJobs } from '../store/queue/claimed-jobs.js';
-import { unlessMissing } from '../store/missing-part.js';
-import { ReasonStore } from '../store/operations/reason-store.js';
+import { type ReasonSource, ReasonStore } from '../store/operations/reason-store.js';
 import { Clock, realTime } from '../support/timing/clock.js';
 import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { JobSource } from './job-source.js';
 import { RatchetTester } from './ratchet-tester.js';
 import type { SharedStore } from './shared-store.js';
 import type { ScheduleFilter } from './test-schedules.js';
+import { testReasons } from './test-reasons.js';
 import { TestSteps } from './test-steps.js';
 import { VirtualClock } from './virtual-clock.js';
 
@@ -39,8 +38,10 @@ export function manualProviders(baseMs: () => number): FactoryProvider[] {
       ({ store, options, ...rest }) =>
         new ResultWaiter({ ...rest, store: store.jobs, settings: options.engine, pacing: realTime }),
     ),
-    providerWithServices(ReasonStore, ['store', 'buckets', 'nodeId', 'handlers'], (given) =>
-      portReasons(given, singleNode(given.nodeId, given.handlers)),
+    providerWithServices<ReasonSource, ['store', 'nodeId', 'handlers']>(
+      ReasonStore,
+      ['store', 'nodeId', 'handlers'],
+      testReasons,
     ),
   ];
 }
@@ -76,10 +77,10 @@ export function testerOf(
   app: Services<typeof TESTER_SERVICES>,
   { shared, transactionsOf, fires }: TesterSetUp,
 ): RatchetTester {
-  const { name, jobs, queue, nodes, testing } = app.store;
+  const { jobs, queue, nodes, testing } = app.store;
   const claimed = new ClaimedJobs(jobs, app.handlers, app.events.logger, app.options.engine);
-  const limits = unlessMissing(app.limits) && claimed.inLimits(app.limits);
-  const store = { name, jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
+  const limits = claimed.inLimits(app.limits);
+  const store = { jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
   const settings = app.options.engine;
   const source = new JobSource({ ...app, store, shared, settings });
   return new RatchetTester({
@@ -89,7 +90,6 @@ export function testerOf(
     fires,
     clock: app.clock as VirtualClock,
     source,
-    schedules: unlessMissing(app.schedules),
-    steps: app.steps ? new TestSteps(app.steps, () => shared?.traces.batchIds ?? []) : undefined,
+    steps: new TestSteps(app.steps, () => shared?.traces.batchIds ?? []),
   });
 }

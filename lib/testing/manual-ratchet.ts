@@ -7,7 +7,6 @@ import { Intake } from '../client/intake/intake.js';
 import { StepParts } from '../client/step-parts.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';
 import { providerWithServices } from '../nest/services.js';
-import { missingLimits } from '../nest/store-providers.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { optionRefusal, readOption } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
@@ -91,10 +90,10 @@ function overrides(ownOnly: boolean, fires: ScheduleFilter): FactoryProvider[] {
     ...manualProviders(wallClockMs),
     providerWithServices(Intake, INTAKE_SERVICES, (given) => new RecordingIntake(intakeOptions(given))),
     providerWithServices(LimitStore, ['store', 'intake'], ({ store: { limits }, intake }) =>
-      limits ? tracesOf(intake).watchLimits(limits) : missingLimits(),
+      tracesOf(intake).watchLimits(limits),
     ),
     providerWithServices(StepParts, STEP_SERVICES, (given) =>
-      stepParts(given, given.store.steps && tracesOf(given.intake).watchSteps(given.store.steps)),
+      stepParts(given, tracesOf(given.intake).watchSteps(given.store.steps)),
     ),
     providerWithServices(RatchetRuntime, [...TESTER_SERVICES, 'transactions', 'worker'], (app) => {
       const shared = new SharedStore({ ...app, traces: tracesOf(app.intake), ownOnly });

@@ -31,8 +31,7 @@ import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { bareKey } from '../jobs/job-rules.js';
 import { tenantInText } from '../jobs/job-extras.js';
 
-type WrappedPart = 'limits' | 'schedules' | 'steps' | 'statistics';
-type MemoryConnection = StoreConnection & { [Part in WrappedPart]: NonNullable<StoreConnection[Part]> };
+type MemoryConnection = StoreConnection;
 
 /**
  * Wraps the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
@@ -137,7 +136,7 @@ function limitsInMock(limits: LimitStore, mock: MockTransaction | undefined): Li
       const change = async (): Promise<boolean> =>
         key === undefined
           ? await limits.change(limit, numbers ? { kind: 'set', numbers } : { kind: 'clear' })
-          : (await limits.changeKey?.(limit, key, numbers)) === true;
+          : await limits.changeKey(limit, key, numbers);
       if (!mock) return await change();
       const [stored] = await (key === undefined ? limits.list(limit) : limits.keys(limit, { most: 1, key }));
       const earlier = mock.overrides.filter((other) => other.limit === limit && other.key === key);
@@ -202,7 +201,6 @@ function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleSt
       const found = await store.byIds(ids);
       return { ...found, schedules: marked(found.schedules) };
     },
-    supportsExtendedSchedules: 'returns no rows',
     now: 'returns no rows',
     write: 'returns no rows',
     mark: 'returns no rows',

@@ -103,7 +103,6 @@ export class RatchetTester {
     this.#executions = new TestExecutions(parts, (work) => this.#runExclusive(work));
     this.#schedules = new TestSchedules(parts);
     parts.handlers.watch({
-      check: (handler) => parts.source.checkHandler(handler),
       added: () => this.#declareHandlers(),
       removed: async ({ definition }) => {
         await Promise.all([this.#executions.withdraw(definition.name), this.#declareHandlers()]);
@@ -313,8 +312,7 @@ export class RatchetTester {
    * created. This frees the jobs' keys, and resets the rate limits and holds that the application used. Running
    * handlers are aborted.
    *
-   * Schedules, the clock, and limits that you paused or changed are not reset. With a custom `JobStore`, the
-   * application's live jobs are canceled instead of deleted.
+   * Schedules, the clock, and limits that you paused or changed are not reset.
    *
    * @example
    * afterEach(() => tester.clear());

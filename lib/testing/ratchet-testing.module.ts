@@ -46,7 +46,6 @@ import { BucketStore } from '../store/buckets/bucket-store.js';
 import type { Settlement } from '../store/queue/exchange.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
-import { missingPart } from '../store/missing-part.js';
 import { RatchetStore } from '../store/ratchet-store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
@@ -57,6 +56,7 @@ import { HandlerTransactions } from '../worker/execution/handler-transactions.js
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import type { JobSource } from './job-source.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
+import { missingLocks, missingPart } from './missing-part.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { type MockTransactionOption, MockTransactions, readMockTransaction } from './mock-transactions.js';
 import { ImmediateIntake, privateStore } from './private-store.js';
@@ -244,7 +244,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     ),
     factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
-    ...[LockStore, BucketStore].map(needsDatabase),
+    factoryProvider(LockStore, [], missingLocks),
+    factoryProvider(BucketStore, [], () => missingPart(BucketStore)),
     factoryProvider(
       RatchetStore,
       [RESOLVED_OPTIONS, HandlerRegistry, EngineEvents],
@@ -297,11 +298,4 @@ function mockHandlerTransactions(
   if (!forHandlers) return undefined;
   const store = { name: 'memory', transactions: { ...intake.transactions, forHandlers } };
   return new HandlerTransactions({ store, handlers, events, debug, worker: false, clock: realTime });
-}
-
-/** Provides a store class whose methods all fail with `TESTING_NEEDS_DATABASE`. */
-function needsDatabase(port: abstract new () => object): FactoryProvider {
-  return factoryProvider(port, [], () =>
-    missingPart<object>(port, (method) => ratchetError('TESTING_NEEDS_DATABASE', `${port.name}.${method}`)),
-  );
 }

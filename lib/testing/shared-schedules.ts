@@ -21,7 +21,7 @@ export class SharedSchedules {
   constructor(private readonly parts: Services<['options', 'store', 'schedules', 'handlers', 'events']>) {}
 
   get #isSupported(): boolean {
-    return this.parts.store.testing?.rewindSchedules !== undefined && !isProduction();
+    return !isProduction();
   }
 
   /** Runs `register`, which stores the `@Recurring` schedules. Then resets them, in case an earlier test was killed. */
@@ -57,7 +57,7 @@ export class SharedSchedules {
       await this.#listWithMarks(holder, []);
       await this.#removeUnshared(holder);
       // Two tests that end at the same time have each left the schedules to the other. So each withdraws, and looks again.
-      await this.parts.store.testing?.holdSchedules?.(holder, []);
+      await this.parts.store.testing.holdSchedules(holder, []);
       await this.#removeUnshared(holder);
     }
     const ids = [...(holder ? this.#declaredIds : []), ...this.usedIds];
@@ -80,12 +80,12 @@ export class SharedSchedules {
     this.#removableIds = this.#removableIds.filter(isShared);
     if (unshared.length === 0) return;
     const deleted = await schedules.delete(unshared);
-    await store.testing?.erase?.({ jobIds: deleted.flatMap(({ canceled }) => canceled) });
+    await store.testing.erase({ jobIds: deleted.flatMap(({ canceled }) => canceled) });
   }
 
   /** Replaces the node's list with these schedules and the marks. Returns another live node that lists one of them. */
   async #listWithMarks(node: NodeRef, ids: readonly string[]) {
-    return await this.parts.store.testing?.holdSchedules?.(node, [...ids, ...this.#removableIds.map(markOf)]);
+    return await this.parts.store.testing.holdSchedules(node, [...ids, ...this.#removableIds.map(markOf)]);
   }
 
   async #rewind(ids: readonly string[], ownJobIds: readonly string[], offsetMs: number): Promise<void> {
@@ -97,6 +97,6 @@ export class SharedSchedules {
       const rule = row.enabled && row.scope === 'cluster' && !row.fault ? rules.of(row) : undefined;
       return { id: row.id, nextAt: rule?.next(now, row.anchor) };
     });
-    await this.parts.store.testing?.rewindSchedules?.(plans, ownJobIds);
+    await this.parts.store.testing.rewindSchedules(plans, ownJobIds);
   }
 }

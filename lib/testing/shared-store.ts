@@ -100,18 +100,14 @@ export class SharedStore {
   }
 
   async clear(all: boolean): Promise<void> {
-    const { jobs, testing } = this.parts.store;
-    await this.traces.erase(async (traces) => {
-      if (testing?.erase) await testing.erase(all ? 'all' : traces);
-      else for (const id of traces.jobIds) await jobs.cancel(id);
-    });
+    await this.traces.erase((traces) => this.parts.store.testing.erase(all ? 'all' : traces));
   }
 
   async travel(ms: number): Promise<void> {
     const { jobs, testing } = this.parts.store;
     this.#offsetMs += ms;
     jobs.travel(this.#offsetMs);
-    await testing?.prepare?.();
+    await testing.prepare?.();
   }
 
   async close(): Promise<void> {
@@ -119,8 +115,8 @@ export class SharedStore {
     const { jobIds, limitKeys, signals } = this.traces;
     for (const off of this.#unsubscribes) off();
     await this.schedules.close(jobIds, this.#offsetMs);
-    await testing?.erase?.({ limitKeys });
+    await testing.erase({ limitKeys });
     // A signal that was sent after the clock moved has a time in the future, so it would reach the next test's jobs.
-    if (signals.length > 0 && this.#offsetMs > 0) await testing?.rewindSignals?.(signals);
+    if (signals.length > 0 && this.#offsetMs > 0) await testing.rewindSignals(signals);
   }
 }

@@ -104,12 +104,10 @@ export interface RatchetTesterParts extends Services<
   readonly source: JobSource;
   readonly clock: VirtualClock;
   readonly settings: WorkerSettings;
-  /** Undefined if the store does not support schedules. */
-  readonly schedules: ScheduleStore | undefined;
+  readonly schedules: ScheduleStore;
   /** Undefined if there is no database. */
   readonly transactions: HandlerTransactions | undefined;
-  /** Undefined if the store does not support steps. */
-  readonly steps: TestSteps | undefined;
+  readonly steps: TestSteps;
 }
 
 /** Runs claimed jobs with the production executor, and records their outcomes. */
@@ -131,16 +129,14 @@ export class TestExecutions {
     private readonly parts: RatchetTesterParts,
     private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
   ) {
-    const { limits, nodes } = parts.source.store;
-    const canReserve = limits !== undefined && nodes.reservations !== undefined;
+    const { limits } = parts.source.store;
     const logger = parts.events.logger.named('RatchetTester');
-    this.#gate = new ClaimGate({ ...parts, logger, canReserve });
+    this.#gate = new ClaimGate({ ...parts, logger });
     this.#breakers = new Breakers({
       events: parts.events,
       store: {
-        reportToBreakers: (sent) => runExclusive(async () => (await limits?.reportToBreakers?.(sent)) ?? []),
-        list: (name) => runExclusive(async () => (await limits?.list(name)) ?? []),
-        keys: (...which) => runExclusive(async () => (await limits?.keys(...which)) ?? []),
+        reportToBreakers: (sent) => runExclusive(() => limits.reportToBreakers(sent)),
+        isBreakerOpen: (limit, key) => runExclusive(() => limits.isBreakerOpen(limit, key)),
       },
     });
   }
@@ -249,10 +245,8 @@ export class TestExecutions {
       handlers: thrown.handlers,
       retryPolicy: thrown.retryPolicy,
       transactions: transactions ?? noTransactions,
-      steps: this.parts.steps?.node,
-      outages: source.store.queue.features?.outages,
-      holdLimit: (name, key, forMs) =>
-        this.runExclusive(async () => source.store.limits?.hold(name, key, forMs)),
+      steps: this.parts.steps.node,
+      holdLimit: (name, key, forMs) => this.runExclusive(() => source.store.limits.hold(name, key, forMs)),
     });
     emitStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed, standIn && thrown.watched(standIn), gatheredMs);
@@ -383,7 +377,7 @@ export class TestExecutions {
     this.#emitSettled(job, settlement, tookMs);
     // Notify callers that are waiting for the job's result.
     this.parts.messages.signal({ kind: 'ended', jobId: job.id });
-    if (job.parentId) await this.parts.steps?.childEnded(job.id);
+    if (job.parentId) await this.parts.steps.childEnded(job.id);
     return ranJob(job, outcomeOf(settlement), settlement, error);
   }
 
@@ -394,7 +388,7 @@ export class TestExecutions {
     this.#running.delete(keyOf(job.id, job.claimSeq));
     // Ignore errors below, because the tester may already be closed. In that case, no test needs these writes.
     if (this.#keeping.delete(job))
-      await this.runExclusive(async () => store.limits?.releasePermits([job])).catch(() => undefined);
+      await this.runExclusive(() => store.limits.releasePermits([job])).catch(() => undefined);
     if (late) await this.runExclusive(() => store.queue.recordLate(late)).catch(() => undefined);
   }
 

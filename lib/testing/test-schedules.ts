@@ -91,15 +91,15 @@ export class TestSchedules {
     const { schedules, handlers } = this.parts;
     // Skip the query if this app has no `@Recurring` method and has not fired a schedule yet. No run can be queued
     // then.
-    if (!schedules || (this.#scheduleOfJob.size === 0 && handlers.schedules().length === 0)) return;
+    if (this.#scheduleOfJob.size === 0 && handlers.schedules().length === 0) return;
     this.#report.fired(await schedules.promote(LIMIT, (held) => this.#report.held(held)));
   }
 
   /** Enqueues a job for a schedule now, even if the schedule is not due. Returns the id of the job. */
   async fire(id: string, overrides: Partial<Omit<Recurrence, 'scheduleId'>>): Promise<string> {
     const { source, schedules: store, intake } = this.parts;
-    const row = (await store?.byIds([id]))?.schedules[0];
-    if (!store || !row || row.removedAt) throw await this.#notFound(id);
+    const row = (await store.byIds([id])).schedules[0];
+    if (!row || row.removedAt) throw await this.#notFound(id);
     this.parts.events.emit('schedule_used', { scheduleId: id });
     const isPlain = Object.values<unknown>(overrides).every((value) => value === undefined);
     if (row.scope === 'cluster' && isPlain) {
@@ -165,7 +165,7 @@ export class TestSchedules {
 
   async #notFound(id: string): Promise<RatchetErrorOf<'RECURRING_SCHEDULE_NOT_FOUND'>> {
     const { schedules, handlers } = this.parts;
-    const rows = (await schedules?.list({ limit: MAX_RUNS })) ?? [];
+    const rows = await schedules.list({ limit: MAX_RUNS });
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const reason = whyNotStored(handlers.schedules(), id);
     return ratchetError('RECURRING_SCHEDULE_NOT_FOUND', 'fire', id, nearest(id, ids), reason);

@@ -84,7 +84,7 @@ export class Traces {
       },
       reportToBreakers: async (reports) => {
         for (const { limit, key } of reports) this.noteLimitKey(limit, key);
-        return (await limits.reportToBreakers?.(reports)) ?? [];
+        return await limits.reportToBreakers(reports);
       },
       admit: 'belongs to a job',
       releasePermits: 'belongs to a job',

@@ -15,20 +15,16 @@ import { NodeRecurring } from '../schedules/node-recurring.js';
 import { ScheduleSweep } from '../schedules/schedule-registration.js';
 import type { BucketStore } from '../store/buckets/bucket-store.js';
 import { FaultLog } from '../store/faults/fault-log.js';
-import type { JobQueue } from '../store/queue/job-queue.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
 import type { LockStore } from '../store/locks/lock-store.js';
 import type { NodeRef } from '../store/nodes/membership.js';
-import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { ClaimedJobs, ClaimSource } from '../store/queue/claimed-jobs.js';
-import { withMembers } from '../support/with-members.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { StoreConnection } from '../store/store.js';
 import type { StoreUpkeep } from '../store/upkeep/store-upkeep.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
 import type { PeriodicTask } from '../support/timing/periodic-task.js';
-import { KeyedMutex } from '../support/timing/keyed-mutex.js';
 import { type BucketParts, WorkerBucket } from './buckets/bucket.js';
 import { FallbackBuckets } from './node/fallback-buckets.js';
 import { Rescuer } from './maintenance/rescuer.js';
@@ -64,23 +60,20 @@ import { OrphanedClaims } from './claiming/orphaned-claims.js';
 /** The services that the app supplies: everything that `RatchetRuntime` needs, plus the dependencies of its node. */
 export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly store: StoreConnection;
-  /** `locks`, `schedules`, `buckets` and `limits` are passed apart from `store`, because an app can replace them. */
+  /** `locks`, `schedules`, `buckets` and `limits` are passed apart from `store`, because an app or the test kit can replace them. */
   readonly locks: LockStore;
-  readonly schedules: ScheduleStore | undefined;
-  readonly buckets: BucketStore | undefined;
-  readonly limits: LimitStore | undefined;
+  readonly schedules: ScheduleStore;
+  readonly buckets: BucketStore;
+  readonly limits: LimitStore;
   readonly messages: ClusterMessages;
   readonly transactions: Pick<
     HandlerTransactions,
     'fault' | 'openJobIds' | 'abandonAll' | 'exhaustedPool' | 'limit'
   >;
-  /**
-   * Wakes jobs that are suspended, for example until their child jobs end. It is `undefined` if the store does not
-   * support steps.
-   */
-  readonly waker: (ParentWaker & { readonly sweep: PeriodicTask }) | undefined;
-  /** Counts outcomes for the statistics. It is `undefined` if the store keeps no such counters. */
-  readonly tally: NodeCounters | undefined;
+  /** Wakes jobs that are suspended, for example until their child jobs end. */
+  readonly waker: ParentWaker & { readonly sweep: Pick<PeriodicTask, 'startNow' | 'stop'> };
+  /** Counts outcomes for the statistics. */
+  readonly tally: Pick<NodeCounters, 'started' | 'settled'>;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features: FeatureGate | undefined;
   readonly encryption: EncryptionSource | undefined;
@@ -143,7 +136,6 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
     clock,
     logger,
     registry: input.handlers,
-    store,
     drainTimeoutMs: settings.drainTimeoutMs,
     served,
     source,
@@ -203,10 +195,9 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
 /** Builds the claimer, which is the loop that fills the buckets with jobs, and the parts that it consults. */
 function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePlan) {
   const { settings, handlers, messages, clock, events, debug } = input;
-  const { nodes, jobs } = input.store;
-  const exchanger = withSafeExchanges(input.store.queue);
+  const { nodes, jobs, queue } = input.store;
   const claimed = new ClaimedJobs(jobs, handlers, events.logger, settings);
-  const source = new ClaimSource(exchanger, unlessMissing(input.limits), claimed);
+  const source = new ClaimSource(queue, input.limits, claimed);
   const wake = (): void => claimer.wake();
   const limits = new NodeLimits({
     clock,
@@ -216,7 +207,7 @@ function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePl
     messages,
     nodes,
     jobs,
-    store: unlessMissing(input.limits),
+    store: input.limits,
     source,
     settings,
     wake,
@@ -245,14 +236,14 @@ function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePl
     },
     members,
   );
-  return { claimer, limits, source, slots, suspects, exchanger, orphanedClaims, members };
+  return { claimer, limits, source, slots, suspects, orphanedClaims, members };
 }
 
 /** Builds the recorder, which is the loop that writes the outcomes of jobs. */
 function assembleRecording(
   { store, settings, messages, clock, events, debug, tally, waker }: WorkerInput,
   { faults }: NodePlan,
-  { limits, exchanger, orphanedClaims, members }: Claiming,
+  { limits, orphanedClaims, members }: Claiming,
 ) {
   const lateOutcomes = new LateOutcomes(store.queue, events);
   const recorder = new Recorder(
@@ -263,7 +254,7 @@ function assembleRecording(
       faults,
       messages,
       store,
-      exchanger,
+      exchanger: store.queue,
       settings,
       limits,
       lateOutcomes,
@@ -279,7 +270,7 @@ function assembleRecording(
 /** Returns the parts that all buckets of the node share. */
 function bucketPartsOf(
   {
-    store: { queue, nodes, limits: limitStore },
+    store: { queue, limits: limitStore },
     settings,
     messages,
     clock,
@@ -293,7 +284,6 @@ function bucketPartsOf(
   { recorder, lateOutcomes }: Recording,
   executor: Executor,
 ): BucketParts {
-  const canReserve = unlessMissing(limitStore) !== undefined && nodes.reservations !== undefined;
   return {
     clock,
     events,
@@ -304,12 +294,12 @@ function bucketPartsOf(
     served,
     slots,
     limits,
-    gate: new ClaimGate({ clock, events, logger, messages, settings, canReserve }),
+    gate: new ClaimGate({ clock, events, logger, messages, settings }),
     claimer,
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },
     cursors: { clock, events, debug, logger, faults, queue, served },
-    chunks: { clock, faults, settings, queue, limits, limitStore, served },
+    chunks: { clock, faults, settings, limits, limitStore, served },
   };
 }
 
@@ -364,16 +354,13 @@ function assembleMembership(
   return { registration, retries, buckets };
 }
 
-/** Returns undefined if the node runs no jobs, or if the store does not support schedules. */
+/** Returns undefined if the node runs no jobs. */
 function assembleRecurring(
   { store: { nodes }, schedules, locks, settings, features, messages, clock, events, debug }: WorkerInput,
   { annotated, logger, faults }: NodePlan,
   executor: Executor,
 ): NodeRecurring | undefined {
-  // If the store does not support schedules, `schedules` is a placeholder that throws. A node that has `@Recurring`
-  // methods uses the placeholder on purpose, so that the user gets an error when they are registered.
-  const store = annotated.length > 0 ? schedules : unlessMissing(schedules);
-  if (settings.worker !== true || !store) return undefined;
+  if (settings.worker !== true) return undefined;
   return new NodeRecurring({
     clock,
     events,
@@ -381,7 +368,7 @@ function assembleRecurring(
     logger,
     faults,
     messages,
-    store,
+    store: schedules,
     nodes,
     locks,
     graceMs: settings.heartbeat.graceMs,
@@ -405,7 +392,7 @@ function assembleRescuer(
   events.on('rescued', ({ failed }) => {
     if (failed > 0) wakeLanes(failureHandlersOf(handlers.all()).map(({ lane }) => lane));
   });
-  events.on('job_failed_in_rescue', ({ jobId }) => waker?.childEnded(jobId));
+  events.on('job_failed_in_rescue', ({ jobId }) => waker.childEnded(jobId));
   return new Rescuer({
     clock,
     events,
@@ -458,7 +445,7 @@ function assembleBackground(
     events,
     jobs: store.jobs,
     buckets,
-    schedules: unlessMissing(input.schedules),
+    schedules: input.schedules,
     hasTenants: settings.context?.tenant !== undefined,
   });
   const blocked = new BlockedLanes({
@@ -468,8 +455,8 @@ function assembleBackground(
     logger,
     faults,
     jobs: store.jobs,
-    bucketStore: unlessMissing(input.buckets),
-    limitStore: unlessMissing(input.limits),
+    bucketStore: input.buckets,
+    limitStore: input.limits,
     settings,
     handlers,
     limits,
@@ -487,7 +474,7 @@ function assembleBackground(
     blocked,
     stuck,
     limits,
-    sweep: input.waker?.sweep,
+    sweep: input.waker.sweep,
     rescuer,
   });
 }
@@ -510,10 +497,8 @@ function assembleMaintenance(
     deadLetterMs,
     keepNeeded: true,
   };
-  const scheduleStore = unlessMissing(schedules);
   const archiver =
     archive &&
-    store.archive &&
     new Archiver({
       clock,
       events,
@@ -535,24 +520,13 @@ function assembleMaintenance(
     nodes,
     locks,
     upkeep,
-    buckets: unlessMissing(buckets),
+    buckets,
     lanes,
-    schedules: scheduleStore && new ScheduleSweep({ store: scheduleStore, convergenceMs, historyMs, logger }),
+    schedules: new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger }),
     retention,
     archiver,
     reasons: store.reasons,
     maxCrashRedeliveries: settings.maxCrashRedeliveries,
     onError: (task, error) => void faults.failed(task, error),
   });
-}
-
-/**
- * Returns the queue that sends `exchange` requests, which claim jobs or record their outcomes. One loop claims and
- * another records, and they do not wait for each other. So a mutex sends the requests one at a time, unless the store
- * has the feature `concurrentExchanges`.
- */
-function withSafeExchanges(queue: JobQueue): JobQueue {
-  if (queue.features?.concurrentExchanges) return queue;
-  const mutex = new KeyedMutex();
-  return withMembers(queue, { exchange: (request) => mutex.run(queue, () => queue.exchange(request)) });
 }

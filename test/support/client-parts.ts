@@ -4,6 +4,7 @@ import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-sched
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { DEFAULTS } from '../../lib/settings/defaults.js';
 import { noReasons, noResults } from './results.js';
+import { unexpected } from './unexpected.js';
 
 type Given<Parts, Needed extends keyof Parts> = Pick<Parts, Needed> & Partial<Parts>;
 
@@ -23,7 +24,8 @@ export function testScheduler(
     results: noResults,
     reasons: noReasons,
     logs: { read: () => Promise.resolve([]) },
-    steps: null,
+    steps: unexpected('steps'),
+    buckets: { lanes: () => Promise.resolve([]) },
     ...parts,
   });
 }

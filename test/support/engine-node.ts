@@ -18,11 +18,10 @@ import {
 } from '../../lib/events/engine-events.js';
 import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worker-settings.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresLockStore } from '../../lib/stores/postgres/cluster/postgres-lock-store.js';
-import { postgresScheduleStore } from '../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
-import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
+import { standaloneContext } from '../../lib/store/standalone-context.js';
+import { partsOf, workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { chance } from '../../lib/support/randomness.js';
 import { testLogger } from './test-logger.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
@@ -176,8 +175,9 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     handlers,
     buckets: store.buckets,
     limits: store.limits,
-    waker: undefined,
-    tally: undefined,
+    // These nodes run no steps, and keep no statistics.
+    waker: { childEnded: () => {}, sweep: { startNow: () => {}, stop: async () => {} } },
+    tally: { started: () => {}, settled: () => {} },
     features: undefined,
     encryption: undefined,
     archive: undefined,
@@ -197,6 +197,7 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     createExecutor: (holdLimit) =>
       new Executor({
         ...plainExecutorParts(),
+        schedules: store.schedules,
         holdLimit,
         nodeId: 'one',
         settings,
@@ -270,16 +271,7 @@ export async function createPostgresNode(
 > {
   const real = createStore(url);
   await real.open();
-  const faults = faultyStore({
-    name: 'PostgreSQL',
-    jobs: real,
-    queue: real,
-    nodes: real,
-    locks: new PostgresLockStore(real.session),
-    schedules: postgresScheduleStore(real.session),
-    open: () => real.open(),
-    close: () => real.close(),
-  });
+  const faults = faultyStore(partsOf(real, standaloneContext()));
   const store = faults.store.jobs as PostgresJobStore;
   const connection = { ...faults.store, ...workerSupportOf(store, testLogger()) };
   return { ...createEngineNode(connection, options), store, real, faults };

@@ -1,5 +1,6 @@
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type ExecutorParts } from '../../lib/worker/execution/executor-parts.js';
+import { unexpected } from './unexpected.js';
 
 /** The parts of an executor for handlers that have no steps, keep no log lines, hold no limit and begin no transaction. */
 export function plainExecutorParts(): Omit<
@@ -8,8 +9,8 @@ export function plainExecutorParts(): Omit<
 > {
   return {
     route: undefined,
-    outages: undefined,
-    steps: undefined,
+    steps: unexpected('steps'),
+    schedules: unexpected('schedules'),
     breakers: undefined,
     events: new EngineEvents(),
     logs: {

@@ -6,9 +6,9 @@ import {
   type ResultWaiterParts,
 } from '../../lib/client/results/result-waiter.js';
 import { testSettings } from './engine-node.js';
-import { missingPart } from '../../lib/store/missing-part.js';
-import { ReasonStore } from '../../lib/store/operations/reason-store.js';
+import { type ReasonStore } from '../../lib/store/operations/reason-store.js';
 import { type JobRecords } from '../../lib/store/jobs/job-records.js';
+import { unexpected } from './unexpected.js';
 
 /** As the module would make it, on a clock that passes. Where nobody watches, the store needs `ended` only. */
 export function resultWaiter(
@@ -35,4 +35,4 @@ export const noResults: Results = {
 };
 
 /** For a `JobScheduler` whose test does not call `explain` or `diagnose`. */
-export const noReasons = missingPart(ReasonStore, (method) => new Error(`${method} was not expected`));
+export const noReasons = unexpected<ReasonStore>('reasons');

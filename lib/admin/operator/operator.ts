@@ -8,7 +8,6 @@ import type {
   RatchetEncryption,
   RotateKeyOptions,
 } from '../../encryption/ratchet-encryption.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { cleanText, counted, showValue } from '../../errors/wording.js';
 import type { BatchProgress } from '../../jobs/batches.js';
@@ -65,9 +64,8 @@ export interface OperatorParts extends Services {
   readonly events: EngineEvents;
   readonly remover: TenantRemover;
   readonly redact: Redact;
-  readonly searcher: Pick<StatisticsStore, 'search'> | undefined;
-  /** The stored list of actions. If the store has none, actions are only logged and emitted as events. */
-  readonly log: ActionLog | undefined;
+  readonly searcher: Pick<StatisticsStore, 'search'>;
+  readonly log: ActionLog;
   readonly encryption: RatchetEncryption;
   /** Supplies the state of encryption on each node. Undefined if the database cannot be encrypted. */
   readonly examination: Pick<Examination, 'nodes'> | undefined;
@@ -159,7 +157,7 @@ export class Operator {
     // Record that a bulk action has started. A failure of this write is ignored, because `#record` writes the same
     // entry again after the action, and logs a warning if that fails.
     if ('filter' in action)
-      await this.#parts.log?.record(id, toEvent(startedSentence(action)), tenant).catch(() => undefined);
+      await this.#parts.log.record(id, toEvent(startedSentence(action)), tenant).catch(() => undefined);
     try {
       const outcome = await performAction(this.#parts, action, signal);
       await this.#record(id, toEvent(outcome.sentence), tenant);
@@ -257,21 +255,12 @@ export class Operator {
     });
   }
 
-  /**
-   * Returns the recorded actions, newest first.
-   *
-   * @throws `INVALID_OPTION` if the store does not record actions. An empty list would wrongly suggest that there
-   * were none.
-   */
+  /** Returns the recorded actions, newest first. */
   async actions(options?: { readonly limit?: number | undefined }): Promise<readonly LoggedAction[]> {
     const { limit } = readPage('actions', options);
-    const { log } = this.#parts;
     // Recorded actions are not passed to the `redact` hook. They contain only names, lanes, tags and keys, and the hook
     // would mistake a name such as `auth:login` for a secret.
-    if (log) return await log.latest(limit);
-    const problem =
-      "keeps no list of actions. Read them in the app's log, or listen to the event operator.acted.";
-    throw new InvalidOptionError([{ option: 'store or jobStore', problem }]);
+    return await this.#parts.log.latest(limit);
   }
 
   async job(id: string, maxSteps = DEFAULT_MAX_STEPS): Promise<JobDetails> {
@@ -436,7 +425,7 @@ export class Operator {
     this.#logger.log(`${showValue(act.actor, MAX_ACTOR_BYTES)} (${act.via}): ${act.sentence}`);
     this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
-    await this.#parts.log?.record(id, act, tenant).catch((error: unknown) => {
+    await this.#parts.log.record(id, act, tenant).catch((error: unknown) => {
       this.#logger.warn('ACTION_NOT_SAVED', { error });
     });
   }

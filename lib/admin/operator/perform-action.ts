@@ -49,10 +49,9 @@ export interface Services {
   readonly buckets: RatchetBuckets;
   readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
-  /** Absent if the store does not support steps. */
-  readonly steps: AwaitedSignals | undefined;
+  readonly steps: AwaitedSignals;
   readonly store: WorkflowStore & Pick<JobRecords, 'find'>;
-  readonly reasons: Pick<ReasonStore, 'job'> | undefined;
+  readonly reasons: Pick<ReasonStore, 'job'>;
   /** The name of the instance that the services belong to. Undefined for the default instance. */
   readonly instance?: string | undefined;
 }
@@ -263,7 +262,7 @@ async function countWorkflows(
   { kind, filter }: BulkAction,
 ): Promise<WorkflowCounts | undefined> {
   if (kind !== 'cancel' && kind !== 'redrive') return undefined;
-  return await store.countWorkflows?.(kind, readActionFilter(kind, kind, filter));
+  return await store.countWorkflows(kind, readActionFilter(kind, kind, filter));
 }
 
 async function countChildren({ store }: Services, { kind, filter }: BulkAction): Promise<WorkflowCounts> {
@@ -429,7 +428,7 @@ async function sideEffectsOf(
   }
   if (action.kind === 'move') return { note: await laneNote(services, action) };
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
-  const { superseded } = (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
+  const { superseded } = await services.store.countWorkflows('redrive', { ids: [action.id] });
   if (superseded) {
     const note =
       ' The job is debounced, and a later job of its key is live or has succeeded. ' +

@@ -33,14 +33,14 @@ export function parseSignalAction(input: Input): SignalAction {
  * @throws `TENANT_REQUIRED` or `TENANT_CONFLICT` if the jobs wait in the other scope.
  */
 export async function checkSignalScope(
-  steps: AwaitedSignals | undefined,
+  steps: AwaitedSignals,
   { signal: name, key = '', tenant }: SignalAction,
-): Promise<{ readonly scope: SignalScope; readonly isAwaited: boolean | undefined }> {
+): Promise<{ readonly scope: SignalScope; readonly isAwaited: boolean }> {
   const refuse = (problem: string): never => {
     throw new TenantConflictError(`The signal ${showValue(name)} ${problem}`);
   };
-  const isAwaited = await steps?.isAwaited({ name, key });
-  const isPerTenant = await steps?.isAwaitedPerTenant?.({ name, key });
+  const isAwaited = await steps.isAwaited({ name, key });
+  const isPerTenant = await steps.isAwaitedPerTenant({ name, key });
   if (tenant === undefined) {
     if (isPerTenant)
       throw new TenantRequiredError(`The signal ${showValue(name)}`, 'no tenant is named. Add --tenant ID.');
@@ -54,7 +54,7 @@ export async function checkSignalScope(
     );
   return {
     scope: { tenant, perTenant: true },
-    isAwaited: await steps?.isAwaitedPerTenant?.({ name, key, tenant }),
+    isAwaited: await steps.isAwaitedPerTenant({ name, key, tenant }),
   };
 }
 

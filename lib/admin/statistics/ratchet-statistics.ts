@@ -15,7 +15,6 @@ import {
   readArgument,
   readFilter,
   readPage,
-  requireSupported,
 } from '../../client/job-arguments.js';
 import { type JobInfo, jobInfo } from '../../client/job-info.js';
 import {
@@ -29,8 +28,6 @@ import {
   TALLY_SLOTS,
   TALLY_STEPS_MS,
 } from '../../store/operations/statistics-store.js';
-import type { JobQuery } from '../../store/jobs/job-control.js';
-import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { QueryCache } from './query-cache.js';
 
@@ -96,17 +93,10 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
  */
 export class RatchetStatistics {
   readonly #store: StatisticsStore;
-  readonly #jobs: Pick<JobRecords, 'features'> | undefined;
   readonly #cache: QueryCache;
   readonly #route: InstanceRoute | undefined;
 
-  constructor(
-    store: StatisticsStore,
-    clock: Clock,
-    route?: InstanceRoute,
-    jobs?: Pick<JobRecords, 'features'>,
-  ) {
-    this.#jobs = jobs;
+  constructor(store: StatisticsStore, clock: Clock, route?: InstanceRoute) {
     this.#route = route;
     this.#store = store;
     this.#cache = new QueryCache(clock);
@@ -155,7 +145,7 @@ export class RatchetStatistics {
    */
   async search(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
     const { jobs, before, partial } = await this.#store.search(
-      this.#supported('search', readFilter('search', filter, this.#route)),
+      readFilter('search', filter, this.#route),
       readPage('search', options),
     );
     return { jobs: jobs.map(jobInfo), cursor: before && cursorAfter(before), partial };
@@ -168,27 +158,20 @@ export class RatchetStatistics {
    * @throws `INVALID_JOB_FILTER`
    */
   async count(filter?: JobFilter, action?: JobAction): Promise<JobCount> {
-    if (action === undefined)
-      return await this.#store.count(this.#supported('count', readFilter('count', filter, this.#route)));
+    if (action === undefined) return await this.#store.count(readFilter('count', filter, this.#route));
     readArgument('count', 'action', action, accept.oneOf(ACTIONS));
     const query = readActionFilter(action, action, filter, this.#route);
-    return await this.#store.count(this.#supported('count', query), action);
-  }
-
-  /** A store that does not know tenants would ignore that condition, and return the jobs of all tenants. */
-  #supported(call: string, query: JobQuery): JobQuery {
-    if (this.#jobs) requireSupported(this.#jobs, call, { tenant: query.tenant });
-    return query;
+    return await this.#store.count(query, action);
   }
 
   /** @internal Returns the small payloads of these jobs, not yet redacted, for the dashboard's list. */
   async payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]> {
-    return (await this.#store.payloads?.(ids, maxBytes)) ?? [];
+    return await this.#store.payloads(ids, maxBytes);
   }
 
   /** @internal Returns the names of stored jobs, which the dashboard suggests. */
   async jobNames(): Promise<readonly string[]> {
-    return (await this.#store.jobNames?.(MAX_NAMES)) ?? [];
+    return await this.#store.jobNames(MAX_NAMES);
   }
 
   /** Clears the cached results, so that the next calls show a change that you have just made. */

@@ -106,7 +106,7 @@ export async function plainJobFindings(
   );
   const intended = new Set([...plainNames, ...optedOut]);
   // The payload of a failure job or of a spool's entry is a plain object that contains the encrypted values.
-  const groups = ((await examination.plainJobs?.(encryptingInstance !== undefined)) ?? [])
+  const groups = (await examination.plainJobs(encryptingInstance !== undefined))
     .filter(
       ({ name }) =>
         !intended.has(name) && !name.endsWith(FAILURE_SUFFIX) && !name.startsWith(ENTRY_JOB_PREFIX),

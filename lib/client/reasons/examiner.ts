@@ -8,7 +8,7 @@ import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import type { Examination, JobsFacts, ReasonStore } from '../../store/operations/reason-store.js';
+import type { Examination, JobsFacts, ReasonSource } from '../../store/operations/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
 import { keyFindings, plainJobFindings, type PlainJobRules } from './encryption-reasons.js';
@@ -35,8 +35,7 @@ const MAX_FINDINGS_PER_CODE = 10;
 const NOT_EXAMINABLE: FindingDraft = {
   code: 'check_failed',
   severity: 'info',
-  sentence:
-    "Nothing was checked. A diagnosis needs Ratchet's own job store and real nodes, and this app does not use them.",
+  sentence: 'Nothing was checked. A diagnosis needs real nodes, and an app under test has none.',
   fix: 'Use `explain` to check a single job, and `RatchetMonitor` to check this process.',
   data: {},
 };
@@ -49,7 +48,7 @@ interface SpoolSource {
 
 /** @param jobs - Without this store, the advice for a failed job does not say what a redrive would do. */
 export async function explain(
-  store: ReasonStore,
+  store: ReasonSource,
   id: string,
   spool?: SpoolSource | null,
   jobs?: WorkflowStore,
@@ -75,7 +74,7 @@ export async function explain(
  * @param encryption - The status of this process, if no heartbeat reports it.
  */
 export async function diagnose(
-  store: ReasonStore,
+  store: ReasonSource,
   jobs: Pick<JobRecords, 'count'>,
   encryption?: EncryptionStatus,
   spool?: SpoolSource | null,

@@ -32,7 +32,7 @@ export async function keptFindings(
   { cluster, now }: JobsFacts,
 ): Promise<FindingDraft[]> {
   const periods = cluster.nodes.flatMap(({ profile }) => profile?.keepsNeededAfter ?? []);
-  if (periods.length === 0 || !examination.kept) return [];
+  if (periods.length === 0) return [];
   const ago = (ms: number): Date => new Date(Math.max(0, now.getTime() - ms));
   const { jobs, signals, oldestJob } = await examination.kept({
     history: ago(Math.min(...periods.map(({ historyMs }) => historyMs))),

@@ -53,9 +53,9 @@ async function describeRedrive(
   const { batches = [], failsAgain } = workflow ? await children.repairOf(workflow) : {};
   const count = batches.reduce((sum, { failed }) => sum + failed, 0);
   const stopped = toRunAgain.find(({ kind, no }) => kind === 'batch' && no < (restartsAt?.no ?? Infinity));
-  // A custom store may be unable to list workflows, and a child's parent may have started over or ended since.
+  // A job without steps is not listed as a workflow, and a child's parent may have started over or ended since.
   const counts =
-    !workflow || batchIdOf(id) ? await store.countWorkflows?.('redrive', { ids: [id] }) : undefined;
+    !workflow || batchIdOf(id) ? await store.countWorkflows('redrive', { ids: [id] }) : undefined;
   const whyFailsAgain = failsAgain && describeObstacle(id, failsAgain);
   const canceled = batches.reduce((sum, batch) => sum + batch.canceled, 0);
   const sentences = [

@@ -63,7 +63,7 @@ export class WatchedBatches {
         .filter(([, batch]) => batch.nextCountMs <= startMs || (isForced && !hasEnded(batch))),
     );
     if (due.size === 0) return;
-    for (const progress of (await this.store.progressOfBatches?.([...due.keys()])) ?? []) {
+    for (const progress of await this.store.progressOfBatches([...due.keys()])) {
       const batch = due.get(progress.id);
       if (!batch) continue;
       batch.progress = progress;

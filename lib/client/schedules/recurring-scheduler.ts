@@ -2,14 +2,12 @@
  * The public service for recurring schedules, which apps, the dashboard and the command line use.
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
-import { isRatchetError } from '../../errors/catalogue.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { TenantId } from '../../jobs/tenants.js';
 import type { TransactionOption } from '../../jobs/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
 import { SCHEDULE_LIMITS, scheduleRefusal } from '../../schedules/schedule-options.js';
-import { requireExtended } from '../../schedules/template-extras.js';
 import { preview } from '../../schedules/time/occurrences.js';
 import {
   anchorFor,
@@ -19,7 +17,7 @@ import {
   withinDates,
 } from '../../schedules/time/recurrence-rule.js';
 import { parsed } from '../../store/rules/claims.js';
-import { CANNOT_JOIN, type ScheduleRow } from '../../store/schedules/schedule-store.js';
+import type { ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { accept } from '../../support/input/reader.js';
 import type { Intake } from '../intake/intake.js';
 import { AwaitableHandle } from '../job-handle.js';
@@ -303,7 +301,6 @@ export class RecurringScheduler {
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     const { limit = DEFAULT_LIMIT, ...filter } = readOptions('list', options, LIST_RULES);
     const { store, maker } = this.#parts;
-    if (filter.search !== undefined) requireExtended(store, 'cannot search schedules');
     const rows = await listExactly(store, { ...filter, limit: limit + 1 }, maker.context?.tenant);
     const now = rows.some(({ until }) => until) ? await store.now() : undefined;
     const schedules = rows.slice(0, limit).map((row) => this.#info(row, now));
@@ -401,16 +398,7 @@ export class RecurringScheduler {
     const name = 'A method that changes a schedule';
     if (!transactions && transaction === undefined)
       intake.warnCannotJoin(name, 'A mock transaction cannot hold schedules. Test this with manualRatchet.');
-    return intake.choose({ name, isAction: true }, transaction, (chosen) =>
-      control.within(chosen, change).catch((error: unknown) => {
-        // A custom store without `within` rejects before anything is written.
-        const cannotJoin =
-          isRatchetError(error, 'INVALID_OPTION') && error.problems[0]?.problem === CANNOT_JOIN;
-        if (!cannotJoin || transaction !== undefined) throw error;
-        intake.warnCannotJoin(name, 'Implement within() in your scheduleStore, or pass transaction: false.');
-        return change(control);
-      }),
-    );
+    return intake.choose({ name, isAction: true }, transaction, (chosen) => control.within(chosen, change));
   }
 
   async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {

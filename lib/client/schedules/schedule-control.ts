@@ -3,7 +3,7 @@
  * If a change is part of the caller's transaction, it is logged and announced to other nodes only after the commit.
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
-import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
 import {
   AnnotatedScheduleError,
@@ -49,7 +49,6 @@ import {
   givenTags,
   parseExtras,
   refusePerTenant,
-  requireSupport,
   withAdditions,
 } from '../../schedules/template-extras.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
@@ -109,8 +108,6 @@ const MAX_TRIES = 20;
 /** When a schedule id is not found, at most this many existing ids are searched for a "did you mean" suggestion. */
 const MAX_SUGGESTION_IDS = 1_000;
 const JOIN_HINT = ' If your own open transaction has created or changed the schedule, pass { transaction }.';
-const CANNOT_TRIGGER =
-  'cannot trigger a schedule in a transaction. Return trigger() from its within(), or do not pass the transaction option.';
 
 /** The tenant and the context of a call or of a schedule. */
 type Origin = Pick<JobExtras, 'tenant' | 'context'>;
@@ -153,7 +150,14 @@ export class ScheduleControl {
     return joined.inTurn(async () => {
       try {
         await joined.requireOpen();
-        const store = await this.#parts.store.within(joined.transaction);
+        const store = await this.#parts.store.within?.(joined.transaction);
+        if (!store)
+          throw ratchetError(
+            'STORE_UNSUPPORTED',
+            'custom',
+            'a schedule in a transaction',
+            'schedules.within',
+          );
         return await change(
           new ScheduleControl(this.#parts, this.#caller, {
             store,
@@ -232,7 +236,6 @@ export class ScheduleControl {
     { label, payload, ifBusy, transaction }: ReadTrigger,
   ): Promise<{ occurrence: Decided; end: TransactionEnd | undefined }> {
     const { store, end } = this.#target;
-    if (!store.trigger) throw new InvalidOptionError([{ option: 'scheduleStore', problem: CANNOT_TRIGGER }]);
     const hint = transaction === undefined ? JOIN_HINT : '';
     const { row } = await this.#existing('trigger', id, hint);
     if (row.scope === 'node') throw new NodeScheduleError('trigger', id);
@@ -474,7 +477,6 @@ export class ScheduleControl {
     isRetry: boolean,
   ): Promise<ScheduleSnapshot | undefined> {
     const { store } = this.#target;
-    requireSupport(this.#parts.store, spec);
     activateFeatures(spec, this.#parts.features);
     // Concurrent requests that upsert the same schedule differ only in their context, such as a request id. The first
     // write counts for all of them. Otherwise they would use up each other's attempts.

@@ -22,20 +22,14 @@ const PERMANENT_ERROR_CODES: readonly unknown[] = ['SPOOL_ENTRY_INVALID', 'SPOOL
 
 /**
  * The name includes a schema other than the default, so that apps with their own schemas cannot take each other's entries.
- *
- * @param isOrdered - True if the spare supports limits. Entries with the same `limitKey` are then moved in order.
+ * The concurrency of 1 moves entries with the same `limitKey` in order.
  */
-export function moverDefinition(
-  main: string,
-  schema: string,
-  spare: string,
-  isOrdered = true,
-): JobDefinition {
+export function moverDefinition(main: string, schema: string, spare: string): JobDefinition {
   const suffix = schema === DEFAULTS.schema ? '' : `:${schema}`;
   return makeDefinition(ENTRY_JOB_PREFIX + main + suffix, {
     instance: spare,
     lane: 'spool',
-    ...(isOrdered && { concurrency: 1 }),
+    concurrency: 1,
     history: 'drop',
     timeout: '1m',
     maxRetries: 20,

@@ -70,8 +70,6 @@ export class Restorer {
 
   async #restore(entry: unknown, originOfWriter: OriginOfWriter | undefined): Promise<void> {
     const { instance, store, cipher } = this.parts;
-    if (!store.jobs.restore)
-      throw ratchetError('STORE_UNSUPPORTED', store.name, 'restore()', 'receipts for the spool');
     const content = await readEntry(entry, cipher);
     if (content.instance !== instance) {
       const problem = `It belongs to the instance "${content.instance}", but this scheduler belongs to "${instance}".`;
@@ -150,7 +148,7 @@ export class Restorer {
     const found = await jobs.get(previousId);
     // Concurrent calls can reach the spool in any order. Their ids have the order of the calls.
     if (found) return previousId < first.id ? { createdAtMs: found.createdAt.getTime() } : {};
-    return { isMissing: (await jobs.restoredIds?.([previousId]))?.size === 0 };
+    return { isMissing: (await jobs.restoredIds([previousId])).size === 0 };
   }
 
   #mayBeOrdered({ name, mayDropHistory }: NewJob): boolean {

@@ -65,7 +65,7 @@ export class SpoolReasons {
 
   async #lookUp(id: string, isDatabaseUp: boolean): Promise<Because | undefined> {
     const { spool, spare, store } = this.parts;
-    const ownerId = isDatabaseUp ? (await store.restoredIds?.([id]))?.get(id) : undefined;
+    const ownerId = isDatabaseUp ? (await store.restoredIds([id])).get(id) : undefined;
     if (ownerId !== undefined) return ownerId === id ? undefined : asDuplicateOf(ownerId);
     if (spare) {
       const entry = await spare.find(id);

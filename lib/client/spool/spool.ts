@@ -216,14 +216,13 @@ export class Spool {
    */
   async #writeReceipts(jobs: readonly NewJob[]): Promise<void> {
     const { store, settings } = this.parts;
-    if (!store.restore) return;
     const dated = datedJobs(jobs, this.#outage.origin()).map((job) => ({ ...job, mayBeSpooled: undefined }));
     await within(realTime, settings.afterMs, store.restore(dated));
   }
 
   /** True if a `put` that failed has stored its entry anyway, and the entry has been moved. */
   async #wasRestored([first]: readonly NewJob[]): Promise<boolean> {
-    const owners = await this.parts.store.restoredIds?.([first?.id ?? '']).catch(() => undefined);
+    const owners = await this.parts.store.restoredIds([first?.id ?? '']).catch(() => undefined);
     return (owners?.size ?? 0) > 0;
   }
 

@@ -64,8 +64,8 @@ export class SpooledResults {
     this.#isPolling = true;
     const waits = [...this.#waits];
     try {
-      const owners = await this.store.restoredIds?.(waits.map(({ id }) => id));
-      for (const wait of waits) if ((wait.ownerId = owners?.get(wait.id))) this.#waits.delete(wait);
+      const owners = await this.store.restoredIds(waits.map(({ id }) => id));
+      for (const wait of waits) if ((wait.ownerId = owners.get(wait.id))) this.#waits.delete(wait);
     } catch {
       // The poll for results reports the outage.
     }

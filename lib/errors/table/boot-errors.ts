@@ -138,13 +138,9 @@ export const BOOT_ERRORS = {
     describe: (
       /** The name of the job, handler or service that uses limits. The message starts with this name. */
       who: string,
-      /** What the store lacks, if it supports limits in general. */
-      feature?: string,
-    ) =>
-      feature
-        ? `${who}: This app's store does not support ${feature}. Use another store.`
-        : `${who}: Cluster-wide limits need a store with limits, but this app's store or jobStore ` +
-          'has none. Use another store, or leave out concurrency, rateLimit, limits and limitKey.',
+      /** What the store lacks. */
+      feature: string,
+    ) => `${who}: This app's store does not support ${feature}. Use another store.`,
   },
   /** An argument passed to `RatchetLocks` is invalid. */
   INVALID_LOCK_ARGUMENT: {

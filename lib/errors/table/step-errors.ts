@@ -75,8 +75,8 @@ export const STEP_ERRORS = {
       `The undo started for this reason: ${cause}`,
   },
   /**
-   * Steps, signals or batches were used where they are not available, such as in a transactional handler, in a handler
-   * with `chunk`, or with a store that does not support them. See docs/steps-reference.md#limits-and-cost.
+   * Steps, signals or batches were used where they are not available, such as in a transactional handler or in a handler
+   * with `chunk`. See docs/steps-reference.md#limits-and-cost.
    */
   STEPS_UNSUPPORTED: {
     name: 'StepsUnsupportedError',
@@ -86,7 +86,7 @@ export const STEP_ERRORS = {
       /**
        * The text that follows `call` in the message. It says why the feature is not available, and may say what to do.
        */
-      why = "needs a store with steps, but this app's store or jobStore has none. Use another store.",
+      why: string,
     ) => `${call} ${withFullStop(why)}`,
   },
   /**

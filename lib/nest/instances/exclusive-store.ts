@@ -16,12 +16,12 @@ export function exclusiveStore(
   { engine, schema }: ResolvedOptions,
   directory: InstanceDirectory,
 ): StoreConnection {
-  if (directory.entries.length === 1 || !store.location) return store;
+  if (directory.entries.length === 1) return store;
   const name = engine.instance ?? DEFAULT_INSTANCE;
   return withMembers(store, {
     async open() {
       await store.open();
-      const owner = directory.claimLocation(`${store.name} ${await store.location?.()}`, name);
+      const owner = directory.claimLocation(`${store.name} ${await store.location()}`, name);
       if (owner === name) return;
       const [first, second] = [owner, name].sort();
       throw ratchetError(

@@ -11,7 +11,7 @@ const BLOCKED_MS = 3_600_000;
 const MAX_CHECKED_GROUPS = 20;
 
 export async function findBlockingWaits(
-  store: ReasonStore,
+  store: Pick<ReasonStore, 'job'>,
   { waiting, now }: JobsFacts,
 ): Promise<FindingDraft[]> {
   const isOld = (time: Date): boolean => msBetween(time, now) >= BLOCKED_MS;

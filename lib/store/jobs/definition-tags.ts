@@ -56,10 +56,6 @@ export class DefinitionTags {
   /** Returns job records whose filters by tag also match untagged jobs. */
   inRecords(): JobRecords {
     const jobs = this.store;
-    const discard: NonNullable<JobRecords['discard']> = async (query, cursor, signal) => {
-      if (!cursor) await this.#addToMatching(query, signal).then(() => this.#addToFailureJobs(query, signal));
-      return await (jobs as Required<JobRecords>).discard(query, cursor, signal);
-    };
     return withMembers(jobs, {
       find: async (query, page) => {
         const found = await this.#search(query, page, Infinity, (...request) => this.#find(...request));
@@ -69,21 +65,19 @@ export class DefinitionTags {
       countControllable: (action, query) =>
         this.#count(query, (part) => jobs.countControllable(action, part), ACTS_ON[action]),
       countWorkflows: async (action, query) => {
-        const counts: Partial<Record<string, number>> = { ...(await jobs.countWorkflows?.(action, query)) };
+        const counts: Partial<Record<string, number>> = { ...(await jobs.countWorkflows(action, query)) };
         for await (const page of this.#untaggedMatches(narrowedTo(ACTS_ON[action], query))) {
-          const more = await jobs.countWorkflows?.(action, { ids: page.map(({ id }) => id) });
+          const more = await jobs.countWorkflows(action, { ids: page.map(({ id }) => id) });
           for (const [key, count] of Object.entries({ ...more })) counts[key] = (counts[key] ?? 0) + count;
         }
         return counts;
       },
       failedWorkflows: async (query, request) => {
-        const { workflows = [], next } = { ...(await jobs.failedWorkflows?.(query, request)) };
+        const { workflows, next } = await jobs.failedWorkflows(query, request);
         const all = [...workflows];
         for await (const page of next ? [] : this.#untaggedMatches(narrowedTo(ACTS_ON.redrive, query))) {
           const ids = page.map(({ id }) => id);
-          all.push(
-            ...((await jobs.failedWorkflows?.({ ids }, { ...request, after: undefined }))?.workflows ?? []),
-          );
+          all.push(...(await jobs.failedWorkflows({ ids }, { ...request, after: undefined })).workflows);
         }
         return { workflows: all, next };
       },
@@ -91,8 +85,10 @@ export class DefinitionTags {
         if (!cursor) await this.#addToMatching(narrowedTo(ACTS_ON[action.kind], query), signal);
         return await jobs.control(action, query, cursor);
       },
-      get discard() {
-        return jobs.discard && discard;
+      discard: async (query, cursor, signal) => {
+        if (!cursor)
+          await this.#addToMatching(query, signal).then(() => this.#addToFailureJobs(query, signal));
+        return await jobs.discard(query, cursor, signal);
       },
     });
   }
@@ -205,7 +201,7 @@ export class DefinitionTags {
    */
   async #addToFailureJobs(query: JobQuery, signal: AbortSignal | undefined): Promise<void> {
     const { tags = [] } = query;
-    if (tags.length === 0 || !this.store.addTags) return;
+    if (tags.length === 0) return;
     const names = this.handlers.all().flatMap(({ failureOf, definition }) => {
       const failing = failureOf && (this.handlers.find(failureOf.name)?.definition ?? failureOf);
       const isWanted = query.names?.includes(definition.name) ?? true;
@@ -270,7 +266,7 @@ export class DefinitionTags {
   }
 
   async #add(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void> {
-    if (jobs.length > 0) await this.store.addTags?.(jobs, purpose);
+    if (jobs.length > 0) await this.store.addTags(jobs, purpose);
   }
 
   async *#pages(query: JobQuery, signal?: AbortSignal): AsyncGenerator<readonly JobView[]> {
@@ -291,7 +287,7 @@ export class DefinitionTags {
 
   /** Returns undefined if no untagged job can match the query. */
   #untaggedFor(query: JobQuery): JobQuery['untagged'] {
-    if (!query.tags?.length || !this.store.addTags) return undefined;
+    if (!query.tags?.length) return undefined;
     const names = this.#taggedNames().filter((name) => query.names?.includes(name) ?? true);
     return names.length > 0 ? { names } : undefined;
   }

@@ -33,23 +33,6 @@ import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
  */
 export interface JobRecords<Tx = unknown> {
   /**
-   * Says which optional filters of a `JobQuery` the store supports. The flag `errorGroups` enables the filter
-   * `errorGroups`, `limits` enables the filter `limit`, and `steps` enables the filter `batchId`. The engine rejects a
-   * query with an unsupported filter.
-   */
-  readonly features?: {
-    readonly errorGroups?: boolean;
-    readonly limits?: boolean;
-    readonly steps?: boolean;
-    /** Enables the filter `started`. */
-    readonly started?: boolean;
-    /** Enables the module option `context.tenant`, and the filter `tenant`. */
-    readonly tenants?: boolean;
-    /** Enables the action `move`. */
-    readonly move?: boolean;
-  };
-
-  /**
    * Inserts all of the jobs or none, and returns one result for each job. If any result is `held`, `fenced` or
    * `disabled`, nothing is inserted.
    *
@@ -62,11 +45,11 @@ export interface JobRecords<Tx = unknown> {
   /**
    * Inserts jobs from the spool like `insert`, and commits a receipt for each job with them, which lasts 30 days. A job
    * that has a receipt, or was saved earlier, is not inserted and is reported as `existing`. An idempotency key
-   * counts from `acceptedAt`, whatever the order of the restores. Needed for the spool.
+   * counts from `acceptedAt`, whatever the order of the restores.
    */
-  restore?(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]>;
+  restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]>;
   /** Maps each id that has a receipt to its job, which is an earlier job if the idempotency key was taken. */
-  restoredIds?(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
+  restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
 
   /** Returns a live or ended job, or `undefined` if the job does not exist. */
   get(id: string): Promise<JobView | undefined>;
@@ -93,10 +76,9 @@ export interface JobRecords<Tx = unknown> {
    */
   watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer>;
   /**
-   * Returns the progress of those of the batches that exist. A store needs this method if `watched` reports
-   * `openBatchIds`.
+   * Returns the progress of those of the batches that exist. `watched` names such batches in `openBatchIds`.
    */
-  progressOfBatches?(ids: readonly string[]): Promise<readonly BatchProgress[]>;
+  progressOfBatches(ids: readonly string[]): Promise<readonly BatchProgress[]>;
 
   /** Cancels one live job. */
   cancel(id: string): Promise<Canceled>;
@@ -123,36 +105,33 @@ export interface JobRecords<Tx = unknown> {
   /** Counts the jobs that {@link JobRecords.control} would change now. */
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
   /** Counts how the action would affect the matching jobs that have steps. */
-  countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
+  countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
   /**
-   * Lists the next few hundred failed jobs that match and have steps, in the order of their ids. Without this method, the
-   * redrive of a parent leaves its failed children alone, and `explain` does not say what a redrive would do.
+   * Lists the next few hundred failed jobs that match and have steps, in the order of their ids.
    */
-  failedWorkflows?(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows>;
+  failedWorkflows(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows>;
   /**
    * Deletes the next few hundred ended jobs that match, each with its payload, executions, steps, logs and failure jobs.
    * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must
-   * be kept. Without this method, `JobScheduler.discard` rejects.
+   * be kept.
    *
    * If the query has tags, the last call also erases the errors, logs and steps of all jobs that no longer exist. If
    * `signal` stops that work, the signal's reason is the `failure`.
    */
-  discard?(query: JobQuery, place?: ControlPlace, signal?: AbortSignal): Promise<DiscardStep>;
+  discard(query: JobQuery, place?: ControlPlace, signal?: AbortSignal): Promise<DiscardStep>;
   /**
-   * Puts tags in front of the tags of live or ended jobs, and changes their metadata as `withInheritedTags` does. Without
-   * this method, a job that was enqueued without its definition is not found by the tags of that definition.
+   * Puts tags in front of the tags of live or ended jobs, and changes their metadata as `withInheritedTags` does. A job that was enqueued without its definition is then found by the tags of that definition.
    *
    * @param purpose - With `'claim'`, the calling node has just claimed the jobs, and waits for this call before it runs them.
    * With `'optional'`, the tags only save later work, so the store should skip a locked job or reject, instead of waiting.
    */
-  addTags?(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
+  addTags(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
   /**
-   * Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. Without this
-   * method, a call without the definition of a `perTenant` job uses global keys.
+   * Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. A call without the definition of a `perTenant` job then uses the tenant's keys.
    */
-  declareScopes?(scopes: readonly DeclaredScope[]): Promise<void>;
+  declareScopes(scopes: readonly DeclaredScope[]): Promise<void>;
   /** Deletes a tenant's idempotency keys and what its debounced jobs have left. Returns the number of deleted rows. */
-  removeTenant?(tenant: string): Promise<number>;
+  removeTenant(tenant: string): Promise<number>;
   /** Returns the database session that holds a lock on the job, for error messages. */
   holderOf?(id: string): Promise<RowHolder | undefined>;
 
@@ -171,7 +150,7 @@ export interface JobRecords<Tx = unknown> {
 
   /**
    * Deletes data that is older than its retention period. When `signal` aborts, the method stops soon, and the next
-   * call deletes the rest. A store with the part `archive` must keep the jobs that are not archived yet.
+   * call deletes the rest. The store must keep the jobs that still wait for the archive.
    */
   retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
 

@@ -260,7 +260,7 @@ export abstract class LimitStore {
    * Deletes the `queues` that were declared for these job names, whose definitions have neither debounce nor an order.
    * Also deletes what `declareScopes` has saved for `unscopedNames`, so that an app without tenants needs no further request.
    */
-  forgetQueues?(names: readonly string[], unscopedNames?: readonly string[]): Promise<void>;
+  abstract forgetQueues(names: readonly string[], unscopedNames?: readonly string[]): Promise<void>;
   /** Returns the job names from `names` for which at least one job is waiting for a limit. */
   abstract waitingNames(names: readonly string[]): Promise<readonly string[]>;
   /**
@@ -286,29 +286,26 @@ export abstract class LimitStore {
    * Returns the names of the jobs in a lane that are only waiting for a free slot, because their limits would let them
    * start. Must finish in bounded time, however many jobs are waiting.
    */
-  // oxlint-disable-next-line no-unused-vars -- named for those who override it
-  startableNames(_lane: string): Promise<readonly string[]> {
-    return Promise.resolve([]);
-  }
+  abstract startableNames(lane: string): Promise<readonly string[]>;
   /**
    * Returns those of the permits whose key has used up its concurrency, taking account of values that were set at run
-   * time. A chunk that holds such a permit stops waiting. Without this method, a node counts only its waiting chunks.
+   * time. A chunk that holds such a permit stops waiting.
    */
-  fullPermits?(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]>;
+  abstract fullPermits(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]>;
   /**
    * True if a job in any lane needs one of these permits and is due, or waits in the ordered queue of such a permit. The first
    * job of that queue hides the others, so their nodes may not know their due times. The reply must cover every job that was
    * committed before the call. If 100 or more jobs wait for limits, a store may return true without reading them. Must not use the
-   * app's pool. Without this method, every permit that a node frees and does not reuse wakes all nodes.
+   * app's pool.
    */
-  hasWaitingJobs?(permits: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<boolean>;
+  abstract hasWaitingJobs(permits: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<boolean>;
   /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
   abstract change(name: string, change: LimitChange): Promise<boolean>;
   /**
    * Overrides the concurrency, the rate or both for one key of a declared limit. A value that is left out stays
    * unchanged. Without `numbers`, the key's values are removed. Returns `false` if nothing changed.
    */
-  changeKey?(name: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean>;
+  abstract changeKey(name: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean>;
   /**
    * Returns the methods that work inside a transaction of the app, which is the store's own `Tx`. The open transaction
    * must not delay `admit` or `declare`. Without this method, `RatchetLimits` rejects a transaction.
@@ -319,30 +316,29 @@ export abstract class LimitStore {
    * breaker that opens also puts its key on hold. After that hold, `admit` must claim only one job of the breaker at a
    * time, and mark that job with `isTrial`.
    */
-  reportToBreakers?(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]>;
+  abstract reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]>;
   /**
    * True if the breaker is open or half-open. `key` is the same as in a report. Must not use the app's pool, because
-   * handlers may hold all of its connections. Without this method, a worker calls `list` or `keys`.
+   * handlers may hold all of its connections.
    */
-  isBreakerOpen?(limit: string, key: string): Promise<boolean>;
+  abstract isBreakerOpen(limit: string, key: string): Promise<boolean>;
   /**
    * Deletes the numbers, holds, rate starts and breakers of a tenant, and what is left of the key queues of deleted jobs.
    * Returns the number of the tenant's entries that were deleted. The call can be repeated.
    */
-  removeTenant?(tenant: string): Promise<number>;
-  /** Returns a declared limit without counting its jobs. A store with tenants needs this method. */
-  declarationOf?(name: string): Promise<LimitShape | undefined>;
+  abstract removeTenant(tenant: string): Promise<number>;
+  /** Returns a declared limit without counting its jobs. */
+  abstract declarationOf(name: string): Promise<LimitShape | undefined>;
   /**
    * Returns the running jobs of these ordered queues, and the job that is first in each queue or blocks it, from one
-   * snapshot. Must not use the app's pool. Without this method, a deploy that changes `perTenant` can reorder jobs.
+   * snapshot. Must not use the app's pool. This keeps jobs in order during a deploy that changes `perTenant`.
    */
-  queueFronts?(queues: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
+  abstract queueFronts(queues: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
   /**
    * Maps each of these running debounced jobs to a later job of its key and tenant that is live or has succeeded, if there is
    * one. A success does not count against a call that was merged after that job's enqueue. Must not use the app's pool.
-   * Without this method, an outdated job runs again instead of giving way.
    */
-  successorsOf?(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
+  abstract successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
 }
 
 /** Sets the numbers of a limit, or of one of its keys. Without `numbers`, the values that were set are removed. */

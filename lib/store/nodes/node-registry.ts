@@ -34,10 +34,9 @@ export interface NodeRegistry {
   returnNode(node: NodeRegistration): Promise<NodeRef | undefined>;
   /**
    * Replaces the `lanes`, `handlers`, `disabled` and `profile` of a registered node, and declares its `failureHandlers`.
-   * The node keeps its epoch, state and buckets. Does not change a node whose epoch differs. Without this method, an app
-   * cannot add handlers after its node has started.
+   * The node keeps its epoch, state and buckets. Does not change a node whose epoch differs.
    */
-  updateNode?(ref: NodeRef, node: NodeRegistration): Promise<void>;
+  updateNode(ref: NodeRef, node: NodeRegistration): Promise<void>;
   /**
    * Records a heartbeat of a node. The reply says which of the node's jobs were canceled, and describes the state of
    * the cluster. Should take only one round trip.
@@ -64,12 +63,11 @@ export interface NodeRegistry {
    * If a removed node can still claim jobs until its buckets are rescued, that node must delay the activation too.
    *
    * Until a feature is active, Ratchet reserves the jobs that use it. Such a job needs a permit of the limit `#feature`
-   * whose key is the feature, and `LimitStore.admit` must give that permit only to nodes with the feature. A store
-   * without this method gets no reserved jobs.
+   * whose key is the feature, and `LimitStore.admit` must give that permit only to nodes with the feature.
    */
-  activateFeatures?(names: readonly string[]): Promise<readonly FeatureState[]>;
-  /** Looks for reserved jobs with the given names. A store with `activateFeatures` must have this method too. */
-  reservations?(names: readonly string[]): Promise<Reservations>;
+  activateFeatures(names: readonly string[]): Promise<readonly FeatureState[]>;
+  /** Looks for reserved jobs with the given names. */
+  reservations(names: readonly string[]): Promise<Reservations>;
   /** True if all nodes are in one process, and so have the same release. Ratchet then reserves no jobs. */
   readonly isInProcess?: boolean;
 

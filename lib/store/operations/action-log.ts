@@ -16,7 +16,7 @@ export interface ActionLog {
    */
   record(id: string, act: OperatorActedEvent, tenant?: string): Promise<void>;
   /** Deletes the actions that were recorded with this tenant, and returns their number. */
-  removeTenant?(tenant: string): Promise<number>;
+  removeTenant(tenant: string): Promise<number>;
   /** Returns up to `limit` actions, newest first. */
   latest(limit: number): Promise<readonly LoggedAction[]>;
 }

@@ -22,8 +22,13 @@ export { MAX_COUNTED } from '../findings/words.js';
 export abstract class ReasonStore {
   /** Returns the data that `explain` needs about one job, or `undefined` if the job does not exist. */
   abstract job(id: string): Promise<JobFacts | undefined>;
-  /** The checks for `diagnose`, or `undefined` if this store does not support them. */
-  abstract readonly examination: Examination | undefined;
+  /** The checks for `diagnose`. */
+  abstract readonly examination: Examination;
+}
+
+/** What the client reads of a `ReasonStore`. The test kit and the scheduler of one tenant have no cluster to examine. */
+export interface ReasonSource extends Pick<ReasonStore, 'job'> {
+  readonly examination: Examination | undefined;
 }
 
 /**
@@ -47,9 +52,9 @@ export interface Examination {
    *
    * @param needsNoKey - Unless this is true, a store without a data key reads no job.
    */
-  plainJobs?(needsNoKey: boolean): Promise<readonly JobCount[]>;
+  plainJobs(needsNoKey: boolean): Promise<readonly JobCount[]>;
   /** Reads what is still needed among the jobs that ended, and the signals that were sent, before these times. */
-  kept?(before: ExpiryTimes): Promise<KeptFacts>;
+  kept(before: ExpiryTimes): Promise<KeptFacts>;
 }
 
 /**

@@ -40,15 +40,13 @@ export abstract class StatisticsStore {
   abstract count(query: JobQuery, action?: JobAction): Promise<JobCount>;
   /**
    * Returns the payloads of these jobs, in any order. Unknown jobs are left out, and jobs without a payload may be left
-   * out. A payload whose JSON has more than about `maxBytes` is not loaded. Without this method, the dashboard's job
-   * list shows no payloads.
+   * out. A payload whose JSON has more than about `maxBytes` is not loaded.
    */
-  payloads?(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]>;
+  abstract payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]>;
   /**
-   * Returns up to `limit` different names of stored jobs, in any order. A rare name of old jobs may be missing. Without
-   * this method, the dashboard suggests only the names for which a node has a handler.
+   * Returns up to `limit` different names of stored jobs, in any order. A rare name of old jobs may be missing. The dashboard suggests these names.
    */
-  jobNames?(limit: number): Promise<readonly string[]>;
+  abstract jobNames(limit: number): Promise<readonly string[]>;
 }
 
 /** One result of `StatisticsStore.payloads`. */

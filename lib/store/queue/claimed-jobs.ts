@@ -44,7 +44,6 @@ export class ClaimedJobs {
   }
 
   inQueue(queue: JobQueue): JobQueue {
-    const insertClaimed = queue.insertClaimed?.bind(queue);
     return withMembers(queue, {
       exchange: async (request) => this.#inAnswer(await queue.exchange(request)),
       reconcile: async (request) => {
@@ -55,9 +54,7 @@ export class ClaimedJobs {
           strays: answer.strays.map((stray, at) => ({ ...stray, job: jobs[at] as ClaimedJob })),
         };
       },
-      ...(insertClaimed && {
-        insertClaimed: async (bucket, jobs) => this.#complete(await insertClaimed(bucket, jobs)),
-      }),
+      insertClaimed: async (bucket, jobs) => this.#complete(await queue.insertClaimed(bucket, jobs)),
     });
   }
 
@@ -84,7 +81,7 @@ export class ClaimedJobs {
       const hasSteps = version > HASHED_KEYS_MARK;
       return isBack && !hasSteps && this.#givesWay(this.handlers.find(name)?.definition) ? id : [];
     });
-    if (ids.length === 0 || !limits.successorsOf) return jobs;
+    if (ids.length === 0) return jobs;
     try {
       const successors = await limits.successorsOf(ids);
       return jobs.map((job) => {
@@ -123,7 +120,7 @@ export class ClaimSource {
 
   constructor(
     public queue: JobQueue,
-    public limits: LimitStore | undefined,
+    public limits: LimitStore,
     private readonly claimed: ClaimedJobs,
   ) {
     this.update();
@@ -134,6 +131,6 @@ export class ClaimSource {
     if (this.#isWrapped || !this.claimed.mayBeIncomplete) return;
     this.#isWrapped = true;
     this.queue = this.claimed.inQueue(this.queue);
-    this.limits &&= this.claimed.inLimits(this.limits);
+    this.limits = this.claimed.inLimits(this.limits);
   }
 }

@@ -26,6 +26,10 @@ export interface JobQueue {
 
   /**
    * Records outcomes and progress, claims jobs, or does both, for one bucket. Must apply the whole request or nothing.
+   * Several calls may run at the same time, even for the same bucket.
+   *
+   * When the store rescues a job that was claimed ahead (`wantAhead`), it must count an execution, because the job may have
+   * started.
    */
   exchange(request: ExchangeRequest): Promise<ExchangeAnswer>;
   /**
@@ -46,17 +50,16 @@ export interface JobQueue {
    * returning an empty list. It must decline if the bucket could not claim the jobs, or if the claim of a parent job is
    * lost.
    */
-  insertClaimed?(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]>;
+  insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]>;
   /**
    * Finds the oldest job that a node could claim, so that later claims can start their scan there. This is only an
    * optimization.
    */
   probe?(request: ProbeRequest): Promise<ProbeAnswer>;
   /**
-   * Finds due jobs that are at the front of a lane, but have no handler on the calling node. If a store omits this
-   * method, its claims must be able to skip any number of such jobs.
+   * Finds due jobs that are at the front of a lane, but have no handler on the calling node.
    */
-  foreign?(request: ForeignRequest): Promise<readonly ForeignStream[]>;
+  foreign(request: ForeignRequest): Promise<readonly ForeignStream[]>;
   /**
    * Registers the watcher to notify after a crash or failover of the database. A store that cannot lose commits does
    * not need this method.
@@ -67,26 +70,10 @@ export interface JobQueue {
 /** The optional abilities of a queue. */
 export interface QueueFeatures {
   /**
-   * True if the store accepts concurrent `exchange` calls, even for the same bucket. Otherwise the worker sends one
-   * call at a time.
-   */
-  readonly concurrentExchanges?: boolean;
-  /**
-   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. When
-   * the store rescues such an extra job, it must count an execution, because the job may have started.
-   */
-  readonly claimAhead?: boolean;
-  /**
    * True if the store supports the request field `checkAdmission`. Otherwise a node that has handlers with limits calls
    * `LimitStore.admit` before every claim.
    */
   readonly admissionCheck?: boolean;
-  /**
-   * True if the store tracks how long a job has been reporting that a service is down. It must store the `outage` flag
-   * of an outcome, and return `outageMs` with later claims. Otherwise an error with `retryAfter` is an ordinary
-   * failure.
-   */
-  readonly outages?: boolean;
 }
 
 /** The callbacks with which a store tells a node about a crash or failover of the database. They do not throw. */

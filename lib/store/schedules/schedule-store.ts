@@ -3,7 +3,6 @@
  * schedules, and `client/schedules/` to change schedules. The store must guarantee that one due time of a schedule
  * never creates two jobs.
  */
-import { InvalidOptionError } from '../../errors/boot-errors.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
 import type { StoreTransaction } from '../transactions/sql-transaction.js';
@@ -33,20 +32,12 @@ export const MOST_WAITING = 1_000;
  * unrelated job holds that key, new and waiting occurrences are skipped. An occurrence with `ifBusy: 'run'` runs
  * anyway, without the key.
  *
+ * Each job gets the `extras` of the schedule's template in its metadata.
+ *
  * The times of occurrences are whole milliseconds. A method that fails must either change nothing, or reject with a
  * `StoreError` of the kind `unknown`. In both cases, the call may be repeated.
  */
 export abstract class ScheduleStore<Tx = StoreTransaction> {
-  /**
-   * Set this to true if the store does all of the following. Otherwise Ratchet rejects the calls that need them.
-   *
-   * - It keeps `from` and `until` of a schedule. A write that changes them skips the waiting occurrences outside the
-   *   new range, except for triggered ones.
-   * - It keeps `extras` and `features` of the job template, and copies `extras` into the metadata of each job.
-   * - It applies {@link TriggerRequest.derived} and {@link ListSchedules.search}.
-   */
-  declare readonly supportsExtendedSchedules?: boolean;
-
   /** Returns the current time of the store's clock, rounded down to whole milliseconds. */
   abstract now(): Promise<Date>;
 
@@ -66,6 +57,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
    * - A write without a `revision` inserts the schedule. If the id already exists, the outcome is `conflict`.
    * - A write with a `revision` succeeds only if the stored schedule still has that revision.
    * - If another schedule has the same business key, the outcome names that schedule in `heldBy`.
+   * - A write that changes `from` or `until` skips the waiting occurrences outside the new range, except for triggered
+   *   ones.
    */
   abstract write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]>;
   /**
@@ -82,14 +75,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
     sparedJobIds?: readonly string[],
   ): Promise<readonly DeletedSchedule[]>;
 
-  /**
-   * Returns methods that read and write schedules inside a transaction of the app. The default implementation rejects
-   * with `INVALID_OPTION`.
-   */
-  // oxlint-disable-next-line no-unused-vars
-  within(transaction: Tx): Promise<SchedulesWithin> {
-    return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem: CANNOT_JOIN }]));
-  }
+  /** Returns methods that read and write schedules inside a transaction of the app. A store with `transactions` needs this. */
+  within?(transaction: Tx): Promise<SchedulesWithin>;
 
   /**
    * Returns up to `limit` due schedules, oldest first. Only one node at a time gets due schedules: the holder of
@@ -113,8 +100,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
 
   /** Lists the occurrences of a schedule, newest first. */
   abstract occurrences(request: OccurrencesRequest): Promise<readonly OccurrenceRow[]>;
-  /** Returns the id of any live job of the schedule. Without this method, only a running job is reported for causing skips. */
-  liveJobId?(scheduleId: string): Promise<string | undefined>;
+  /** Returns the id of any live job of the schedule. */
+  abstract liveJobId(scheduleId: string): Promise<string | undefined>;
 
   /**
    * Cleans up `@Recurring` schedules that no live node declares. Such a schedule is first marked as orphaned, and is
@@ -130,12 +117,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract forget(ageMs: number, signal?: AbortSignal): Promise<number>;
 }
 
-/**
- * The methods that {@link ScheduleStore.within} offers inside a transaction. Without `trigger`, Ratchet rejects a
- * trigger in a transaction.
- */
-export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete'> &
-  Partial<Pick<ScheduleStore, 'trigger'>>;
+/** The methods that {@link ScheduleStore.within} offers inside a transaction. */
+export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete' | 'trigger'>;
 
 export interface ScheduleWrite {
   readonly spec: ScheduleSpec;
@@ -152,10 +135,6 @@ export interface ScheduleWrite {
    */
   readonly nextAt: Date | undefined | 'keep';
 }
-
-/** The problem with which the default `ScheduleStore.within` rejects. */
-export const CANNOT_JOIN =
-  'cannot join a transaction. Implement within() in your scheduleStore, or do not pass the transaction option.';
 
 export type WriteOutcome = 'written' | 'conflict' | { readonly heldBy: string };
 

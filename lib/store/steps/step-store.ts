@@ -387,14 +387,14 @@ export abstract class StepStore<Tx = unknown> {
   /** Returns `true` if a job is currently waiting for this signal. */
   abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
   /** Like `isAwaited`, but counts only `perTenant` waits: those of `signal.tenant`, or else those of any tenant. */
-  isAwaitedPerTenant?(signal: Pick<NewSignal, 'name' | 'key' | 'tenant'>): Promise<boolean>;
+  abstract isAwaitedPerTenant(signal: Pick<NewSignal, 'name' | 'key' | 'tenant'>): Promise<boolean>;
   /**
    * Returns `true` if any job is waiting for a signal or has yet to be woken, or if any batch of child jobs is
    * unfinished. A job that only waits for a timer does not count.
    */
   abstract isInUse(): Promise<boolean>;
   /** Deletes all signals that this tenant has sent, and returns their number. The call may be repeated. */
-  removeTenant?(tenant: string): Promise<number>;
+  abstract removeTenant(tenant: string): Promise<number>;
 
   /**
    * Creates the batch unless it exists, and returns its state. The batch's jobs are inserted separately, by
@@ -415,7 +415,7 @@ export abstract class StepStore<Tx = unknown> {
     which: { readonly ids: readonly string[] } | { readonly after: string | undefined },
   ): Promise<CheckedBatches>;
   /** Deletes the batches of a tenant that has no jobs left, and returns their number. The call may be repeated. */
-  removeBatches?(tenant: string): Promise<number>;
+  abstract removeBatches(tenant: string): Promise<number>;
   abstract batch(id: string): Promise<BatchState | undefined>;
   abstract batchProgress(id: string): Promise<BatchProgress | undefined>;
 }

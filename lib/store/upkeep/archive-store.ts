@@ -1,5 +1,5 @@
 /**
- * Declares the optional part of a store that the module option `retention.archive` needs. The archiver in
+ * Declares the part of a store that the module option `retention.archive` needs. The archiver in
  * `worker/maintenance/` calls it. The store keeps the archiver's progress, so that retention on every node can respect
  * that progress, and so that any node can continue the work.
  */

@@ -20,21 +20,21 @@ export interface TestSupport {
    * Deletes the data that one test has left behind, or with `'all'`, the data of all tests. Schedules and the settings
    * of limits are kept.
    */
-  erase?(traces: Partial<TestTraces> | 'all'): Promise<void>;
+  erase(traces: Partial<TestTraces> | 'all'): Promise<void>;
   /**
    * Keeps a job counted against its limits for another `forMs` after its execution has ended. This has the same effect
    * as `keepPermitsMs` in a settlement. A second call changes nothing.
    */
-  keepPermits?(job: ClaimedJob, bucketId: string, forMs: number): Promise<void>;
+  keepPermits(job: ClaimedJob, bucketId: string, forMs: number): Promise<void>;
   /** Resets the send time of the given signals to the present, if a test sent them after moving the clock forward. */
-  rewindSignals?(signals: readonly SignalRef[]): Promise<void>;
+  rewindSignals(signals: readonly SignalRef[]): Promise<void>;
   /**
    * Marks schedules as in use by a `manualRatchet` tester. The call also counts as a heartbeat of the tester's node. If
    * another live node has one of these schedules, that node is returned.
    *
    * The store can tell a tester's node from a real node, because a tester registers without `graceMs`.
    */
-  holdSchedules?(
+  holdSchedules(
     node: NodeRef,
     ids: readonly string[],
   ): Promise<{ readonly nodeId: string; readonly scheduleId: string } | undefined>;
@@ -46,7 +46,7 @@ export interface TestSupport {
    * The live jobs in `ownJobIds` are deleted even for skipped schedules. A job that a live node is running is never
    * deleted.
    */
-  rewindSchedules?(
+  rewindSchedules(
     schedules: readonly { readonly id: string; readonly nextAt: Date | undefined }[],
     ownJobIds: readonly string[],
   ): Promise<void>;

@@ -51,14 +51,6 @@ const MAX_CHUNK_JOBS = 500;
 export class MemoryJobRecords implements Required<
   Omit<JobRecords, 'holderOf' | 'cancelWithin' | 'holdersWithin'>
 > {
-  readonly features = {
-    errorGroups: true,
-    limits: true,
-    steps: true,
-    started: true,
-    tenants: true,
-    move: true,
-  };
   readonly #jobs: JobTable;
 
   constructor(private readonly session: MemorySession) {

@@ -33,9 +33,7 @@ import type { MemorySession } from './memory-session.js';
 
 type ClaimRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'only' | 'suspect' | 'priorityBoostMs'>;
 
-export class MemoryQueue implements Required<Omit<JobQueue, 'probe' | 'watchFailovers'>> {
-  readonly features = { concurrentExchanges: true, claimAhead: true, outages: true };
-
+export class MemoryQueue implements JobQueue {
   constructor(private readonly session: MemorySession) {}
 
   exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {

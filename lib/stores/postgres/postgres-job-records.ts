@@ -35,8 +35,6 @@ export type PostgresJobRecords = Required<Omit<JobRecords<StoreTransaction>, 're
 export function postgresJobRecords(session: PostgresSession, retention: Retention): PostgresJobRecords {
   const inserter = new JobInserter(session);
   return {
-    features: { errorGroups: true, limits: true, steps: true, started: true, tenants: true, move: true },
-
     async insert(given, transaction) {
       await requireStorable(session, given, transaction);
       // The insert itself checks a job without a tenant, so apps without tenants pay no further statement.

@@ -25,12 +25,7 @@ export interface PostgresJobStoreOptions extends PostgresSessionOptions {
 }
 
 export interface PostgresJobStore
-  extends
-    Omit<PostgresJobRecords, 'features'>,
-    Omit<PostgresQueue, 'features'>,
-    PostgresNodes,
-    TransactionStatements {
-  readonly features: PostgresJobRecords['features'] & PostgresQueue['features'];
+  extends PostgresJobRecords, PostgresQueue, PostgresNodes, TransactionStatements {
   /** The session that all other parts of the PostgreSQL store share, such as the lock, bucket and schedule stores. */
   readonly session: PostgresSession;
   open(): Promise<void>;
@@ -58,13 +53,10 @@ export function postgresJobStore(options: PostgresJobStoreOptions): PostgresJobS
   const retention = new Retention(session);
   const migrator = new Migrator(session, options.migrations);
   const startUp = new StartUp(migrator, options.startup, session.logger);
-  const jobs = postgresJobRecords(session, retention);
-  const queue = postgresQueue(session, failovers);
   return {
-    ...jobs,
-    ...queue,
+    ...postgresJobRecords(session, retention),
+    ...postgresQueue(session, failovers),
     ...postgresNodes(session, failovers),
-    features: { ...jobs.features, ...queue.features },
     session,
 
     open: () => startUp.run(),

@@ -70,7 +70,11 @@ export function workerSupportOf(
   };
 }
 
-function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection<StoreTransaction> {
+/** Returns the parts that need nothing of the app's database client. */
+export function partsOf(
+  jobStore: PostgresJobStore,
+  context: StoreContext,
+): StoreConnection<StoreTransaction> {
   const { session } = jobStore;
   const { nodeId, worker } = context;
   const migrator = new Migrator(session, 'auto');

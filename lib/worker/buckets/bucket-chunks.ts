@@ -9,7 +9,6 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { FaultLog } from '../../store/faults/fault-log.js';
 import type { LimitStore } from '../../store/limits/limit-store.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
-import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobBuffer } from './buffer.js';
 import type { Admissions } from './poll.js';
@@ -39,9 +38,8 @@ export interface BucketChunksParts {
   readonly clock: Clock;
   readonly faults: Pick<FaultLog, 'failed'>;
   readonly settings: Pick<WorkerSettings, 'maxRetries' | 'maxCrashRedeliveries' | 'context'>;
-  readonly queue: Pick<JobQueue, 'features'>;
   readonly limits: Pick<NodeLimits, 'mayAdmit'>;
-  readonly limitStore: Pick<LimitStore, 'fullPermits'> | undefined;
+  readonly limitStore: Pick<LimitStore, 'fullPermits'>;
   readonly served: Pick<ServedHandlers, 'chunkHandlers'>;
 }
 
@@ -221,7 +219,7 @@ export class BucketChunks {
 
   /** Requests a check against the database, because a message says that jobs may have been paused. */
   requestCheck(): void {
-    if (this.size === 0 || !this.#canCheck) return;
+    if (this.size === 0) return;
     this.#isCheckRequested = true;
     this.#checkRequestedAtMs = this.parts.clock.monotonicMs();
     this.#checkAlarm.setIfSooner(BETWEEN_CHECKS_MS + 1, () => this.bucket.changed());
@@ -236,7 +234,7 @@ export class BucketChunks {
   /** Begins a check against the database, and returns the claims to check. */
   beginCheck(): ClaimRef[] {
     this.#isCheckRequested = false;
-    return this.#canCheck ? this.jobs().map(({ id, claimSeq }) => ({ id, claimSeq })) : [];
+    return this.jobs().map(({ id, claimSeq }) => ({ id, claimSeq }));
   }
 
   /** Ends the check. Removes and returns the jobs whose ids are in `gone`, because those jobs must not start. */
@@ -268,10 +266,6 @@ export class BucketChunks {
     if (this.#needsLimitCheck as boolean) this.#requestLimitCheck();
   }
 
-  get #canCheck(): boolean {
-    return this.parts.queue.features?.claimAhead === true;
-  }
-
   /** Returns the chunk that gets the next free slot, or `undefined` if the lane's other jobs get that slot. */
   #nextChunk(): Chunk | undefined {
     const [next] = this.#gathering.due;
@@ -282,7 +276,7 @@ export class BucketChunks {
 
   #isTrusted({ openedMs }: Chunk, nowMs: number): boolean {
     const confirmedMs = Math.max(openedMs, this.#checkedMs);
-    return !this.#canCheck || confirmedMs >= Math.max(this.#checkRequestedAtMs, nowMs - TRUSTED_MS);
+    return confirmedMs >= Math.max(this.#checkRequestedAtMs, nowMs - TRUSTED_MS);
   }
 
   #rateCountsSinceMs({ jobs }: Chunk): number {

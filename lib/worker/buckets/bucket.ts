@@ -135,7 +135,7 @@ export class WorkerBucket {
     });
     this.poll = new Poll(parts.settings.poll);
     this.cursors = new StreamCursors(parts.cursors, ref, () => this.wake());
-    this.buffer = new JobBuffer(parts.clock, parts.queue.features?.claimAhead ? bufferSize : 0, {
+    this.buffer = new JobBuffer(parts.clock, bufferSize, {
       onSurplus: (jobs) => this.releaseUnstarted(jobs),
       onCheckRequired: parts.claimer.trigger,
     });

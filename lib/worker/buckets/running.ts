@@ -51,8 +51,8 @@ export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly suspects: Suspects;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
-  readonly tally: NodeCounters | undefined;
-  readonly waker: ParentWaker | undefined;
+  readonly tally: Pick<NodeCounters, 'started' | 'settled'>;
+  readonly waker: ParentWaker;
 }
 
 export interface RunningListener {
@@ -160,7 +160,7 @@ export class RunningJobs implements ExecutionListener {
     const execution = executor.prepare(job, this, bufferedMs);
     this.#claims.set(execution, 'held');
     this.slots.take();
-    this.parts.tally?.started(job.lane, job.waitedMs + bufferedMs);
+    this.parts.tally.started(job.lane, job.waitedMs + bufferedMs);
     if (Suspects.is(job)) suspects.started();
     emitStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
     execution.run();
@@ -182,7 +182,7 @@ export class RunningJobs implements ExecutionListener {
       const waitedMs = job.waitedMs + nowMs - sinceMs;
       this.#claims.set(execution, 'held');
       this.#chunks.set(execution, executions.add(execution));
-      tally?.started(job.lane, waitedMs);
+      tally.started(job.lane, waitedMs);
       emitStarted(events, job, waitedMs, this.bucket);
       return execution;
     });
@@ -234,9 +234,9 @@ export class RunningJobs implements ExecutionListener {
     const tookMs = this.parts.clock.monotonicMs() - beganMs;
     if (execution.commit === 'done') {
       this.#claims.set(execution, 'committed');
-      this.parts.tally?.settled(job.lane, settlement.outcome, tookMs);
+      this.parts.tally.settled(job.lane, settlement.outcome, tookMs);
       emitSettled(this.parts.events, { job, beganMs, tookMs }, settlement, this.bucket);
-      if (job.parentId) this.parts.waker?.childEnded(job.id);
+      if (job.parentId) this.parts.waker.childEnded(job.id);
       if (job.turns) this.parts.limits.freed(job.turns);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
     } else if (this.#isHeld(execution)) {

@@ -486,7 +486,6 @@ export class StreamCursors {
     const { lane, priority } = this.bucket;
     this.#scanAlarm.clear();
     this.#pendingScan = undefined;
-    if (!queue.foreign) return;
     this.#scanning = true;
     try {
       const beganMs = this.#nowMs();

@@ -12,9 +12,9 @@ import type { Chunk, Gathering } from './gathering.js';
 /** Resolves to true if some chunk became due. Rejects if the store does. */
 export async function endWaitsAtFullLimits(
   gathering: Gathering,
-  store: Pick<LimitStore, 'fullPermits'> | undefined,
+  store: Pick<LimitStore, 'fullPermits'>,
 ): Promise<boolean> {
-  const held = new Map<string, HeldPermit & { count: number; readonly chunks: Set<Chunk> }>();
+  const held = new Map<string, HeldPermit & { readonly chunks: Set<Chunk> }>();
   for (const chunk of gathering.waiting) {
     for (const permit of chunk.jobs.flatMap(({ job }) => job.turns ?? [])) {
       const limit = chunk.handler.definition.limits?.find(({ name }) => name === permit.limit);
@@ -22,25 +22,20 @@ export async function endWaitsAtFullLimits(
       const entry = held.get(idOf(permit)) ?? {
         ...permit,
         concurrency: limit.concurrency?.limit,
-        count: 0,
         chunks: new Set(),
       };
-      entry.count += 1;
       entry.chunks.add(chunk);
       held.set(idOf(permit), entry);
     }
   }
   if (held.size === 0) return false;
-  const entries = [...held.values()];
-  const permits = entries.map(({ limit, key, rateKey, concurrency }) => ({
+  const permits = [...held.values()].map(({ limit, key, rateKey, concurrency }) => ({
     limit,
     key,
     rateKey,
     concurrency,
   }));
-  const full =
-    (await store?.fullPermits?.(permits)) ??
-    entries.filter(({ count, concurrency = Infinity }) => count >= concurrency);
+  const full = await store.fullPermits(permits);
   for (const permit of full)
     for (const chunk of held.get(idOf(permit))?.chunks ?? []) gathering.markDue(chunk);
   return full.length > 0;

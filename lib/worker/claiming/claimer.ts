@@ -165,7 +165,7 @@ export class Claimer extends Loop {
    * if the node cannot start all of them now. Rejects only if the result of the commit is unknown.
    */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
-    const bucket = this.parts.source.queue.insertClaimed && this.#bucketFor(jobs);
+    const bucket = this.#bucketFor(jobs);
     return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
   }
 
@@ -536,7 +536,7 @@ export class Claimer extends Loop {
     let claimed: readonly ClaimedJob[] = [];
     bucket.beginRequest(jobs.length, false);
     try {
-      claimed = (await source.queue.insertClaimed?.(bucket.ref, jobs)) ?? [];
+      claimed = await source.queue.insertClaimed(bucket.ref, jobs);
       return claimed.length > 0;
     } catch (error) {
       const kind = faultKindOf(error);

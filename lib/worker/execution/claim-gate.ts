@@ -50,8 +50,6 @@ const LACKS = {
 
 export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'messages'> {
   readonly settings: Pick<WorkerSettings, 'context' | 'limits'>;
-  /** False if the store cannot reserve jobs. */
-  readonly canReserve: boolean;
 }
 
 /** The outcome to record for a job that must not run. If the job fails, `error` is the value that was thrown. */
@@ -129,13 +127,13 @@ export class ClaimGate {
 
   /** Reserves a job for the nodes that set the module option. See "Rolling deploys" in docs/architecture.md. */
   #leave(job: ClaimedJob, definition: JobDefinition, feature: keyof typeof LACKS): Refusal {
-    const { canReserve, events, messages } = this.parts;
+    const { events, messages } = this.parts;
     const { problem, wayOut } = LACKS[feature];
     const { id, claimSeq, turns = [] } = job;
     new ExecutionLog(job, events.logger).warn('CONTEXT_OPTION_MISSING', { problem, wayOut });
     const order = orderOf(job, definition);
     // A store that gives a reserved job to this node would do so again at once.
-    if (!canReserve || !order || reservedFor(turns).includes(feature))
+    if (!order || reservedFor(turns).includes(feature))
       return {
         settlement: { id, claimSeq, outcome: 'snoozed', delayMs: SNOOZE_MS, error: problem, outage: true },
       };

@@ -15,7 +15,6 @@
  * If the handler cannot be called, the runner skips to stage 4. A timeout or an abort skips no stage: it decides the outcome
  * early (interruptions.ts), and stage 6 then reports a late outcome. So the slot is not free until the handler ends.
  */
-import { ratchetError } from '../../errors/catalogue.js';
 import type { AbortKind } from '../../errors/execution-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
@@ -167,7 +166,6 @@ export class Execution implements Stages, ContextOwner {
   }
 
   cancel(reason: string): Error | undefined {
-    if (!this.node.steps) throw ratchetError('STEPS_UNSUPPORTED', 'ctx.cancel');
     return this.#parts.interruptions.cancel(reason);
   }
 

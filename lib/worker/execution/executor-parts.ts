@@ -19,10 +19,8 @@ export interface ExecutorParts
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
-  /** Undefined if the store does not support steps. */
-  readonly steps: NodeSteps | undefined;
-  /** Absent if the store does not support schedules. */
-  readonly schedules?: Pick<ScheduleStore, 'byIds' | 'occurrences'> | undefined;
+  readonly steps: NodeSteps;
+  readonly schedules: Pick<ScheduleStore, 'byIds' | 'occurrences'>;
   /** Undefined if no limit has a circuit breaker. */
   readonly breakers: Pick<Breakers, 'watch'> | undefined;
   readonly transactions: TransactionSource;

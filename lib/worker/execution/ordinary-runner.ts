@@ -59,7 +59,7 @@ export class OrdinaryRunner implements Runner {
     const { unreadable } = job;
     if (unreadable) return void Promise.resolve().then(() => this.#end(endOfUnreadable(unreadable)));
     stages.startTimeout();
-    if (hasRecords(job, handler) && node.steps && !handler.chunk)
+    if (hasRecords(job, handler) && !handler.chunk)
       inJob(() => this.stepsFor('step').resume(() => this.#callHandler()));
     else this.#callHandler();
   }
@@ -83,7 +83,7 @@ export class OrdinaryRunner implements Runner {
   settlementOfTimeout(timeout: Error): Settlement | Promise<Settlement | undefined> {
     const { job, outcome, decision, node } = this.parts;
     const steps = this.#steps;
-    const journal = steps && node.steps?.journal;
+    const journal = steps && node.steps.journal;
     if (journal?.awaitsServer(job.id)) return this.#timeOutAfterWrites(journal, timeout);
     const cancellation = decision.cancellation();
     if (cancellation) return cancellation;
@@ -162,7 +162,7 @@ export class OrdinaryRunner implements Runner {
   #createSteps(method: string): JobSteps {
     const { node, job, handler, context, hooks, outcome, beganMs, timeoutMs } = this.parts;
     const { settings, clock } = node;
-    const refuse = (why?: string): never => {
+    const refuse = (why: string): never => {
       throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, why);
     };
     const obstacle = whyNoSteps(handler);
@@ -171,7 +171,7 @@ export class OrdinaryRunner implements Runner {
       refuse(`needs a job whose version is at most ${MAX_STEPS_VERSION}.`);
     if (handler.definition.history === 'drop') node.logs.deleteAfterSuccess(job.name, 'steps');
     return new JobSteps({
-      node: node.steps ?? refuse(),
+      node: node.steps,
       job,
       owner: handler.owner,
       transactions: node.transactions,

@@ -92,11 +92,6 @@ const UNCONFIRMED = 'the node could not confirm its claim on the job or its last
 export interface OutcomeParts {
   readonly settings: ExecutionSettings;
   readonly retryPolicy: RetryPolicy;
-  /**
-   * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
-   * `retryAfter` or a failed trial snooze the job, which could otherwise be repeated for ever.
-   */
-  readonly outages: boolean | undefined;
   /** True in the test kit, where a job whose steps have changed fails at once instead of being held. */
   readonly failsOnChangedSteps?: true;
   readonly lostClaims: Streaks;
@@ -223,7 +218,7 @@ export class SettlementMaker implements StepsOutcome {
   threw(error: unknown, nowMs: number): Settlement {
     const trouble = troubleIn(error);
     if (trouble) return this.troubled('the database failed a call of the handler', error, trouble);
-    return this.failed(error, this.parts.outages ? this.#causeOf(error, nowMs) : undefined);
+    return this.failed(error, this.#causeOf(error, nowMs));
   }
 
   /** Returns the settlement for an error or a timeout. */
@@ -278,7 +273,7 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   holdDelayMs(): number | undefined {
-    if (this.parts.failsOnChangedSteps || !this.parts.outages) return undefined;
+    if (this.parts.failsOnChangedSteps) return undefined;
     const outageMs = this.#isInOtherOutage ? 0 : (this.job.outageMs ?? 0);
     return verdictOn({ kind: 'changedSteps' }, { ...this.#facts(), outageMs }).delayMs;
   }
@@ -435,7 +430,6 @@ export class SettlementMaker implements StepsOutcome {
 
   #facts(step?: FailedStep, isBreakerOpen = false, policy: Facts['policy'] = () => undefined): Facts {
     const { job } = this;
-    const { outages } = this.parts;
     return {
       subject: !step ? 'job' : step.isCompensation ? 'compensation' : 'step',
       failures: step?.failures ?? (this.#hasAdvanced ? 0 : job.failures),
@@ -445,9 +439,8 @@ export class SettlementMaker implements StepsOutcome {
       backoff: this.#backoff(step),
       policy,
       outageMs: (step ?? job).outageMs ?? 0,
-      // If the store does not track outages, the last execution may have met one.
-      postponedMs: !outages ? 0 : this.#hasAdvanced || this.#outage === 'ended' ? undefined : job.outageMs,
-      isBreakerOpen: isBreakerOpen && (step !== undefined || outages === true),
+      postponedMs: this.#hasAdvanced || this.#outage === 'ended' ? undefined : job.outageMs,
+      isBreakerOpen,
       deadlineMs: this.#deadlineOf(step)?.leftMs ?? Infinity,
     };
   }

@@ -85,7 +85,6 @@ export class RetryDeadline {
 
   async #readNextRunMs(): Promise<number> {
     const { schedules: store, clock } = this.parts;
-    if (!store) return Infinity;
     const { scheduleId, scheduledFor } = this.run;
     const askedMs = clock.monotonicMs();
     const { now, schedules } = await store.byIds([scheduleId]);

@@ -26,7 +26,7 @@ import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';
 import type { SettlementMaker } from './outcome.js';
 import { type CommitState, endOfHandler, type RunEnd, type Runner, type Stages } from './runner.js';
-import { whyNoSteps } from './unrunnable.js';
+import { NO_STEPS_IN_TRANSACTION } from './unrunnable.js';
 
 export interface TransactionalParts {
   readonly transactions: TransactionSource;
@@ -56,7 +56,7 @@ export class TransactionalRunner implements Runner {
   }
 
   stepsFor(method: string): never {
-    throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, whyNoSteps(this.parts.handler));
+    throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, NO_STEPS_IN_TRANSACTION);
   }
 
   settlementOfTimeout(timeout: Error): Settlement {

@@ -21,13 +21,13 @@ export function missingHandler(job: ClaimedJob, logger: EngineLogger): Registere
   };
 }
 
+export const NO_STEPS_IN_TRANSACTION =
+  'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
+  'Remove the option transactional from @Job or @Recurring, and set it on the steps instead.';
+
 /** Returns why a handler cannot have steps, as the end of a sentence, or undefined if it can have them. */
 export function whyNoSteps({ transactional, chunk, ofNode }: RegisteredHandler): string | undefined {
-  if (transactional)
-    return (
-      'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
-      'Remove the option transactional from @Job or @Recurring, and set it on the steps instead.'
-    );
+  if (transactional) return NO_STEPS_IN_TRANSACTION;
   if (chunk)
     return (
       'cannot run in a handler with the option chunk, because one job cannot be suspended or replayed without the ' +

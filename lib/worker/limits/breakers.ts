@@ -26,7 +26,7 @@ import { shownKey } from '../../jobs/permits.js';
 const MAX_EMPTY_TRIALS = 5;
 
 export interface BreakersParts {
-  readonly store: Pick<LimitStore, 'reportToBreakers' | 'isBreakerOpen' | 'list' | 'keys'>;
+  readonly store: Pick<LimitStore, 'reportToBreakers' | 'isBreakerOpen'>;
   readonly events: EngineEvents;
   /** Called after reports were sent, with the changes that they made to breakers. */
   readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
@@ -161,9 +161,7 @@ export class Breakers {
     const { store } = this.parts;
     await this.#sending;
     try {
-      if (store.isBreakerOpen) return await store.isBreakerOpen(limit, key);
-      const [found] = await (key ? store.keys(limit, { most: 1, key }) : store.list(limit));
-      return found?.breaker?.openedAt !== undefined;
+      return await store.isBreakerOpen(limit, key);
     } catch {
       return true;
     }
@@ -188,7 +186,7 @@ export class Breakers {
       const reports = this.#queued;
       this.#queued = [];
       try {
-        for (const change of (await store.reportToBreakers?.(reports)) ?? []) {
+        for (const change of await store.reportToBreakers(reports)) {
           changes.push(change.change);
           this.#announce(change);
         }

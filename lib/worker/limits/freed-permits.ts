@@ -18,7 +18,7 @@ import type { NodeBasics } from '../basics/node-basics.js';
 const OFFER_AFTER_MS = 3;
 
 export interface FreedPermitsParts extends Pick<NodeBasics, 'clock' | 'messages'> {
-  readonly store: Pick<LimitStore, 'hasWaitingJobs'> | undefined;
+  readonly store: Pick<LimitStore, 'hasWaitingJobs'>;
   /** Wakes all buckets of the node, so that they claim again. */
   readonly wake: () => void;
 }
@@ -88,7 +88,7 @@ export class FreedPermits {
 
   async #mayJobsWait(permits: readonly Permit[]): Promise<boolean> {
     try {
-      return (await this.parts.store?.hasWaitingJobs?.(permits)) ?? true;
+      return await this.parts.store.hasWaitingJobs(permits);
     } catch {
       // If the store is really down, the admission that follows reports that.
       return true;

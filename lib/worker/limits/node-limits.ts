@@ -4,7 +4,6 @@
  * Whenever a permit becomes free for a waiting job, some node must be woken to use it. A node that has no jobs with limits
  * sends no admissions.
  */
-import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { rankOf } from '../../jobs/priority.js';
@@ -52,8 +51,7 @@ export interface NodeLimitsParts extends Pick<
   NodeBasics,
   'clock' | 'events' | 'logger' | 'faults' | 'messages'
 > {
-  /** The store for limits, or `undefined` if the app's store does not support limits. */
-  readonly store: LimitStore | undefined;
+  readonly store: LimitStore;
   readonly jobs: Pick<JobRecords, 'declareScopes'>;
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
   readonly source: Pick<ClaimSource, 'limits'>;
@@ -96,15 +94,13 @@ export class NodeLimits {
       faults,
       messages,
       nodes,
-      names: () => (store ? this.#unlimitedNames : []),
+      names: () => this.#unlimitedNames,
       onChange: () => this.#updateIsActive(),
     });
-    if (parts.settings.context?.tenant !== undefined && store?.queueFronts)
-      this.twins = new TwinQueues(store, this.#limited);
+    if (parts.settings.context?.tenant !== undefined) this.twins = new TwinQueues(store, this.#limited);
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
-    const differing =
-      store && overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
+    const differing = overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
     this.#task = new PeriodicTask({
       clock,
       everyMs: CHECK_INTERVAL_MS,
@@ -117,22 +113,13 @@ export class NodeLimits {
     });
   }
 
-  /** @throws `LIMITS_UNSUPPORTED` if the handler has limits or breakers, but the store does not support them. */
-  requireSupport({ definition, owner }: RegisteredHandler): void {
-    const { store } = this.parts;
-    if (definition.limits && !store) throw ratchetError('LIMITS_UNSUPPORTED', owner);
-    if (!store?.reportToBreakers && definition.limits?.some(({ breaker }) => breaker))
-      throw ratchetError('LIMITS_UNSUPPORTED', owner, 'circuit breakers');
-  }
-
   /**
    * Sets the handlers that this node runs.
    *
-   * @throws The error of `requireSupport`, or `DUPLICATE_LIMIT` if two different limits have the same name.
+   * @throws `DUPLICATE_LIMIT` if two different limits have the same name.
    */
   setHandlers(handlers: readonly RegisteredHandler[]): void {
     const { store, events, messages, wake } = this.parts;
-    for (const handler of handlers) this.requireSupport(handler);
     this.#declared = declaredLimits(handlers);
     this.#handlers = handlers;
     this.#limited.clear();
@@ -141,7 +128,7 @@ export class NodeLimits {
     this.#unlimitedNames = handlers.flatMap(({ definition }) => (definition.limits ? [] : definition.name));
     this.#hasLimits ||= this.#declared.length > 0;
     this.isActive ||= this.#hasLimits;
-    if (!store || !this.#declared.some(({ breaker }) => breaker)) return;
+    if (!this.#declared.some(({ breaker }) => breaker)) return;
     this.breakers ??= new Breakers({
       store,
       events,
@@ -179,15 +166,15 @@ export class NodeLimits {
     const { store, jobs, settings } = this.parts;
     const names = new Set(handlers.map(({ definition }) => definition.name));
     const limits = declared.filter((limit) => limit.jobs.some(({ name }) => names.has(name)));
-    if (settings.context?.tenant) await jobs.declareScopes?.(declaredScopes(handlers));
-    if (limits.length > 0) await store?.declare(limits);
+    if (settings.context?.tenant) await jobs.declareScopes(declaredScopes(handlers));
+    if (limits.length > 0) await store.declare(limits);
     const unscopedNames = settings.context?.tenant ? [] : [...names];
-    await store?.forgetQueues?.(unqueuedNames(handlers), unscopedNames);
+    await store.forgetQueues(unqueuedNames(handlers), unscopedNames);
   }
 
   /** A job with an `orderKey` waits like a job with limits, so a node without limits must start to look for such jobs. */
   noteWakeup(lane: string): void {
-    if (this.#hasLimits || !lane.startsWith('#') || !this.parts.store) return;
+    if (this.#hasLimits || !lane.startsWith('#')) return;
     this.#hasLimits = this.#unlimitedNames.some((name) => orderLaneOf(name) === lane);
     if (this.#hasLimits) this.#updateIsActive();
   }
@@ -209,7 +196,6 @@ export class NodeLimits {
   ): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { source, logger } = this.parts;
     const { limits: store } = source;
-    if (!store) throw ratchetError('LIMITS_UNSUPPORTED', 'admission');
     const admission = { ...request, wantAhead: request.wantAhead ?? 0, limits: this.#declared, ...options };
     const answer = await this.#freed.reuseIn(() => store.admit(admission));
     this.#busy = answer.busy ? this.#busy + 1 : 0;
@@ -251,7 +237,7 @@ export class NodeLimits {
     const { store, messages, events, wake } = this.parts;
     this.#holdsInFlight += 1;
     try {
-      await store?.hold(name, key, forMs);
+      await store.hold(name, key, forMs);
       messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
       const { perTenant } = this.#declared.find((limit) => limit.name === name) ?? {};
       events.emit('limit_held', { limit: name, ...shownKey(key, perTenant), forMs });
@@ -267,7 +253,7 @@ export class NodeLimits {
    */
   async #checkForUnknownLimits(): Promise<void> {
     const { store, logger, wake } = this.parts;
-    if (!store || this.#unlimitedNames.length === 0) return;
+    if (this.#unlimitedNames.length === 0) return;
     const names = await store.waitingNames(this.#unlimitedNames);
     if (names.length === 0) return;
     await this.reserved.check();
@@ -290,7 +276,7 @@ export class NodeLimits {
     const send = async (): Promise<void> => {
       while (this.#toRelease.length > 0 && !signal.aborted) {
         const claims = [...this.#toRelease];
-        const hadPermits = await store?.releasePermits(claims);
+        const hadPermits = await store.releasePermits(claims);
         faults.worked(RELEASE);
         if (hadPermits) messages.newWork(LIMITS_LANE, rankOf('normal'));
         this.#toRelease.splice(0, claims.length);

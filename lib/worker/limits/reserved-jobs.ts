@@ -75,7 +75,7 @@ export class ReservedJobs {
   /** Updates `areExpected` from the store. */
   async check(): Promise<void> {
     const { nodes, names, clock } = this.parts;
-    const found = names().length > 0 ? await nodes.reservations?.(names()) : undefined;
+    const found = names().length > 0 ? await nodes.reservations(names()) : undefined;
     this.#usesFeatures = found !== undefined && found !== 'unused';
     if (found === 'likely') this.expect();
     else if (clock.monotonicMs() - this.#seenAtMs >= LINGER_MS) this.#set(false);

@@ -33,9 +33,9 @@ export class TwinQueues {
     const cases = claimed.flatMap((job) => this.#queuesOf(job) ?? []);
     if (cases.length === 0) return;
     const entries = await this.store
-      .queueFronts?.(cases.flatMap(({ own, twin }) => [own, twin]))
+      .queueFronts(cases.flatMap(({ own, twin }) => [own, twin]))
       .catch(() => []);
-    const byQueue = groupBy(entries ?? [], ({ queue }) => queue);
+    const byQueue = groupBy(entries, ({ queue }) => queue);
     if (this.#released.size > MAX_REMEMBERED_JOBS) this.#released.clear();
     for (const { job, own, twin, others, rule } of cases) {
       const inOwn = byQueue.get(`${own.limit}\t${own.key}`) ?? [];

@@ -45,13 +45,13 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
   readonly upkeep: StoreUpkeep | undefined;
   readonly locks: LockStore;
   readonly lanes: Pick<LaneWatch, 'sweep'>;
-  readonly buckets: Pick<BucketStore, 'agreeOnPriorities'> | undefined;
+  readonly buckets: Pick<BucketStore, 'agreeOnPriorities'>;
   /** The maintenance of recurring schedules (see `ScheduleSweep`). */
-  readonly schedules: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> } | undefined;
+  readonly schedules: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
   readonly retention: RetentionRequest;
   /** Undefined if this node lacks the option `retention.archive`. */
   readonly archiver: Archiver | undefined;
-  readonly reasons?: ReasonStore | undefined;
+  readonly reasons: ReasonStore;
   readonly maxCrashRedeliveries: number;
   readonly onError: (task: string, error: unknown) => void;
 }
@@ -82,7 +82,7 @@ export class Maintenance {
       work: (signal) =>
         runAllInOrder(
           () => this.#retain(signal),
-          async () => parts.schedules?.forget(signal),
+          () => parts.schedules.forget(signal),
         ),
     });
     const archiving =
@@ -106,8 +106,8 @@ export class Maintenance {
           runAllInOrder(
             () => parts.lanes.sweep(),
             () => this.#rescueOrphans(signal),
-            async () => parts.buckets?.agreeOnPriorities(),
-            async () => parts.schedules?.run(),
+            () => parts.buckets.agreeOnPriorities(),
+            () => parts.schedules.run(),
             () => this.#warnOfBlockingWaits(),
           ),
       },
@@ -159,7 +159,7 @@ export class Maintenance {
   async #warnOfBlockingWaits(): Promise<void> {
     const { reasons, logger } = this.parts;
     this.#sweeps += 1;
-    if (this.#sweeps % SWEEPS_PER_ORDER_CHECK !== 0 || !reasons?.examination) return;
+    if (this.#sweeps % SWEEPS_PER_ORDER_CHECK !== 0) return;
     for (const { sentence, fix, data } of await findBlockingWaits(reasons, await reasons.examination.jobs()))
       logger.warn('KEY_BLOCKED_BY_WAIT', { jobName: String(data['name']), sentence, fix });
   }

@@ -27,9 +27,9 @@ export interface BackgroundTasksParts {
   readonly limits: Pick<NodeLimits, 'startChecks' | 'stopChecks'>;
   /**
    * A periodic task that wakes suspended jobs if they were not woken when their signal arrived or their child jobs
-   * finished. Undefined if the store does not support steps.
+   * finished.
    */
-  readonly sweep: PeriodicTask | undefined;
+  readonly sweep: Pick<PeriodicTask, 'startNow' | 'stop'>;
   readonly rescuer: Pick<Rescuer, 'stop'>;
 }
 
@@ -61,7 +61,7 @@ export class BackgroundTasks {
     awaitedEnds.start();
     blocked.task.start();
     limits.startChecks();
-    sweep?.startNow();
+    sweep.startNow();
   }
 
   /** Stops the tasks that a draining node no longer needs. */

@@ -28,8 +28,8 @@ const CHECK_EVERY_MS = 10_000;
 
 export interface BlockedLanesParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'faults'> {
   readonly jobs: Pick<JobRecords, 'now' | 'find'>;
-  readonly bucketStore: Pick<BucketStore, 'lanes'> | undefined;
-  readonly limitStore: Pick<LimitStore, 'startableNames'> | undefined;
+  readonly bucketStore: Pick<BucketStore, 'lanes'>;
+  readonly limitStore: Pick<LimitStore, 'startableNames'>;
   readonly served: Pick<ServedHandlers, 'lanes'>;
   readonly buckets: { readonly all: readonly WorkerBucket[] };
   readonly settings: WorkerSettings;
@@ -107,7 +107,7 @@ export class BlockedLanes {
     // A lane that is drained or paused is not blocked, because its jobs would not start even with a free slot.
     const active = buckets.all.filter(({ ref, row }) => ref.lane === lane && row.status === 'active');
     if (active.length === 0) return false;
-    if ((await bucketStore?.lanes())?.some((stored) => stored.name === lane && stored.pausedAt)) return false;
+    if ((await bucketStore.lanes()).some((stored) => stored.name === lane && stored.pausedAt)) return false;
 
     // In the first five minutes, only awaited jobs that are due prove a deadlock. A delayed or running job needs no slot.
     const isEarly = holders.some(({ ageMs }) => ageMs < BLOCKED_AFTER_MS);
@@ -122,7 +122,7 @@ export class BlockedLanes {
     if ((await jobs.find({ ...due, statuses: ['pending'] }, { limit: 1 })).jobs.length > 0) return true;
     if (!this.parts.limits.isActive) return false;
     // A job with limits is waiting for a slot only if its limits would allow it to start.
-    const startable = (await this.parts.limitStore?.startableNames(lane)) ?? [];
+    const startable = await this.parts.limitStore.startableNames(lane);
     return startable.some((name) => names.includes(name));
   }
 

@@ -11,14 +11,12 @@
  * Hung handlers stop the claims of their name in the same way. That is not declared, because the node still has the handler.
  */
 import { setImmediate } from 'node:timers';
-import { ratchetError } from '../../errors/catalogue.js';
 import { counted } from '../../errors/wording.js';
 import { currentJob } from '../../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
 import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
-import type { StoreConnection } from '../../store/store.js';
 import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timing/clock.js';
 import type { NodeSlots } from '../buckets/slots.js';
 import type { Claimer } from '../claiming/claimer.js';
@@ -43,7 +41,6 @@ const PAUSE_MS_PER_HANDLER = 0.1;
 
 export interface HandlerChangesParts extends Pick<NodeBasics, 'clock' | 'logger'> {
   readonly registry: Pick<HandlerRegistry, 'find' | 'firstUserOf'>;
-  readonly store: Pick<StoreConnection, 'name' | 'nodes'>;
   readonly drainTimeoutMs: number;
   readonly served: ServedHandlers;
   readonly source: ClaimSource;
@@ -82,14 +79,6 @@ export class HandlerChanges implements HandlerWatcher {
     this.#followed = parts.served.claimable.size;
     this.#repeat = new Alarm(parts.clock, { background: true });
     this.#pause = new Alarm(parts.clock, { background: true });
-  }
-
-  check(handler: RegisteredHandler): void {
-    const { store, limits } = this.parts;
-    limits.requireSupport(handler);
-    if (store.nodes.updateNode) return;
-    const feature = 'a handler that is registered later than onModuleInit';
-    throw ratchetError('STORE_UNSUPPORTED', store.name, feature, 'the method updateNode');
   }
 
   added(handler: RegisteredHandler): Promise<void> {

@@ -61,7 +61,7 @@ export class Registration {
 
   /** Writes the node's current description. */
   async update(): Promise<void> {
-    if (this.#node) await this.parts.store.updateNode?.(this.#node, this.#registrationOf(this.#node.id));
+    if (this.#node) await this.parts.store.updateNode(this.#node, this.#registrationOf(this.#node.id));
   }
 
   /**

@@ -16,7 +16,7 @@ export const READ_EVERY_MS = 60_000;
 export const MAX_READS_PER_CHECK = 20;
 
 export interface SkippedRunsParts extends Pick<NodeBasics, 'clock' | 'logger' | 'events'> {
-  readonly schedules: Pick<ScheduleStore, 'occurrences' | 'byIds' | 'liveJobId'> | undefined;
+  readonly schedules: Pick<ScheduleStore, 'occurrences' | 'byIds' | 'liveJobId'>;
   readonly jobs: Pick<JobRecords, 'get'>;
   readonly hasTenants: boolean;
 }
@@ -61,14 +61,14 @@ export class SkippedRuns {
   async #warnOfOtherTenant(id: string, heldBy: string): Promise<void> {
     const { schedules, jobs, logger } = this.parts;
     const holder = tenantOf((await jobs.get(heldBy))?.metadata);
-    const { tenant } = parseExtras((await schedules?.byIds([id]))?.schedules[0]?.template.extras);
+    const { tenant } = parseExtras((await schedules.byIds([id])).schedules[0]?.template.extras);
     if (areOtherTenants(tenant, holder)) logger.warn('SCHEDULE_KEY_OF_OTHER_TENANT', { schedule: id });
   }
 
   /** Users expect a skip behind a slow run, but not behind a retry or jitter. So one such skip is enough for a warning. */
   async #warnOfDelay(scheduleId: string, before: Date): Promise<void> {
     const { schedules, jobs, logger } = this.parts;
-    const [run] = (await schedules?.occurrences({ scheduleId, before, limit: 1 })) ?? [];
+    const [run] = await schedules.occurrences({ scheduleId, before, limit: 1 });
     const job = run?.jobId && (await jobs.get(run.jobId));
     if (!job) return;
     const wasRetried = job.failures > 0 && job.executions > 1;
@@ -83,10 +83,10 @@ export class SkippedRuns {
 
   async #blockerOf(scheduleId: string): Promise<StuckJob | undefined> {
     const { schedules: store, jobs } = this.parts;
-    const skips = await store?.occurrences({ scheduleId, limit: MIN_SKIPS });
-    if (!store || !skips?.every(({ outcome }) => outcome === 'skipped')) return undefined;
+    const skips = await store.occurrences({ scheduleId, limit: MIN_SKIPS });
+    if (!skips.every(({ outcome }) => outcome === 'skipped')) return undefined;
     const heldBy = skips[0]?.heldBy;
-    const jobId = heldBy ?? (await store.liveJobId?.(scheduleId));
+    const jobId = heldBy ?? (await store.liveJobId(scheduleId));
     const job = jobId && (await jobs.get(jobId));
     if (!job || job.endedAt) return undefined;
     const { name, lane, status, createdAt } = job;

@@ -61,7 +61,7 @@ export interface WorkerNodeParts extends Pick<
   readonly executor: Executor;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
-  /** Undefined if the node runs no jobs, or if the store does not support schedules. */
+  /** Undefined if the node runs no jobs. */
   readonly recurring: NodeRecurring | undefined;
   readonly rescuer: Rescuer;
   readonly background: BackgroundTasks;

@@ -64,8 +64,8 @@ export interface RecorderParts extends Pick<
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
   readonly orphanedClaims: OrphanedClaims;
-  readonly tally: NodeCounters | undefined;
-  readonly waker: ParentWaker | undefined;
+  readonly tally: Pick<NodeCounters, 'settled'>;
+  readonly waker: ParentWaker;
 }
 
 /**
@@ -247,9 +247,9 @@ export class Recorder extends Loop {
     if (outcome.job.turns) this.parts.limits.freed(outcome.job.turns);
     // The job was only released to wait for its limits and has not run, so there is nothing to count or emit.
     if (settlement.limits) return;
-    if (outcome.job.parentId) this.parts.waker?.childEnded(outcome.job.id);
+    if (outcome.job.parentId) this.parts.waker.childEnded(outcome.job.id);
     const beginsUndo = undoing?.includes(outcome.job.id);
-    this.parts.tally?.settled(
+    this.parts.tally.settled(
       outcome.job.lane,
       beginsUndo ? 'undoing' : outcomeOf(settlement),
       outcome.tookMs,

@@ -8,7 +8,7 @@ import {
   RatchetLimits,
 } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
-import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { until } from '../../support/until.js';
 import { chunkHandler, type ChunkWork, type Row, rows, sizesOf } from './chunk-handler.js';
@@ -48,14 +48,6 @@ describe('a chunk that cannot grow', () => {
     await trickle({ no: 0 }, { no: 1 });
     await sees('succeeded', 2);
     expect(calls).toEqual([[0, 1]]);
-  });
-
-  it('starts on a store that cannot say which limits are full', async () => {
-    const { app, calls, sees, trickle } = await boot(Save);
-    Object.assign(connectionOf(app).limits!, { fullPermits: undefined });
-    await trickle({ no: 0 }, { no: 1, tenant: 'b' }, { no: 2 });
-    await sees('succeeded', 3);
-    expect(calls).toEqual([[0, 1, 2]]);
   });
 
   it('runs the jobs of an ordered key one after another', async () => {

@@ -1,6 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, type JobDefinition, type JobFilter, RatchetLimits } from 'nestjs-ratchet';
-import { requireSupported } from '../../../lib/client/job-arguments.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
@@ -141,7 +140,7 @@ describe('the filters limit and limitKey', () => {
     expect(await scheduler.count({ limit: 'api' })).toBe(1);
   });
 
-  it('are rejected for limitKey without limit, for the history, and for a store without limits', async () => {
+  it('are rejected for limitKey without limit, and for the history', async () => {
     const { scheduler } = await boot(false);
     await expect(scheduler.cancel({ limitKey: 'a' })).rejects.toThrow(
       /limitKey "a" must be combined with limit/,
@@ -149,9 +148,6 @@ describe('the filters limit and limitKey', () => {
     await expect(scheduler.cancel({ limit: 'api', limitKey: undefined })).rejects.toThrow('limitKey');
     await expect(scheduler.find({ limit: 'api', status: 'succeeded' })).rejects.toThrow(
       'the history does not store limits',
-    );
-    expect(() => requireSupported({}, 'find', { limit: 'api' })).toThrow(
-      'this job store does not support limits',
     );
   });
 });

@@ -524,13 +524,6 @@ describe('a breaker on a real node', () => {
         expect(await fail()).toEqual(['canceled', 2]);
         expect(counts.flatMap(({ mock }): unknown[] => mock.calls)).toEqual([]);
       });
-
-      it('uses no retry with a store that cannot read a single breaker', async () => {
-        const { store, open, fail } = await bootUndo(definition, limit);
-        Object.assign(store, { isBreakerOpen: undefined });
-        await open();
-        expect(await fail()).toEqual(['canceled', 2]);
-      });
     });
 
     it('uses no retry for a timeout once the breaker is open', async () => {

@@ -53,8 +53,8 @@ describe.each([new ListKit(), new StoreKit()])('discard, with $name', (kit) => {
     await expect(scheduler.handle(id).result()).rejects.toThrow(/JOB_NOT_FOUND.*discarded/);
   });
 
-  it('rejects a filter that could delete more than was meant, and a store that cannot discard', async () => {
-    const { app, scheduler } = await boot();
+  it('rejects a filter that could delete more than was meant', async () => {
+    const { scheduler } = await boot();
     await expect(scheduler.discard({})).rejects.toThrow(
       "pass { status: ['succeeded', 'failed', 'canceled'] }",
     );
@@ -63,8 +63,6 @@ describe.each([new ListKit(), new StoreKit()])('discard, with $name', (kit) => {
       'a status that discard applies to',
     );
     await expect(scheduler.discard('nothing')).rejects.toThrow('INVALID_JOB_ID');
-    Object.assign(connectionOf(app).jobs, { discard: undefined });
-    await expect(scheduler.discard({ name: Child })).rejects.toMatchObject({ code: 'STORE_UNSUPPORTED' });
   });
 
   it('lets the next job of an ordered queue run when the failed job is discarded', async () => {

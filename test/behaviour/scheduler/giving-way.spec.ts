@@ -297,15 +297,6 @@ describe('an outdated debounced job', () => {
     await expectSuperseded(old, later);
   });
 
-  it('is retried if the store cannot search for successors', async () => {
-    const { app, started, enqueue, run, runNow } = await boot({ 1: fail });
-    Object.assign(connectionOf(app).limits!, { successorsOf: undefined });
-    const old = await run(1);
-    await enqueue(2);
-    await runNow(old);
-    expect(started).toEqual([1, 1]);
-  });
-
   it('causes no warning at its pause, nor in the preview of that pause', async () => {
     const { app, scheduler, run } = await boot({ 1: fail });
     const id = await run(1);

@@ -52,20 +52,6 @@ describe('the entries in a spare instance', () => {
     },
   );
 
-  it('are restored from a spare whose store has no limits', async () => {
-    const spare = memoryStore();
-    const connect = spare.connect.bind(spare);
-    jest
-      .spyOn(spare, 'connect')
-      .mockImplementation(async (context) => ({ ...(await connect(context)), limits: undefined }));
-    const { scheduler } = await bootProducer(
-      { spool: { instance: 'spare' } },
-      { imports: [RatchetModule.forRoot({ name: 'spare', store: spare })] },
-    );
-    const { id, spooled } = await scheduler.enqueueNamed('book', 1);
-    expect([spooled, (await until(() => scheduler.get(id))).payload]).toEqual([true, 1]);
-  });
-
   it('do not wait for an entry with another job name', async () => {
     const { scheduler, jobs } = await bootProducer(
       { store: memoryStore(), spool: { instance: 'spare' } },

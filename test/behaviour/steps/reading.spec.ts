@@ -1,6 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, type JobFilter, RatchetStatistics } from 'nestjs-ratchet';
-import { listScheduler } from '../../unit/scheduler/support.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
@@ -119,11 +118,4 @@ describe('a job whose undo is running', () => {
     expect(ended).toMatchObject({ version: 1 });
     expect(ended).not.toHaveProperty('undoing');
   });
-});
-
-it('the filter batchId is rejected when the store does not support batches', async () => {
-  const { scheduler } = listScheduler({ store: { features: {} } });
-  await expect(scheduler.count({ batchId: '01900000-0000-7000-8000-000000000000' })).rejects.toThrow(
-    'does not support batches',
-  );
 });

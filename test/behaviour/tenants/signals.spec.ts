@@ -126,7 +126,7 @@ describe('a perTenant signal', () => {
 
   it("is never confused with a global signal by an operator's action", async () => {
     const { app, scheduler, build, waiting } = await boot(Global);
-    const services = { scheduler, steps: connectionOf(app).steps } as Services;
+    const services = { scheduler, steps: connectionOf(app).steps } as Partial<Services> as Services;
     const act = (payload: string, tenant?: string) =>
       performAction(services, readAction({ kind: 'signal', signal: 'approved', key: KEY, payload, tenant }));
     const global = await waiting('a');

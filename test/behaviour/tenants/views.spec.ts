@@ -15,7 +15,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { cli } from '../../support/terminal.js';
-import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { HandlerApps } from '../../support/handler-app.js';
 import { TEST_STORE } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 import { measured, scrape } from '../metrics/scrape.js';
@@ -131,9 +131,6 @@ describe('the filter tenant', () => {
       { id: own, metadata: undefined },
     ]);
     expect(await statistics.count({ tenant: ACME }, 'cancel')).toEqual({ count: 1, estimated: false });
-    Object.assign(connectionOf(app).jobs.features!, { tenants: false });
-    await expect(statistics.search({ tenant: ACME })).rejects.toThrow('does not support tenants');
-    await expect(statistics.count({ tenant: ACME })).rejects.toThrow('does not support tenants');
   });
 
   // The command line needs the URL of a database.

@@ -1,11 +1,11 @@
 /** `recurring.trigger` in a `@Transactional()` method. */
 import { randomBytes } from 'node:crypto';
-import { describe, expect, it, jest } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, RatchetEvents, RecurringScheduler } from 'nestjs-ratchet';
 import { bootWithCls, currentTransaction } from '../../support/cls-app.js';
 import { deferred } from '../../support/engine-node.js';
-import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
+import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { Transactional } from '../../support/nestjs-cls.js';
 import { describeWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
@@ -129,21 +129,6 @@ describeWithTransactions('a trigger with { transaction }', () => {
     const { scheduler, recurring } = await boot();
     await recurring.create(SCHEDULE);
     await expect((await scheduler.enqueue(SetUp)).result()).rejects.toThrow('RESULT_OF_UNCOMMITTED');
-    expect(await recurring.occurrences('digest')).toEqual([]);
-  });
-
-  it('is rejected if the within() of a custom store has no trigger', async () => {
-    const { app, recurring, service, trigger } = await boot();
-    await recurring.create(SCHEDULE);
-    const schedules = connectionOf(app).schedules!;
-    const within = schedules.within.bind(schedules);
-    jest.spyOn(schedules, 'within').mockImplementation(async (transaction) => {
-      const { trigger: _, ...rest } = await within(transaction);
-      return rest;
-    });
-    await expect(service.run(trigger)).rejects.toThrow(
-      /INVALID_OPTION.*Return trigger\(\) from its within\(\)/s,
-    );
     expect(await recurring.occurrences('digest')).toEqual([]);
   });
 });

@@ -23,12 +23,11 @@ const fixture = new WorkerFixture();
 
 describe('the claim and settle requests of a node', () => {
   /** Works off two lanes, with a failure on the way. */
-  async function requestsTo(store: 'ours' | 'without features') {
+  async function sentRequests() {
     const node = await fixture.node({
       settings: claimingAhead({ concurrency: 8, bufferSize: 20 }, ['default', 'mail']),
       handlers: { work: () => {}, mail: { policy: { lane: 'mail' }, run: () => {} } },
     });
-    if (store !== 'ours') Object.defineProperty(node.queue, 'features', { value: undefined });
     const exchange = node.queue.exchange.bind(node.queue);
     const requests: ExchangeRequest[] = [];
     let open = 0;
@@ -46,14 +45,8 @@ describe('the claim and settle requests of a node', () => {
     return { requests, mostAtOnce };
   }
 
-  it('are sent one at a time, and claim nothing ahead, if the store declares no features', async () => {
-    const { requests, mostAtOnce } = await requestsTo('without features');
-    expect(mostAtOnce).toBe(1);
-    expect(requests.filter(({ wantAhead = 0, check = [] }) => wantAhead + check.length > 0)).toEqual([]);
-  });
-
-  it('are sent concurrently to a built-in store', async () => {
-    expect((await requestsTo('ours')).mostAtOnce).toBeGreaterThan(1);
+  it('are sent concurrently', async () => {
+    expect((await sentRequests()).mostAtOnce).toBeGreaterThan(1);
   });
 
   it.each(KINDS)('are reconciled only after an unknown commit (fault: %s)', async (kind) => {

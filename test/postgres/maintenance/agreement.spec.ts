@@ -8,6 +8,7 @@ import { createTestDatabase, type TestDatabase } from '../../support/database.js
 import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createStore } from '../../support/store.js';
+import { idleSweeps } from '../../support/idle-sweeps.js';
 
 describe('the maintenance sweep', () => {
   let database: TestDatabase;
@@ -30,6 +31,7 @@ describe('the maintenance sweep', () => {
     const events = new EngineEvents();
     const errors: unknown[] = [];
     const maintenance = new Maintenance({
+      ...idleSweeps,
       lanes: { sweep: async () => {} },
       node,
       jobs: store,
@@ -43,7 +45,6 @@ describe('the maintenance sweep', () => {
       logger: testLogger({ log: () => undefined, warn: () => undefined, error: () => undefined }),
       onError: (_task, error) => errors.push(error),
       upkeep: undefined,
-      schedules: undefined,
       archiver: undefined,
     });
     const swept = events.next('maintenance', ({ task }) => task === 'ratchet:sweeps');

@@ -8,6 +8,7 @@ import { createTestDatabase, type TestDatabase } from '../../support/database.js
 import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createStore } from '../../support/store.js';
+import { idleSweeps } from '../../support/idle-sweeps.js';
 
 const HOUR_MS = 3_600_000;
 
@@ -75,6 +76,7 @@ describe('failure handlers that no node has any more', () => {
     const tell = (line: string): void => void lines.push(line);
     const events = new EngineEvents();
     const maintenance = new Maintenance({
+      ...idleSweeps,
       lanes: { sweep: async () => {} },
       node,
       jobs: store,
@@ -87,8 +89,6 @@ describe('failure handlers that no node has any more', () => {
       logger: testLogger({ log: () => undefined, warn: tell, error: tell }),
       onError: (task, error) => lines.push(`${task}: ${String(error)}`),
       upkeep: undefined,
-      buckets: undefined,
-      schedules: undefined,
       archiver: undefined,
     });
     const done = events.next('maintenance', ({ task }) => task === 'ratchet:failure-handlers');

@@ -11,6 +11,7 @@ import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { laneWatch } from '../../support/lane-watch.js';
 import { createStore, newJob, registerTestNode } from '../../support/store.js';
+import { idleSweeps } from '../../support/idle-sweeps.js';
 
 describe('maintenance', () => {
   let database: TestDatabase;
@@ -173,6 +174,7 @@ describe('maintenance', () => {
     const warnings: string[] = [];
     const day = 86_400_000;
     const maintenance = new Maintenance({
+      ...idleSweeps,
       node: one,
       jobs: store,
       nodes: store,
@@ -185,8 +187,6 @@ describe('maintenance', () => {
       lanes: laneWatch({ store, logger: { warn: (line) => warnings.push(line) } }),
       logger: testLogger({ log: () => {}, warn: (line) => warnings.push(line), error: () => {} }),
       onError: (name, error) => warnings.push(`${name} ${String(error)}`),
-      buckets: undefined,
-      schedules: undefined,
       archiver: undefined,
     });
     const looked = (): Promise<void> =>
@@ -245,6 +245,7 @@ describe('maintenance', () => {
       });
     });
     const maintenance = new Maintenance({
+      ...idleSweeps,
       lanes: { sweep: async () => {} },
       node: one,
       jobs: store,
@@ -257,8 +258,6 @@ describe('maintenance', () => {
       maxCrashRedeliveries: 3,
       logger: testLogger({ log: () => {}, warn: () => {}, error: () => {} }),
       onError: (name, error) => outcomes.push(`${name} ${String(error)}`),
-      buckets: undefined,
-      schedules: undefined,
       archiver: undefined,
     });
     maintenance.start();

@@ -1,16 +1,11 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { Injectable } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import {
   defineJob,
-  defineSignal,
   JobScheduler,
   LockStore,
-  RatchetBuckets,
-  RatchetLimits,
   RatchetModule,
   RatchetStatistics,
-  Recurring,
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
@@ -103,61 +98,18 @@ describe('the option store', () => {
     await expect(apps.boot({}, { store })).rejects.toMatchObject(failure('INVALID_OPTION', text));
   });
 
-  it('fails the boot when connect leaves out a required part', async () => {
-    await expect(apps.boot({}, { store: without('queue') })).rejects.toMatchObject(
-      failure('INVALID_OPTION', 'connect() must also have queue'),
-    );
-  });
-});
-
-describe('a store that lacks a part', () => {
-  it.each(['buckets', 'schedules', 'limits', 'steps', 'statistics', 'reasons', 'coordinator'] as const)(
-    'runs plain jobs without %s',
-    async (part) => {
-      const { scheduler } = await apps.boot(double, { store: without(part) });
-      expect(await (await scheduler.enqueue(Double, 2)).result()).toBe(4);
-      expect(apps.lines(/UNSUPPORTED/)).toEqual([]);
-    },
-  );
-
-  it('fails the boot of an app with @Recurring when it has no schedules', async () => {
-    @Injectable()
-    class Reports {
-      @Recurring('0 3 * * *')
-      nightly(): void {}
-    }
-    await expect(
-      apps.boot({}, { store: without('schedules') }, { providers: [Reports] }),
-    ).rejects.toMatchObject(
-      failure('STORE_UNSUPPORTED', 'needs a store with schedules, but the memory store has none'),
-    );
-  });
-
-  it('fails the boot of an app with a limited handler when it has no limits', async () => {
-    const Limited = defineJob('limited', { concurrency: 1 });
-    const store = without('limits');
-    await expect(apps.boot({ limited: [Limited, () => 1] }, { store })).rejects.toMatchObject({
-      code: 'LIMITS_UNSUPPORTED',
-    });
-    const { app, scheduler } = await apps.boot({}, { store, worker: false });
-    await expect(scheduler.enqueue(Limited)).rejects.toMatchObject({ code: 'LIMITS_UNSUPPORTED' });
-    await expect(app.get(RatchetLimits).list()).rejects.toMatchObject({ code: 'LIMITS_UNSUPPORTED' });
-  });
-
-  it('rejects the calls that need the missing part', async () => {
-    const none = { buckets: undefined, schedules: undefined, steps: undefined, statistics: undefined };
-    const { app, scheduler } = await apps.boot({}, { store: changed(memoryStore(), () => none) });
-    await expect(app.get(RatchetBuckets).lanes()).rejects.toMatchObject(
-      failure('STORE_UNSUPPORTED', 'RatchetBuckets needs a store with buckets'),
-    );
-    await expect(app.get(RecurringScheduler).get('daily')).rejects.toMatchObject(
-      failure('STORE_UNSUPPORTED', 'needs a store with schedules'),
-    );
-    await expect(app.get(RatchetStatistics).backlog()).rejects.toMatchObject(
-      failure('STORE_UNSUPPORTED', 'RatchetStatistics needs a store with statistics'),
-    );
-    await expect(scheduler.signal(defineSignal<string>('paid'), 'a')).rejects.toMatchObject(
-      failure('STEPS_UNSUPPORTED', 'needs a store with steps'),
+  it.each([
+    'queue',
+    'buckets',
+    'schedules',
+    'limits',
+    'steps',
+    'statistics',
+    'reasons',
+    'coordinator',
+  ] as const)('fails the boot when connect leaves out %s', async (part) => {
+    await expect(apps.boot({}, { store: without(part) })).rejects.toMatchObject(
+      failure('INVALID_OPTION', `connect() must also have ${part}`),
     );
   });
 });

@@ -1,7 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Job, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { postgresStore } from 'nestjs-ratchet/postgres';
-import { type Store } from 'nestjs-ratchet/store';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { Apps } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
@@ -48,21 +46,6 @@ describe('explain through the public store interfaces', () => {
     expect(await scheduler.explain((await scheduler.enqueueNamed('other')).id)).toMatchObject({
       reason: 'no_handler',
     });
-    expect(await scheduler.diagnose()).toMatchObject([{ code: 'check_failed', severity: 'info' }]);
-  });
-
-  it('uses the nodes that a custom store lists', async () => {
-    const inner = postgresStore({ connection: database.url });
-    const store: Store = {
-      connect: async (context) => ({ ...(await inner.connect(context)), reasons: undefined }),
-    };
-    const app = await apps.boot({
-      imports: [RatchetModule.forRoot({ store })],
-      providers,
-    });
-    const scheduler = app.get(JobScheduler);
-    const { id } = await scheduler.enqueueNamed('boom', {}, { lane: 'nowhere' });
-    expect(await scheduler.explain(id)).toMatchObject({ reason: 'lane_unserved' });
     expect(await scheduler.diagnose()).toMatchObject([{ code: 'check_failed', severity: 'info' }]);
   });
 });

@@ -10,6 +10,7 @@ import { registerTestNode } from '../../support/store.js';
 import { type Node } from '../engine-fixture.js';
 import { annotated, recurringFixture } from '../../support/recurring/recurring-fixture.js';
 import { scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';
+import { idleSweeps } from '../../support/idle-sweeps.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -123,6 +124,7 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
     const clock = new FakeClock();
     const errors: unknown[] = [];
     const maintenance = new Maintenance({
+      ...idleSweeps,
       lanes: { sweep: async () => {} },
       node,
       jobs: two.real,
@@ -136,7 +138,6 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
       logger: testLogger({ log: () => undefined, warn: () => undefined, error: () => undefined }),
       onError: (_task, error) => errors.push(error),
       upkeep: undefined,
-      buckets: undefined,
       archiver: undefined,
     });
     const round = async (task: string, ms: number): Promise<void> => {

@@ -1,21 +1,14 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterEach, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import {
   defineJob,
   defineSignal,
   Job,
   type JobContext,
-  JobScheduler,
   RatchetLimits,
-  RatchetModule,
   Recurring,
   RecurringScheduler,
 } from 'nestjs-ratchet';
-import { postgresStore } from 'nestjs-ratchet/postgres';
-import { type Store } from 'nestjs-ratchet/store';
-import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
-import { Apps } from '../../support/module/app.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { MemoryKit } from '../../support/testing/app.js';
 import { Family, Greet, Jobs, Script } from '../../support/testing/jobs.js';
 
@@ -86,36 +79,5 @@ describe('manualRatchet on a memory store that several apps use', () => {
     await scheduler.enqueue(Hourly);
     await scheduler.enqueue(Waits);
     expect((await tester.drain()).map(({ outcome }) => outcome)).toEqual(['succeeded', 'waited']);
-  });
-});
-
-describe('manualRatchet on a store that cannot erase the jobs of a test', () => {
-  const apps = new Apps();
-  let database: TestDatabase;
-  beforeAll(async () => {
-    database = await createTestDatabase();
-  });
-  afterEach(() => apps.closeAll());
-  afterAll(() => database.drop());
-
-  it('runs jobs after time travel, and clears by canceling', async () => {
-    const inner = postgresStore({ connection: database.url });
-    const store: Store = {
-      async connect(context) {
-        const connection = await inner.connect(context);
-        return { ...connection, testing: { prepare: () => connection.testing!.prepare!() } };
-      },
-    };
-    const app = await apps.boot(
-      { imports: [RatchetModule.forRoot({ store })], providers: [Jobs, Script] },
-      manualRatchet,
-    );
-    const [scheduler, tester] = [app.get(JobScheduler), RatchetTester.of(app)];
-    await scheduler.enqueue(Greet, payload, { delay: '200d' });
-    expect(await tester.drain({ within: '300d' })).toMatchObject([{ outcome: 'succeeded' }]);
-
-    const { id } = await scheduler.enqueue(Greet, payload);
-    await tester.clear();
-    expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
   });
 });

@@ -7,6 +7,7 @@ import { type LockStore } from '../../../lib/store/locks/lock-store.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { testLogger } from '../../support/test-logger.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { idleSweeps } from '../../support/idle-sweeps.js';
 
 const RETENTION: RetentionRequest = {
   historyMs: 86_400_000,
@@ -48,6 +49,7 @@ function retaining(...reports: Partial<RetentionReport>[]) {
       void lines.push(`${level} ${line}`);
   const logger = { log: say('log'), warn: say('warn'), error: say('error') };
   const maintenance = new Maintenance({
+    ...idleSweeps,
     lanes: { sweep: async () => {} },
     node: { id: 'n', epoch: '1' },
     jobs: store,
@@ -60,8 +62,6 @@ function retaining(...reports: Partial<RetentionReport>[]) {
     maxCrashRedeliveries: 3,
     logger: testLogger(logger),
     onError: () => undefined,
-    buckets: undefined,
-    schedules: undefined,
     archiver: undefined,
   });
   const round = (): Promise<void> =>

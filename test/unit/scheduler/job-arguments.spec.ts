@@ -18,7 +18,6 @@ function asked() {
   const pages: PageRequest[] = [];
   const { scheduler } = listScheduler({
     store: {
-      features: { move: true },
       find: async (query, page) => (queries.push(query), pages.push(page), { jobs: [], more: false }),
       count: async (query) => (queries.push(query), 7),
       countControllable: async (_, query) => (queries.push(query), 8),

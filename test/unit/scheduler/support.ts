@@ -68,6 +68,9 @@ export function listScheduler(
       countControllable: unasked,
       control: unasked,
       now: unasked,
+      discard: unasked,
+      countWorkflows: () => Promise.resolve({}),
+      failedWorkflows: () => Promise.resolve({ workflows: [], next: undefined }),
       ...overrides.store,
     },
   });

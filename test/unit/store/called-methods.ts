@@ -4,7 +4,7 @@ import ts from 'typescript';
 import { type Store } from '../../../lib/store/store.js';
 
 /** The types in `lib/store` of the members that hold or return another part. */
-const PARTS: Readonly<Record<string, string>> = {
+export const PARTS: Readonly<Record<string, string>> = {
   'Store.connect': 'StoreConnection',
   'StoreConnection.jobs': 'JobRecords',
   'StoreConnection.queue': 'JobQueue',
@@ -45,15 +45,7 @@ export class CalledMethods {
   /** Lists `Type.method` for each method that was not called, and each part of a connection that `PARTS` does not name. */
   missing(): string[] {
     const types = new Set(['Store', ...Object.values(PARTS)]);
-    const folder = new URL('../../../lib/store/', import.meta.url);
-    const declarations = readdirSync(folder, { recursive: true, encoding: 'utf8' })
-      .filter((name) => name.endsWith('.ts'))
-      .flatMap(
-        (name) =>
-          ts.createSourceFile(name, readFileSync(new URL(name, folder), 'utf8'), ts.ScriptTarget.Latest)
-            .statements,
-      )
-      .filter((statement) => ts.isInterfaceDeclaration(statement) || ts.isClassDeclaration(statement));
+    const declarations = storeDeclarations();
     return [...types].flatMap((type) => {
       const declaration = declarations.find(({ name }) => name?.text === type);
       if (!declaration) return [type];
@@ -83,4 +75,17 @@ export class CalledMethods {
       },
     });
   }
+}
+
+/** Reads the interfaces and classes in `lib/store`. */
+export function storeDeclarations(): (ts.InterfaceDeclaration | ts.ClassDeclaration)[] {
+  const folder = new URL('../../../lib/store/', import.meta.url);
+  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith('.ts'))
+    .flatMap(
+      (name) =>
+        ts.createSourceFile(name, readFileSync(new URL(name, folder), 'utf8'), ts.ScriptTarget.Latest)
+          .statements,
+    )
+    .filter((statement) => ts.isInterfaceDeclaration(statement) || ts.isClassDeclaration(statement));
 }

@@ -53,11 +53,11 @@ describe('the types of wrappers', () => {
     // @ts-expect-error `close` is missing.
     accepts<TreatmentTable<Part>>({ ...table, 'open()': {} });
 
-    type Writers = StoreWrappers<'client writes'>['jobs'];
-    const others = {} as Omit<Writers, 'restore'>;
-    accepts<Writers>({ ...others, restore: undefined });
-    // @ts-expect-error The optional method `restore` has no wrapper.
-    accepts<Writers>(others);
+    type Readers = StoreWrappers<'client reads'>['jobs'];
+    const others = {} as Omit<Readers, 'holdersWithin'>;
+    accepts<Readers>({ ...others, holdersWithin: undefined });
+    // @ts-expect-error The optional method `holdersWithin` has no wrapper.
+    accepts<Readers>(others);
   });
 });
 

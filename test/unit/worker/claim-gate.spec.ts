@@ -35,17 +35,15 @@ interface Facts {
   readonly definition?: JobDefinition;
   readonly detour?: JobPermits;
   readonly context?: ClaimGateParts['settings']['context'];
-  readonly canReserve?: boolean;
 }
 
-function check({ job, definition = Work, detour, context, canReserve = true }: Facts) {
+function check({ job, definition = Work, detour, context }: Facts) {
   const parts = {
     clock: new FakeClock(),
     events: new EngineEvents(),
     logger: { warn: () => {} },
     messages: { newWork: () => {} },
     settings: { context, limits: { errorBytes: 1_000 } },
-    canReserve,
   };
   return new ClaimGate(parts as unknown as ClaimGateParts).check(claimed(job), definition, detour);
 }
@@ -119,7 +117,6 @@ describe('the gate for a claimed job', () => {
   });
 
   it.each<[string, Facts]>([
-    ['the store cannot reserve jobs', { job: withContext, canReserve: false }],
     [
       'the store has ignored the reservation',
       { job: { ...withContext, turns: [reservation(CONTEXT_OPTION)] } },

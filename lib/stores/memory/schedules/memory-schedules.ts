@@ -50,8 +50,7 @@ import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import type { MemorySchedule, ScheduleTable } from './schedule-table.js';
 
-export class MemorySchedules extends ScheduleStore<unknown> implements Required<ScheduleStore<unknown>> {
-  override readonly supportsExtendedSchedules = true;
+export class MemorySchedules extends ScheduleStore<unknown> {
   readonly #table: ScheduleTable;
 
   constructor(private readonly session: MemorySession) {

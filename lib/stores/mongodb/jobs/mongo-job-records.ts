@@ -33,8 +33,6 @@ export function mongoJobRecords(
   const count = (filter: JobFilter): Promise<number> =>
     database.jobs.countDocuments(filter, inSnapshot(database));
   return {
-    features: { errorGroups: true, limits: true, steps: true, started: true, tenants: true, move: true },
-
     insert: (jobs, transaction) =>
       app(async () => {
         // A worker cannot wait until the other shards have committed. Only a read of the written documents waits, and

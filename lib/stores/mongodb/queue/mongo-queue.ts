@@ -37,8 +37,7 @@ const NOTHING_CLAIMED = { claimed: [], nextDueInMs: undefined };
 /** The state of a claim whose outcome may have been recorded. */
 export type Fate = 'standing' | 'recorded' | 'undoing' | 'lost' | 'absent';
 
-export class MongoQueue implements Required<Omit<JobQueue, 'watchFailovers'>> {
-  readonly features = { concurrentExchanges: true, claimAhead: true, outages: true };
+export class MongoQueue implements JobQueue {
   readonly #claimer: JobClaimer;
   /** The outcomes that were in a failed exchange. The write may still arrive after `reconcile` has read the job. */
   readonly #inDoubt = new Set<string>();

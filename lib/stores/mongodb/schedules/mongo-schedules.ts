@@ -51,8 +51,6 @@ export class MongoSchedules
   extends ScheduleStore<MongoTransaction>
   implements Required<ScheduleStore<MongoTransaction>>
 {
-  override readonly supportsExtendedSchedules = true;
-
   /** @param appSession - Has the app's transaction. It is only set in the object that `within` returns. */
   constructor(
     private readonly database: Database,

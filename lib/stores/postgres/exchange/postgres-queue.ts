@@ -12,7 +12,7 @@ export type PostgresQueue = Required<JobQueue>;
 export function postgresQueue(session: PostgresSession, failovers: FailoverCheck): PostgresQueue {
   const hotPath = new HotPath(session);
   return {
-    features: { concurrentExchanges: true, claimAhead: true, admissionCheck: true, outages: true },
+    features: { admissionCheck: true },
 
     exchange: hotPath.exchange.bind(hotPath),
     reconcile: (request) => reconcile(session, request),

@@ -18,7 +18,7 @@ import type { PostgresSession } from '../session.js';
 export function postgresScheduleStore(session: PostgresSession): Required<ScheduleStore> {
   const promotion = new Promotion(session);
   const removal = new ScheduleRemoval(session);
-  const readsAndWrites = (transaction?: StoreTransaction): Required<Omit<SchedulesWithin, 'delete'>> => ({
+  const readsAndWrites = (transaction?: StoreTransaction): Omit<SchedulesWithin, 'delete'> => ({
     byIds: (ids) => schedulesByIds(session, ids, transaction),
     list: (request) => listSchedules(session, request, transaction),
     write: (writes) => writeSchedules(session, writes, transaction),
@@ -26,7 +26,6 @@ export function postgresScheduleStore(session: PostgresSession): Required<Schedu
     trigger: (request) => triggerOccurrence(session, request, transaction),
   });
   return {
-    supportsExtendedSchedules: true,
     now: () => session.now(),
 
     ...readsAndWrites(),

@@ -13,7 +13,7 @@ import { required } from './subject.js';
 const AGES = { historyMs: 7 * DAY_MS, executionMs: 7 * DAY_MS, deadLetterMs: 30 * DAY_MS };
 const LARGE = JSON.stringify('y'.repeat(5_000));
 
-const archiveOf = ({ connection }: Scene): ArchiveStore => required(connection.archive, 'archive');
+const archiveOf = ({ connection }: Scene): ArchiveStore => connection.archive;
 
 /** Ends `count` jobs in one request, so that they may all have the same end time. Returns their ids, sorted. */
 async function endJobs(
@@ -124,6 +124,6 @@ export function describeArchive({ it, expect }: Cases): void {
 
   it('the examination of the nodes includes the state of archiving', async (scene) => {
     await archiveOf(scene).turnOn();
-    expect((await scene.reasons.examination?.nodes())?.archive).toEqual(await archiveOf(scene).state());
+    expect((await scene.reasons.examination.nodes()).archive).toEqual(await archiveOf(scene).state());
   });
 }

@@ -70,7 +70,7 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
   it('a job that is inserted as claimed has its attributes', async (scene) => {
     await scene.node.claim();
     const job = scene.node.job(fieldsOf(KEYLESS));
-    const [claimed] = (await scene.connection.queue.insertClaimed?.(scene.node.bucket, [job])) ?? [];
+    const [claimed] = await scene.connection.queue.insertClaimed(scene.node.bucket, [job]);
     // A store may always decline, and the worker then inserts the job.
     await checks.claimed(scene, claimed ?? (await scene.node.claimOne(job)), KEYLESS);
   });
@@ -95,10 +95,7 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
   it('a job that is restored from the spool has its attributes', async (scene) => {
     const acceptedAt = await scene.jobs.now();
     const restore = (jobs: NewJob[]) =>
-      required(
-        scene.jobs.restore?.(jobs.map((job) => ({ ...job, acceptedAt, runAt: acceptedAt }))),
-        'restore',
-      );
+      scene.jobs.restore(jobs.map((job) => ({ ...job, acceptedAt, runAt: acceptedAt })));
     await checks.inserted(scene, [{ ...FIRST, businessKey: undefined }, KEYLESS], restore);
   });
 
@@ -151,7 +148,7 @@ function describeInserts({ it, itWith }: Cases, checks: Checks): void {
 
 function describeInheritance({ it, expect }: Cases, checks: Checks): void {
   it('a schedule keeps its attributes, and its jobs inherit them', async (scene) => {
-    const schedules = required(scene.connection.schedules, 'schedules');
+    const schedules = scene.connection.schedules;
     const each = await ScheduleCase.begin({ expect }, scene.connection);
     const [template, expected] = inherited('fromSchedule');
     const { id } = await each.createSchedule({ overlap: 'queue', template: { ...template, lane: LANE } });
@@ -235,7 +232,7 @@ function describeCopies({ it, itWith }: Cases, checks: Checks): void {
       ['deadLetter', SECOND],
     ] as const) {
       const span = required(await firstSpan(scene, source), 'a span');
-      const page = await scene.connection.archive?.page(source, span, 1);
+      const page = await scene.connection.archive.page(source, span, 1);
       checks.equal(required(page?.jobs[0], 'a job'), shownOf(values), `the job in a page of the ${source}`);
     }
   });

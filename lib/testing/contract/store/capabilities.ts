@@ -26,7 +26,7 @@ const CHECKS = {
   admissionCheck: ({ queue }) => queue.features?.admissionCheck,
   probe: ({ queue }) => queue.probe !== undefined,
   watchFailovers: ({ queue }) => queue.watchFailovers !== undefined,
-  'testing.prepare': ({ testing }) => testing?.prepare !== undefined,
+  'testing.prepare': ({ testing }) => testing.prepare !== undefined,
   deleteBucket: (_, subject) => subject.deleteBucket !== undefined,
 } satisfies Record<string, Check>;
 

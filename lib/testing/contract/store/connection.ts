@@ -30,7 +30,7 @@ export function describeLifeCycle({ it, itWith, expect }: Cases): void {
 
   it('two connections that see the same jobs report the same location', async (scene) => {
     const peer = await scene.peer();
-    expect(await peer.connection.location?.()).toBe(await scene.connection.location?.());
+    expect(await peer.connection.location()).toBe(await scene.connection.location());
   });
 
   it('several connections can open at the same time, and each sees the existing jobs', async ({
@@ -189,7 +189,7 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
   itWith('countConnections')(
     'countConnections counts the connections of a worker, and the count is within the limit of the server',
     async ({ connection, opened }) => {
-      const coordinator = required(connection.coordinator?.(), 'a coordinator');
+      const coordinator = connection.coordinator();
       opened.defer(() => coordinator.close());
       const { engine, underLoad, max } = required(await connection.countConnections?.(coordinator), 'counts');
       expect(engine > 0 && underLoad >= 0 && engine <= max).toBe(true);

@@ -2,9 +2,8 @@
 import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
 import type { DataKeyStore, StoredDataKey } from '../../../store/data-keys/data-key-store.js';
 import { type Cases, errorOf, registrationOf, type Scene } from './scene.js';
-import { required } from './subject.js';
 
-const keysOf = ({ connection }: Scene): DataKeyStore => required(connection.dataKeys, 'dataKeys');
+const keysOf = ({ connection }: Scene): DataKeyStore => connection.dataKeys;
 
 function dataKey(digit: string, generation: number, wrappedBy?: string): StoredDataKey {
   return { id: digit.repeat(16), generation, wrappedBy, wrapped: `text.Az09-_.${digit}` };

@@ -6,7 +6,6 @@ import { noticesOf } from './jobs/bench.js';
 import { Limited } from './limits/helpers.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
 import { awaitChildren, batchJobs, endNext, FAILED, FINAL, newBatch, step, write } from './steps/helpers.js';
-import { required } from './subject.js';
 
 const FAILURE_JOB = JOB_NAME + FAILURE_SUFFIX;
 const HANDLES_FAILURES = { handlers: [FAILURE_JOB], failureHandlers: [{ jobName: JOB_NAME, lane: LANE }] };
@@ -16,7 +15,7 @@ async function discard({ jobs }: Scene, query: JobQuery): Promise<Record<string,
   const sums = { matched: 0, deleted: 0, leftOut: 0 };
   let cursor: ControlCursor | undefined;
   do {
-    const chunk = required(await jobs.discard?.(query, cursor), 'discard');
+    const chunk = await jobs.discard(query, cursor);
     for (const key of ['matched', 'deleted', 'leftOut'] as const) sums[key] += chunk[key];
     cursor = chunk.next;
   } while (cursor);
@@ -34,8 +33,8 @@ export function describeDiscard({ it, expect }: Cases): void {
     const running = await node.claimOne({ metadata: '"text"' });
     const untouched = node.job();
     await jobs.insert([untouched]);
-    await jobs.addTags?.([{ id: failed.id, tags: ['a', 'b'] }], 'action');
-    await jobs.addTags?.([{ id: running.id, tags: [] }], 'claim');
+    await jobs.addTags([{ id: failed.id, tags: ['a', 'b'] }], 'action');
+    await jobs.addTags([{ id: running.id, tags: [] }], 'claim');
     expect(await jobs.get(failed.id)).toMatchObject({
       tags: ['a', 'b', 'own'],
       metadata: { n: 1, [EXTRAS_KEY]: { inheritedTags: ['a', 'b'] } },
@@ -169,7 +168,7 @@ export function describeDiscard({ it, expect }: Cases): void {
     const limited = await Limited.declare(scene, { concurrency: 1, order: 'held' });
     const [, next] = await limited.insert(2);
     await scene.node.settle(await limited.admitOne(), FAILED);
-    expect(await scene.jobs.discard?.({ statuses: ['failed'] })).toMatchObject({ deleted: 1, limited: true });
+    expect(await scene.jobs.discard({ statuses: ['failed'] })).toMatchObject({ deleted: 1, limited: true });
     expect(await limited.admitIds()).toEqual([next]);
   });
 }

@@ -2,16 +2,13 @@
 import { reserveFor } from '../../../jobs/features.js';
 import { Limited } from './limits/helpers.js';
 import { type Cases, errorOf, JOB_NAME, MINUTE_MS, registrationOf, type Scene } from './scene.js';
-import { required } from './subject.js';
 
 const FEATURE = 'novelty';
 const NEWER = { features: [FEATURE] };
 
-const activate = ({ connection: { nodes } }: Scene, ...names: string[]) =>
-  required(nodes.activateFeatures?.(names), 'activateFeatures');
+const activate = ({ connection: { nodes } }: Scene, ...names: string[]) => nodes.activateFeatures(names);
 
-const reservations = ({ connection: { nodes } }: Scene, name = JOB_NAME) =>
-  required(nodes.reservations?.([name]), 'reservations');
+const reservations = ({ connection: { nodes } }: Scene, name = JOB_NAME) => nodes.reservations([name]);
 
 /** The node of each scene, `first`, has no features. */
 export function describeFeatures({ it, expect }: Cases): void {
@@ -75,6 +72,6 @@ export function describeFeatures({ it, expect }: Cases): void {
     await activate(scene, FEATURE);
     const { id } = await scene.node.inserted({ limits: reserveFor([FEATURE], undefined) });
     expect((await scene.reasons.job(id))?.job).toMatchObject(NEWER);
-    expect((await scene.reasons.examination?.nodes())?.wantedFeatures).toEqual([FEATURE]);
+    expect((await scene.reasons.examination.nodes()).wantedFeatures).toEqual([FEATURE]);
   });
 }

@@ -140,7 +140,7 @@ export function describeTakenKeys({ it, expect }: Cases): void {
 
     it(`a ${kind} with isScopeUnknown gets the declared scope, until that scope is deleted`, async (scene) => {
       const declare = (isOn: boolean) =>
-        scene.jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: isOn, needsTenant: isOn }]);
+        scene.jobs.declareScopes([{ name: JOB_NAME, hasTenantKeys: isOn, needsTenant: isOn }]);
       const unknown = { isScopeUnknown: true } as const;
       await declare(true);
       await check(kind, [
@@ -149,7 +149,7 @@ export function describeTakenKeys({ it, expect }: Cases): void {
         [OTHER_NAME, unknown, NO_TENANT],
       ])(scene);
       const { limits } = scene.connection;
-      await (kind === 'businessKey' && limits?.forgetQueues
+      await (kind === 'businessKey' && limits.forgetQueues
         ? limits.forgetQueues([], [JOB_NAME])
         : declare(false));
       expect(await scene.jobs.insert([jobOf(scene, kind, 'new', unknown)])).toMatchObject([CREATED]);

@@ -12,7 +12,7 @@ const CHANGED = {
 } as const;
 
 const update = async ({ connection, node }: Scene, changes: Partial<NodeRegistration>) =>
-  connection.nodes.updateNode?.(node.ref, registrationOf({ id: node.ref.id, ...changes }));
+  connection.nodes.updateNode(node.ref, registrationOf({ id: node.ref.id, ...changes }));
 
 export function describeNodeUpdates({ it, expect }: Cases): void {
   it('updateNode replaces lanes, handlers and disabled priorities, and keeps the epoch and state', async (scene) => {
@@ -61,10 +61,10 @@ export function describeNodeUpdates({ it, expect }: Cases): void {
     const { recorded, claimed } = await node.exchange({ handlers: [], want: 5, settle });
     expect([recorded.length, claimed]).toEqual([1, []]);
     expect((await node.exchange({ handlers: [], want: 1, suspect: false })).claimed).toEqual([]);
-    expect((await limited?.admitAll({ handlers: [], limits: [] })) ?? []).toEqual([]);
+    expect(await limited?.admitAll({ handlers: [], limits: [] })).toEqual([]);
     const streams = [{ priority: 2, upTo: (await scene.jobs.now()).toISOString() } as const];
     expect((await queue.probe?.({ ...none, streams }))?.oldest ?? {}).toEqual({});
-    await queue.foreign?.(none);
+    await queue.foreign(none);
     expect((await nodes.starving({ ...none, afterMs: 0 })).streams).toEqual([]);
     const bucket = await nodes.openFallback({ ...none, lane: 'unserved' });
     expect(bucket && (await nodes.fallbackNeeded({ bucket, handlers: [] }))).toBe('idle');

@@ -75,7 +75,7 @@ export function describeJobFacts({ it, expect }: Cases): void {
   });
 
   it('reasons.job lists the paused lanes', async (scene) => {
-    await scene.connection.buckets?.pauseLane(LANE);
+    await scene.connection.buckets.pauseLane(LANE);
     expect((await factsOf(scene, await scene.node.inserted())).cluster.pausedLanes).toMatchObject([
       { lane: LANE },
     ]);
@@ -131,14 +131,14 @@ export function describeJobFacts({ it, expect }: Cases): void {
 }
 
 export function describeExamination({ it, expect }: Cases): void {
-  const examine = ({ reasons }: Scene): Examination => required(reasons.examination, 'an examination');
+  const examine = ({ reasons }: Scene): Examination => reasons.examination;
 
   it('plainJobs counts unencrypted jobs only if there is a key or none is needed', async (scene) => {
     const examination = examine(scene);
     const payloads = ['{"a":1}', '"text"', 'null', `"${ENVELOPE_PREFIX}abc"`];
     await scene.jobs.insert(payloads.map((payload) => scene.node.job({ payload })));
-    expect(await examination.plainJobs?.(false)).toEqual([]);
-    expect(await examination.plainJobs?.(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
+    expect(await examination.plainJobs(false)).toEqual([]);
+    expect(await examination.plainJobs(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
   });
 
   it('kept lists an expired failure that owes an undo', async (scene) => {
@@ -147,7 +147,7 @@ export function describeExamination({ it, expect }: Cases): void {
     await write(scene, job, { records: [step('a', 1, { compensates: true })], undo: 'owed' });
     await scene.node.settle(job, { outcome: 'failed', error: 'no', steps: 'final' });
     const keptAt = async (at: Date) =>
-      (await examination.kept?.({ history: at, deadLetter: at, signals: at }))?.jobs;
+      (await examination.kept({ history: at, deadLetter: at, signals: at })).jobs;
     expect(await keptAt(new Date(0))).toEqual([]);
     expect(await keptAt(new Date('2999-01-01'))).toEqual([{ id: job.id, need: 'undo' }]);
   });
@@ -198,7 +198,7 @@ export function describeExamination({ it, expect }: Cases): void {
   it('examination.jobs lists the broken schedules', async (scene) => {
     await scene.addSchedule('sound', HOUR_MS);
     const { id, revision } = await scene.addSchedule('broken', HOUR_MS);
-    await scene.connection.schedules?.mark(id, revision, { kind: 'broken', fault: 'unreadable' });
+    await scene.connection.schedules.mark(id, revision, { kind: 'broken', fault: 'unreadable' });
     expect((await examine(scene).jobs()).brokenSchedules).toEqual([{ id, fault: 'unreadable' }]);
   });
 

@@ -6,7 +6,7 @@ import { uuidv7 } from 'uuidv7';
 import { describeCoordinatorLifeCycle, describeMessages } from '../coordinator-contract.js';
 import { CoordinatorBench } from '../coordinator/subject.js';
 import { describeLockCases } from '../lock-store-contract.js';
-import { required, type StoreSuite } from './subject.js';
+import type { StoreSuite } from './subject.js';
 
 export function describeLocks(suite: StoreSuite): void {
   let passedMs = 0;
@@ -34,7 +34,7 @@ export function describeCoordinator(suite: StoreSuite): void {
       lanes: [],
       handlers: [],
     });
-    const coordinator = required(connection.coordinator?.(), 'a coordinator');
+    const coordinator = connection.coordinator();
     opened.defer(() => coordinator.close());
     return coordinator;
   };

@@ -43,7 +43,7 @@ export function describeRetention({ it, expect }: Cases): void {
   async function retain(scene: Scene, days: number, keepNeeded = true): Promise<string[]> {
     scene.travel(days * DAY_MS);
     expect((await scene.jobs.retain({ ...AGES, keepNeeded })).failed).toBe(undefined);
-    await scene.connection.testing?.prepare?.();
+    await scene.connection.testing.prepare?.();
     const { jobs } = await scene.jobs.find({ statuses: ['succeeded', 'failed', 'canceled'] }, { limit: 99 });
     return idsOf(jobs).sort();
   }
@@ -52,7 +52,7 @@ export function describeRetention({ it, expect }: Cases): void {
   async function expectKept(scene: Scene, need: string, ids: readonly string[]): Promise<void> {
     expect(await retain(scene, 32)).toEqual(ids.toSorted());
     const now = await scene.jobs.now();
-    const kept = await scene.connection.reasons?.examination?.kept?.({
+    const kept = await scene.connection.reasons.examination.kept({
       history: now,
       deadLetter: now,
       signals: now,
@@ -194,7 +194,7 @@ export function describeRetention({ it, expect }: Cases): void {
       }
       const oldest = await claim(scene);
       scene.travel(2 * DAY_MS);
-      await scene.connection.testing?.prepare?.();
+      await scene.connection.testing.prepare?.();
       const younger = await claim(scene);
       if (status !== 'running') await end(scene, oldest, status);
       await retain(scene, 0);
@@ -245,7 +245,7 @@ export function describeRetention({ it, expect }: Cases): void {
     await scene.steps.signal(paid());
     await scene.node.inserted();
     const at = new Date(createdAt.getTime() + DAY_MS);
-    const kept = await scene.reasons.examination?.kept?.({ history: at, deadLetter: at, signals: at });
+    const kept = await scene.reasons.examination.kept({ history: at, deadLetter: at, signals: at });
     expect(kept).toMatchObject({ jobs: [], signals: 1, oldestJob: { id } });
   });
 }

@@ -94,28 +94,28 @@ export class Scene {
     return this.connection.jobs;
   }
 
-  get steps(): NonNullable<StoreConnection['steps']> {
-    return required(this.connection.steps, 'steps');
+  get steps(): StoreConnection['steps'] {
+    return this.connection.steps;
   }
 
-  get waitGraph(): NonNullable<StoreConnection['waitGraph']> {
-    return required(this.connection.waitGraph, 'waitGraph');
+  get waitGraph(): StoreConnection['waitGraph'] {
+    return this.connection.waitGraph;
   }
 
-  get limits(): NonNullable<StoreConnection['limits']> {
-    return required(this.connection.limits, 'limits');
+  get limits(): StoreConnection['limits'] {
+    return this.connection.limits;
   }
 
-  get statistics(): NonNullable<StoreConnection['statistics']> {
-    return required(this.connection.statistics, 'statistics');
+  get statistics(): StoreConnection['statistics'] {
+    return this.connection.statistics;
   }
 
-  get tallies(): NonNullable<StoreConnection['tallies']> {
-    return required(this.connection.tallies, 'tallies');
+  get tallies(): StoreConnection['tallies'] {
+    return this.connection.tallies;
   }
 
-  get reasons(): NonNullable<StoreConnection['reasons']> {
-    return required(this.connection.reasons, 'reasons');
+  get reasons(): StoreConnection['reasons'] {
+    return this.connection.reasons;
   }
 
   /** Simulates another process: opens a new connection, and registers a node with a bucket in the same lane. */
@@ -145,7 +145,7 @@ export class Scene {
 
   /** Writes a schedule that is next due after `inMs`. */
   readonly addSchedule = async (id: string, inMs: number): Promise<ScheduleRow> => {
-    const schedules = required(this.connection.schedules, 'schedules');
+    const schedules = this.connection.schedules;
     const anchor = await schedules.now();
     const nextAt = new Date(anchor.getTime() + inMs);
     await schedules.write([{ spec: specOf(id, LANE), revision: undefined, anchor, nextAt }]);

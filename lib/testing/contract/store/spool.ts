@@ -3,7 +3,6 @@ import { uuidv7 } from 'uuidv7';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';
 import { type Cases, errorOf, extras, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
-import { required } from './subject.js';
 
 const MINUTE_KEY = { key: 'key', expiresInMs: 60_000 };
 
@@ -14,7 +13,7 @@ async function spooledJob({ jobs }: Scene, overrides: Partial<SpooledJob> = {}):
 }
 
 async function restore({ jobs }: Scene, ...spooled: SpooledJob[]): Promise<string[]> {
-  return (await required(jobs.restore?.(spooled), 'restore')).map(({ outcome }) => outcome);
+  return (await jobs.restore(spooled)).map(({ outcome }) => outcome);
 }
 
 export function describeSpool({ it, expect }: Cases): void {
@@ -28,13 +27,13 @@ export function describeSpool({ it, expect }: Cases): void {
     const late = { ...job, mayBeSpooled: true } as const;
     for (const jobs of [[late], [await spooledJob(scene), late]])
       expect(faultKindOf(await errorOf(() => scene.jobs.insert(jobs)))).toBe('bad_row');
-    await errorOf(() => scene.connection.queue.insertClaimed?.(scene.node.bucket, [late]));
+    await errorOf(() => scene.connection.queue.insertClaimed(scene.node.bucket, [late]));
     expect(await scene.jobs.count({})).toBe(0);
   });
 
   it('gives a key the declared scope, and removeTenant frees only the keys of that tenant', async (scene) => {
     const { jobs } = scene;
-    await jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+    await jobs.declareScopes([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
     const call = async (tenant: string): Promise<string[]> =>
       restore(
         scene,
@@ -45,7 +44,7 @@ export function describeSpool({ it, expect }: Cases): void {
         }),
       );
     for (const tenant of ['a', 'ab']) await call(tenant);
-    await jobs.removeTenant?.('a');
+    await jobs.removeTenant('a');
     expect([await call('a'), await call('ab')]).toEqual([['created'], ['existing']]);
     expect(await jobs.count({ statuses: ['pending'] })).toBe(3);
   });
@@ -61,7 +60,7 @@ export function describeSpool({ it, expect }: Cases): void {
     const job = await spooledJob(scene);
     await scene.jobs.insert([job]);
     await scene.node.settle(await scene.claimNext(), { outcome: 'succeeded' });
-    await scene.jobs.discard?.({ ids: [job.id] });
+    await scene.jobs.discard({ ids: [job.id] });
     expect([await restore(scene, job), await scene.jobs.count({ statuses: ['pending'] })]).toEqual([
       ['existing'],
       0,
@@ -87,7 +86,7 @@ export function describeSpool({ it, expect }: Cases): void {
     await scene.jobs.insert([saved, skipped]);
     scene.travel(HOUR_MS);
     expect(await restore(scene, saved, skipped)).toEqual(['existing', 'existing']);
-    const owners = await required(scene.jobs.restoredIds?.([saved.id, skipped.id]), 'restoredIds');
+    const owners = await scene.jobs.restoredIds([saved.id, skipped.id]);
     expect([owners.get(saved.id), owners.get(skipped.id)]).toEqual([saved.id, owner.id]);
   });
 
@@ -99,9 +98,7 @@ export function describeSpool({ it, expect }: Cases): void {
     expect([await restore(scene, later), await restore(scene, first)]).toEqual([['created'], ['created']]);
     await scene.jobs.retain({ historyMs: HOUR_MS, executionMs: HOUR_MS, deadLetterMs: HOUR_MS });
     expect(await restore(scene, repeat)).toEqual(['existing']);
-    expect((await required(scene.jobs.restoredIds?.([repeat.id]), 'restoredIds')).get(repeat.id)).toBe(
-      first.id,
-    );
+    expect((await scene.jobs.restoredIds([repeat.id])).get(repeat.id)).toBe(first.id);
     const [direct] = await scene.jobs.insert([await calledAt(HOUR_MS)]);
     expect(direct?.outcome).toBe('created');
     expect(await restore(scene, await calledAt(300_000))).toEqual(['created']);
@@ -126,7 +123,7 @@ export function describeSpool({ it, expect }: Cases): void {
     const [first, second] = [await spooledJob(scene, keyed), await spooledJob(scene, keyed)];
     await scene.jobs.insert([first]);
     await restore(scene, second);
-    const owners = await required(scene.jobs.restoredIds?.([first.id, second.id]), 'restoredIds');
+    const owners = await scene.jobs.restoredIds([first.id, second.id]);
     expect([...owners]).toEqual([[second.id, first.id]]);
   });
 
@@ -141,14 +138,14 @@ export function describeSpool({ it, expect }: Cases): void {
         await spooledJob(scene, { ...call, idempotencyKey }),
         await spooledJob(scene, { ...call, idempotencyKey }),
       ];
-      const results = await scene.jobs.restore?.([job]);
+      const results = await scene.jobs.restore([job]);
       const { status, error } = await scene.view(job);
       expect([status, results]).toMatchObject(['failed', [{ outcome: 'created', error }]]);
       expect([await restore(scene, repeat), await scene.jobs.count({})]).toEqual([['existing'], 2]);
     });
 
   it('restores a job into the dead letter if it has no tenant, but its declared scope needs one', async (scene) => {
-    await scene.jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+    await scene.jobs.declareScopes([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
     const job = await spooledJob(scene, { idempotencyKey: MINUTE_KEY, isScopeUnknown: true });
     expect([await restore(scene, job), (await scene.view(job)).status]).toEqual([['created'], 'failed']);
   });

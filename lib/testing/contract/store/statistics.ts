@@ -162,7 +162,7 @@ export function describeStatistics({ it, expect }: Cases): void {
     const large = await node.inserted(payloadOf(6_000));
     await node.inserted(payloadOf(3));
     const ids = idsOf([succeeded, failed, live, large]);
-    const found = await statistics.payloads?.([...ids, uuidv7()], 5_000);
+    const found = await statistics.payloads([...ids, uuidv7()], 5_000);
     expect(found?.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
       { id: succeeded.id, payload: { text: 'x' } },
       { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
@@ -175,8 +175,8 @@ export function describeStatistics({ it, expect }: Cases): void {
     const { node, statistics } = scene;
     await scene.failOne();
     await scene.jobs.insert([node.job({ name: 'other' }), node.job({ name: 'other' })]);
-    expect((await statistics.jobNames?.(10))?.toSorted()).toEqual([JOB_NAME, 'other'].sort());
-    expect((await statistics.jobNames?.(1))?.length).toBe(1);
+    expect((await statistics.jobNames(10)).toSorted()).toEqual([JOB_NAME, 'other'].sort());
+    expect((await statistics.jobNames(1)).length).toBe(1);
   });
 
   it('count returns the number of matching jobs, or only of those that a given action would change', async (scene) => {
@@ -322,7 +322,7 @@ export function describeActions({ it, expect }: Cases): void {
   const act = (sentence: string) => ({ actor: 'Zoë', via: 'cli', kind: 'cancel', sentence }) as const;
 
   it('latest returns the requested number of actions, newest first, with timestamps from the clock of the store', async (scene) => {
-    const actions = required(scene.connection.actions, 'actions');
+    const actions = scene.connection.actions;
     expect(await actions.latest(10)).toEqual([]);
     for (const sentence of ['first', 'second', 'third']) {
       scene.travel(HOUR_MS);
@@ -334,9 +334,9 @@ export function describeActions({ it, expect }: Cases): void {
   });
 
   it('removeTenant deletes only the actions of that tenant', async ({ connection }) => {
-    const actions = required(connection.actions, 'actions');
+    const actions = connection.actions;
     for (const tenant of ['a', 'ab']) await actions.record(uuidv7(), act(tenant), tenant);
-    expect(await actions.removeTenant?.('a')).toBe(1);
+    expect(await actions.removeTenant('a')).toBe(1);
     expect(await actions.latest(10)).toMatchObject([act('ab')]);
   });
 
@@ -344,7 +344,7 @@ export function describeActions({ it, expect }: Cases): void {
     connection,
     travel,
   }) => {
-    const actions = required(connection.actions, 'actions');
+    const actions = connection.actions;
     const id = uuidv7();
     await actions.record(id, act('has started'));
     travel(HOUR_MS);

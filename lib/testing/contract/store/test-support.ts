@@ -14,7 +14,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     'an outcome is recorded far in the future after prepare',
     async ({ connection, node, travel }) => {
       travel(400 * DAY_MS);
-      await connection.testing?.prepare?.();
+      await connection.testing.prepare?.();
       const job = await node.claimOne();
       expect((await node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
     },
@@ -30,10 +30,10 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     await node.inserted({ parent: keyOf(parent) });
     await node.settle(parent, { outcome: 'failed', error: 'no' });
     const other = await node.inserted();
-    await connection.testing?.erase?.({ jobIds: [parent.id] });
+    await connection.testing.erase({ jobIds: [parent.id] });
     expect(idsOf((await jobs.find({}, { limit: 10 })).jobs)).toEqual([other.id]);
     expect(await jobs.insert([node.job({ idempotencyKey })])).toMatchObject([{ outcome: 'created' }]);
-    await connection.testing?.erase?.('all');
+    await connection.testing.erase('all');
     expect(await jobs.count({})).toBe(0);
   });
 
@@ -43,7 +43,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     const { name, key, id } = paid();
     for (const signal of [paid({ id }), paid()]) await scene.steps.signal(signal);
     const batch = await scene.steps.openBatch(newBatch());
-    await scene.connection.testing?.erase?.({ signals: [{ name, key, id }], batchIds: [batch.id] });
+    await scene.connection.testing.erase({ signals: [{ name, key, id }], batchIds: [batch.id] });
     expect([(await signalsOf(scene, job)).length, await scene.steps.batch(batch.id)]).toEqual([1, undefined]);
   });
 
@@ -56,7 +56,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     await limited.insert(2, 'b');
     await limited.admitAll();
     await scene.limits.hold(LIMIT, 'a', DAY_MS);
-    await scene.connection.testing?.erase?.({ limitKeys: [{ limit: LIMIT, key: 'a' }] });
+    await scene.connection.testing.erase({ limitKeys: [{ limit: LIMIT, key: 'a' }] });
     expect(await limited.admitIds()).toEqual(a.slice(1));
   });
 
@@ -65,7 +65,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     const ids = await limited.insert(2);
     const job = await limited.admitOne();
     await scene.jobs.cancel(job.id);
-    await scene.connection.testing?.keepPermits?.(job, scene.node.bucket.id, HOUR_MS);
+    await scene.connection.testing.keepPermits(job, scene.node.bucket.id, HOUR_MS);
     expect(await limited.admitIds()).toEqual([]);
     await scene.limits.releasePermits([keyOf(job)]);
     expect(await limited.admitIds()).toEqual(ids.slice(1));
@@ -75,7 +75,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     const { name, key, id } = paid();
     scene.travel(DAY_MS);
     await scene.steps.signal(paid({ id }));
-    await scene.connection.testing?.rewindSignals?.([{ name, key, id }]);
+    await scene.connection.testing.rewindSignals([{ name, key, id }]);
     scene.travel(HOUR_MS - DAY_MS);
     const foundWith = async (sinceMs: number): Promise<number> => {
       const job = await scene.node.claimOne();
@@ -87,7 +87,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
 
   it('holdSchedules returns the other live node that already holds one of the schedules', async (scene) => {
     const hold = ({ connection, node }: Scene, ids: string[]) =>
-      connection.testing?.holdSchedules?.(node.ref, ids);
+      connection.testing.holdSchedules(node.ref, ids);
     const peer = await scene.peer();
     expect(await hold(scene, ['a'])).toBe(undefined);
     expect(await hold(peer, ['b', 'a'])).toEqual({ nodeId: scene.node.ref.id, scheduleId: 'a' });
@@ -96,7 +96,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
   });
 
   it('rewindSchedules reverts an occurrence that was fired in the future, and deletes its job', async (scene) => {
-    const schedules = required(scene.connection.schedules, 'schedules');
+    const schedules = scene.connection.schedules;
     const { id, revision, nextAt: planned } = await scene.addSchedule('hourly', HOUR_MS);
     const nextAt = required(planned, 'a due time');
     scene.travel(HOUR_MS);
@@ -106,7 +106,7 @@ export function describeTestSupport({ it, itWith, expect }: Cases): void {
     ]);
     expect(await scene.jobs.count({})).toBe(1);
     scene.travel(-HOUR_MS);
-    await scene.connection.testing?.rewindSchedules?.([{ id, nextAt }], []);
+    await scene.connection.testing.rewindSchedules([{ id, nextAt }], []);
     const [row] = (await schedules.byIds([id])).schedules;
     expect([row?.nextAt, row?.lastAt, await scene.jobs.count({})]).toEqual([nextAt, undefined, 0]);
     expect(await schedules.occurrences({ scheduleId: id, limit: 10 })).toEqual([]);

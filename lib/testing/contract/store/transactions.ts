@@ -223,11 +223,11 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
   });
 
   it('a schedule that is deleted within a transaction is gone only after a commit', async (scene) => {
-    const schedules = required(scene.connection.schedules, 'schedules');
+    const schedules = scene.connection.schedules;
     const ids = [(await scene.addSchedule('hourly', HOUR_MS)).id];
     for (const end of ['rollback', 'commit'] as const) {
       await joined(scene, end, async (transaction) => {
-        const within = await schedules.within(transaction);
+        const within = await required(schedules.within?.(transaction), 'schedules.within');
         await within.delete(ids);
         expect((await within.byIds(ids)).schedules).toEqual([]);
       });

@@ -6,14 +6,14 @@ import type { BucketRef, NodeRef, NodeRegistration } from '../../../../store/nod
 import type { NewJob } from '../../../../store/jobs/new-job.js';
 import type { ContractExpectation } from '../../contract-runner.js';
 import type { StoreConnection } from '../../../../store/store.js';
-import { required, type StoreSuite } from '../subject.js';
+import type { StoreSuite } from '../subject.js';
 
 /** Creates lanes, nodes and jobs for the cases. */
 export class BucketBench {
   constructor(private readonly suite: StoreSuite) {}
 
   get store(): BucketStore {
-    return required(this.suite.current.connection.buckets, 'buckets');
+    return this.suite.current.connection.buckets;
   }
 
   get jobs(): StoreConnection['jobs'] {

@@ -79,7 +79,7 @@ export function describeJobs({ it, expect }: Cases): void {
   it('exchange records outcomes but claims nothing in a paused lane', async ({ node, connection }) => {
     const job = await node.claimOne();
     await node.inserted();
-    await connection.buckets?.pauseLane(LANE);
+    await connection.buckets.pauseLane(LANE);
     const answer = await node.exchange({ want: 1, settle: [{ ...keyOf(job), outcome: 'succeeded' }] });
     expect(answer).toMatchObject({ paused: true, claimed: [], recorded: [job.id] });
   });
@@ -215,8 +215,8 @@ export function describeJobs({ it, expect }: Cases): void {
       ['b', [1, 4]],
     ] as const)
       await connection.nodes.registerNode(registrationOf({ id, lanes: ['other'], disabled: { other: off } }));
-    await connection.buckets?.agreeOnPriorities();
-    expect(await connection.buckets?.lanes()).toMatchObject([
+    await connection.buckets.agreeOnPriorities();
+    expect(await connection.buckets.lanes()).toMatchObject([
       { name: LANE, disabled: [] },
       { name: 'other', disabled: [1] },
     ]);

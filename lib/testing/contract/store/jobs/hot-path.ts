@@ -174,8 +174,7 @@ export function describeInsertClaimed(bench: JobBench): void {
   const offer = async (node: ContractNode, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> => {
     // Claim first, because a real worker checks for a backlog before it calls `insertClaimed`.
     await node.claim();
-    // The method can be missing: a store that implements `JobStore` without extending it inherits no default.
-    const claimed = (await bench.queue.insertClaimed?.(node.bucket, jobs)) ?? [];
+    const claimed = await bench.queue.insertClaimed(node.bucket, jobs);
     if (claimed.length > 0) bench.expect(idsOf(claimed)).toEqual(idsOf(jobs));
     else for (const { id } of jobs) bench.expect(await bench.jobs.get(id)).toBe(undefined);
     return claimed;

@@ -18,6 +18,8 @@ const ROLLBACK = new Error('The contract suite rolls this transaction back.');
 
 export function describeRescue(bench: JobBench): void {
   const { it } = bench.runner;
+  // These cases need a store in which a transaction's lock outlasts a rescue. MongoDB aborts that transaction instead.
+  const itWithLocks = bench.itWith('transactions', 'handlerTransactions', 'holderOf');
 
   const rescue = (node: NodeRef, budget = 3, store: JobParts = bench.store): Promise<LostReport> =>
     store.nodes.rescueLost({ node, graceMs: GRACE_MS, maxCrashRedeliveries: budget });
@@ -206,7 +208,7 @@ export function describeRescue(bench: JobBench): void {
     });
   });
 
-  bench.itWith('transactions', 'handlerTransactions')(
+  itWithLocks(
     'rescueLost skips a job that a transaction has locked, and rescues it in a later call',
     async () => {
       const node = await bench.node();
@@ -237,7 +239,7 @@ export function describeRescue(bench: JobBench): void {
     },
   );
 
-  bench.itWith('transactions', 'handlerTransactions')(
+  itWithLocks(
     'rescueLost finishes a rescue that another node left incomplete, and counts each crash once',
     async () => {
       const node = await bench.node();

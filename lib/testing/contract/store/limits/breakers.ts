@@ -3,7 +3,6 @@ import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type { BreakerReport, DeclaredBreaker } from '../../../../store/limits/limit-store.js';
 import { TRIAL_REPORT_MS } from '../../../../store/rules/breaker.js';
 import { type Cases, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
-import { required } from '../subject.js';
 import { LIMIT, Limited } from './helpers.js';
 
 const BREAKER: DeclaredBreaker = { failures: 2, windowMs: 10 * MINUTE_MS, holdMs: HOUR_MS, scope: 'all' };
@@ -11,7 +10,7 @@ const BREAKER: DeclaredBreaker = { failures: 2, windowMs: 10 * MINUTE_MS, holdMs
 async function report(scene: Scene, job: ClaimedJob, verdict: BreakerReport['verdict'], key = '') {
   const claimedAt = new Date(job.scheduledAt.getTime() + Math.ceil(job.waitedMs));
   const sent = { limit: LIMIT, key, breaker: BREAKER, claim: job, claimedAt, verdict };
-  return (await required(scene.limits.reportToBreakers?.([sent]), 'reportToBreakers'))[0]?.change;
+  return (await scene.limits.reportToBreakers([sent]))[0]?.change;
 }
 
 /** Starts a job, and opens the breaker by reporting failures of that job. The job keeps running. */
@@ -66,7 +65,7 @@ export function describeBreakers({ it, expect }: Cases): void {
   });
 
   it('isBreakerOpen is true until the trial of that key has succeeded', async (scene) => {
-    const isOpen = async (key: string) => scene.limits.isBreakerOpen?.(LIMIT, key);
+    const isOpen = async (key: string) => scene.limits.isBreakerOpen(LIMIT, key);
     const limited = await Limited.declare(scene, { breaker: BREAKER });
     await open(scene, limited);
     await limited.insert(1);
@@ -133,7 +132,7 @@ export function describeBreakers({ it, expect }: Cases): void {
     const limited = await Limited.declare(scene, { breaker: BREAKER });
     await open(scene, limited);
     await limited.insert(2);
-    const { openBreakers = [] } = (await scene.reasons.examination?.jobs()) ?? {};
+    const { openBreakers = [] } = await scene.reasons.examination.jobs();
     expect(openBreakers).toMatchObject([{ limit: LIMIT, openKeys: 0, count: 2 }]);
     expect(await scene.isIn(openBreakers[0]?.heldUntil, HOUR_MS)).toBe(true);
   });

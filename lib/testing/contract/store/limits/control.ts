@@ -248,7 +248,6 @@ export function describeListing({ it, expect }: Cases): void {
     await limited.insert(1, 'b');
     await scene.node.inserted();
     const { jobs } = scene;
-    expect(jobs.features?.limits).toBe(true);
     expect([await jobs.count({ limit: LIMIT }), await jobs.count({ limit: 'unknown' })]).toEqual([2, 0]);
     expect(idsOf((await jobs.find({ limit: LIMIT, limitKey: 'a' }, { limit: 10 })).jobs)).toEqual(a);
   });

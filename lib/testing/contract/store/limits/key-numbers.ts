@@ -2,12 +2,11 @@
 import { statedPermits, tenantKey } from '../../../../jobs/permits.js';
 import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
 import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
-import { required } from '../subject.js';
 import { LIMIT, Limited, limitOf } from './helpers.js';
 
 export function describeKeyNumbers({ it, expect }: Cases): void {
   const setKey = ({ limits }: Scene, key: string, numbers?: LimitNumbers): Promise<boolean> =>
-    required(limits.changeKey?.(LIMIT, key, numbers), 'changeKey');
+    limits.changeKey(LIMIT, key, numbers);
 
   it('the concurrency of a key takes precedence over that of the limit, until the key is cleared', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 4, isKeyed: true });
@@ -37,13 +36,10 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     const [ownKey, otherKey] = [tenantKey('a', 'k'), tenantKey('ab', 'k')];
     for (const perTenant of [undefined, true]) {
       await limits.declare([{ ...limitOf({ concurrency: 2 }), perTenant }]);
-      expect((await limits.declarationOf?.(LIMIT))?.perTenant).toBe(perTenant);
+      expect((await limits.declarationOf(LIMIT))?.perTenant).toBe(perTenant);
       for (const key of ['a', ownKey, otherKey]) await setKey(scene, key, { concurrency: 1 });
       await limits.hold(LIMIT, ownKey, HOUR_MS);
-      expect([Boolean(await limits.removeTenant?.('a')), await limits.removeTenant?.('a')]).toEqual([
-        true,
-        0,
-      ]);
+      expect([Boolean(await limits.removeTenant('a')), await limits.removeTenant('a')]).toEqual([true, 0]);
       const keys = await limits.keys(LIMIT, { most: 9 });
       expect(keys.map(({ key }) => key)).toEqual(perTenant ? [otherKey] : [otherKey, 'a']);
     }
@@ -53,7 +49,7 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     const limited = await Limited.declare(scene, { concurrency: 1, order: 'kept' });
     const [running, first] = await limited.insert(3);
     await limited.admitIds();
-    const entries = await scene.limits.queueFronts?.([{ limit: LIMIT, key: '' }]);
+    const entries = await scene.limits.queueFronts([{ limit: LIMIT, key: '' }]);
     expect(entries?.map(({ id, isRunning }) => `${id} ${isRunning}`).sort()).toEqual([
       `${running} true`,
       `${first} false`,
@@ -63,7 +59,7 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
   it('fullPermits lists the keys that have used up the concurrency that applies to them', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 2, isKeyed: true });
     const permits = ['a', 'b', 'c'].map((key) => ({ limit: LIMIT, key, rateKey: key, concurrency: 2 }));
-    const fullKeys = async () => (await scene.limits.fullPermits?.(permits))?.map(({ key }) => key);
+    const fullKeys = async () => (await scene.limits.fullPermits(permits)).map(({ key }) => key);
     await limited.insert(3, 'a');
     await limited.insert(1, 'b');
     await limited.admitIds();
@@ -88,9 +84,9 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
       const { createdAt, scheduledAt } = await scene.view(job);
       return scheduledAt.getTime() - createdAt.getTime() > HOUR_MS - MINUTE_MS;
     };
-    await limits.forgetQueues?.(['another job']);
+    await limits.forgetQueues(['another job']);
     expect(await isPostponed()).toBe(true);
-    await limits.forgetQueues?.([name]);
+    await limits.forgetQueues([name]);
     expect(await isPostponed()).toBe(false);
   });
 

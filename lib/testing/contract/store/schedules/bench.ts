@@ -15,7 +15,7 @@ import type {
   ScheduleStore,
 } from '../../../../store/schedules/schedule-store.js';
 import type { ContractExpectation, ContractRunner } from '../../contract-runner.js';
-import { required, type StoreSuite } from '../subject.js';
+import type { StoreSuite } from '../subject.js';
 
 export const LEASE_MS = 60_000;
 /**
@@ -62,17 +62,11 @@ export class ScheduleCase {
       handlers: ['contract.job'],
     });
     const bucket = await connection.nodes.openBucket(node, lane);
-    return new ScheduleCase(
-      runner,
-      connection,
-      node,
-      bucket,
-      await required(connection.schedules, 'schedules').now(),
-    );
+    return new ScheduleCase(runner, connection, node, bucket, await connection.schedules.now());
   }
 
   get store(): ScheduleStore {
-    return required(this.connection.schedules, 'schedules');
+    return this.connection.schedules;
   }
 
   get jobs(): StoreConnection['jobs'] {

@@ -26,7 +26,7 @@ export function describeBatches({ it, expect }: Cases): void {
     const first = await watch();
     expect(first?.openBatchIds).toEqual([batchId]);
     await endNext(scene, 'failed');
-    expect(await jobs.progressOfBatches?.([batchId, newBatchId()])).toMatchObject([
+    expect(await jobs.progressOfBatches([batchId, newBatchId()])).toMatchObject([
       { id: batchId, total: 2, live: 1, failed: 1 },
     ]);
     await endNext(scene, 'succeeded');
@@ -38,7 +38,7 @@ export function describeBatches({ it, expect }: Cases): void {
   it('removeBatches deletes only the batches of that tenant', async ({ steps }) => {
     const [own, other] = [newBatch({ tenant: 'a' }), newBatch({ tenant: 'ab' })];
     for (const batch of [own, other]) await steps.openBatch(batch);
-    expect(await steps.removeBatches?.('a')).toBe(1);
+    expect(await steps.removeBatches('a')).toBe(1);
     expect([await steps.batch(own.id), (await steps.batch(other.id))?.tenant]).toEqual([undefined, 'ab']);
   });
 
@@ -196,7 +196,6 @@ export function describeBatches({ it, expect }: Cases): void {
     await sendBatch(scene, 1);
     await scene.node.inserted();
     const { jobs } = await scene.jobs.find({ batchId }, { limit: 10 });
-    expect(scene.jobs.features?.steps).toBe(true);
     expect(idsOf(jobs)).toEqual(idsOf(batchJobs(scene, batchId, 0, 2)).reverse());
   });
 

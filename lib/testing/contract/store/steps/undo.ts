@@ -173,8 +173,8 @@ export function describeUndo({ it, expect }: Cases): void {
   it('countWorkflows counts the jobs that a cancel would undo', async (scene) => {
     await claimJobWithCompensation(scene);
     const plain = await scene.node.claimOne();
-    expect(await scene.jobs.countWorkflows?.('cancel', {})).toEqual({ toUndo: 1 });
-    expect(await scene.jobs.countWorkflows?.('cancel', { ids: [plain.id] })).toEqual({});
+    expect(await scene.jobs.countWorkflows('cancel', {})).toEqual({ toUndo: 1 });
+    expect(await scene.jobs.countWorkflows('cancel', { ids: [plain.id] })).toEqual({});
   });
 
   it('countWorkflows counts the jobs that a redrive would restart or continue to undo', async (scene) => {
@@ -182,7 +182,7 @@ export function describeUndo({ it, expect }: Cases): void {
     await scene.node.settle(await claimJobWithCompensation(scene), FAILED);
     await scene.node.settle(await scene.claimNext(), FAILED);
     await scene.failOne();
-    expect(await scene.jobs.countWorkflows?.('redrive', {})).toEqual({ startOver: 1, toUndo: 1 });
+    expect(await scene.jobs.countWorkflows('redrive', {})).toEqual({ startOver: 1, toUndo: 1 });
   });
 
   it('a bulk redrive leaves out the failed children of a parent that was undone', async (scene) => {
@@ -243,7 +243,7 @@ export function describeUndo({ it, expect }: Cases): void {
     });
     for (const job of [other, parent, await scene.node.claimOne()]) await scene.node.settle(job, FINAL);
     const list = async (onlyParents: boolean) =>
-      (await scene.jobs.failedWorkflows?.({}, { onlyParents }))?.workflows ?? [];
+      (await scene.jobs.failedWorkflows({}, { onlyParents })).workflows;
     expect(idsOf(await list(false))).toEqual([other.id, parent.id]);
     const [found, ...others] = await list(true);
     expect(others).toEqual([]);
@@ -261,7 +261,7 @@ export function describeUndo({ it, expect }: Cases): void {
     const error = `${HELD_PREFIX}The handler has changed.`;
     await scene.node.settle(held, { outcome: 'snoozed', delayMs: 60_000, outage: true, error });
     await scene.node.settle(down, { outcome: 'snoozed', delayMs: 60_000, outage: true, error: 'down' });
-    expect((await scene.reasons.examination?.jobs())?.heldJobs).toEqual([
+    expect((await scene.reasons.examination.jobs()).heldJobs).toEqual([
       { id: held.id, name: held.name, error },
     ]);
   });
@@ -298,7 +298,7 @@ export function describeUndo({ it, expect }: Cases): void {
     const parent = await scene.node.claimOne();
     await awaitChildren(scene, parent, 2);
     await write(scene, await scene.claimNext(), { records: [CHARGE], undo: 'owed' });
-    expect(await scene.jobs.countWorkflows?.('cancel', { ids: [parent.id] })).toEqual({ toUndo: 2 });
+    expect(await scene.jobs.countWorkflows('cancel', { ids: [parent.id] })).toEqual({ toUndo: 2 });
   });
 
   it('the reasons say which failed jobs owe an undo, and which were undone', async (scene) => {
@@ -310,8 +310,6 @@ export function describeUndo({ it, expect }: Cases): void {
       [true, false],
       [false, true],
     ]);
-    expect((await scene.reasons.examination?.jobs())?.owedUndos).toEqual([
-      { id: owing.id, name: owing.name },
-    ]);
+    expect((await scene.reasons.examination.jobs()).owedUndos).toEqual([{ id: owing.id, name: owing.name }]);
   });
 }

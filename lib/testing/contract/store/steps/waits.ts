@@ -120,11 +120,11 @@ export function describeWaits({ it, expect }: Cases): void {
     await openWait(scene, job, [PAID]);
     await openWait(scene, job, [{ ...PAID, tenant: 'a', perTenant: true }]);
     for (const tenant of ['a', 'b']) {
-      expect(await steps.isAwaitedPerTenant?.(paid({ tenant }))).toBe(tenant === 'a');
+      expect(await steps.isAwaitedPerTenant(paid({ tenant }))).toBe(tenant === 'a');
       for (const perTenant of [true, false]) await steps.signal(paid({ tenant, perTenant }));
     }
     expect((await signalsOf(scene, job)).length).toBe(2);
-    expect([await steps.removeTenant?.('a'), await signalsOf(scene, job)]).toEqual([2, []]);
+    expect([await steps.removeTenant('a'), await signalsOf(scene, job)]).toEqual([2, []]);
   });
 
   it('isAwaited and isInUse are true only while a live job waits for a signal', async (scene) => {
