@@ -4354,7 +4354,7 @@ begin
                                              case when nullif(options -> 'transaction', 'null') is null then 'durability' else 'transaction' end));
     end if;
     if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
-    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn,tenant}');
+    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,timeout,expiresIn,tenant}');
 
     new_job.version := _enqueue_number(job_name, 'version', nullif(options -> 'version', 'null'), 1, 2147483647);
     new_job.lane := _enqueue_text(job_name, 'lane', nullif(options -> 'lane', 'null'), 100);
@@ -4374,24 +4374,6 @@ begin
 
     new_job.max_retries := _enqueue_number(job_name, 'maxRetries', nullif(options -> 'maxRetries', 'null'), 0, 1000000);
     new_job.backoff := _enqueue_backoff(job_name, 'backoff', nullif(options -> 'backoff', 'null'));
-    given := nullif(options -> 'retry', 'null');
-    if given is not null then
-      if given = 'false' then
-        given := '{"attempts": 1}';
-      elsif jsonb_typeof(given) = 'number' then
-        given := jsonb_build_object('attempts', _enqueue_number(job_name, 'retry', given, 1, 1000001));
-      end if;
-      given := _enqueue_object(job_name, 'retry', given, '{attempts,backoff}',
-                               'a number of attempts, false, or an object with the keys attempts and backoff');
-      if nullif(given -> 'attempts', 'null') is not null and new_job.max_retries is not null then
-        perform _enqueue_fail(job_name, 'retry cannot be combined with maxRetries. Pass only one of them.');
-      elsif nullif(given -> 'backoff', 'null') is not null and new_job.backoff is not null then
-        perform _enqueue_fail(job_name, 'retry cannot be combined with backoff. Pass only one of them.');
-      end if;
-      new_job.max_retries := coalesce(new_job.max_retries,
-        _enqueue_number(job_name, 'retry.attempts', nullif(given -> 'attempts', 'null'), 1, 1000001) - 1);
-      new_job.backoff := coalesce(new_job.backoff, _enqueue_backoff(job_name, 'retry.backoff', nullif(given -> 'backoff', 'null')));
-    end if;
 
     new_job.business_key := _enqueue_text(job_name, 'businessKey', nullif(options -> 'businessKey', 'null'), 200);
     on_conflict := _enqueue_choice(job_name, 'onConflict', nullif(options -> 'onConflict', 'null'), '{reject,return,replace}');

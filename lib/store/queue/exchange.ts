@@ -118,13 +118,13 @@ export interface ExchangeRequest {
   /**
    * The number of additional jobs to claim for the node's buffer, where they wait for a free slot. A job that has run
    * before must not be buffered. The claim stops when it reaches such a job, and returns a `nextDueInMs` of 0. Only
-   * sent to stores with {@link JobStoreFeatures.claimAhead}.
+   * sent to stores with {@link QueueFeatures.claimAhead}.
    */
   readonly wantAhead?: number;
   /**
    * The jobs that wait in the node's buffer. The store must check that each may still start, without writing anything.
    * The reply lists the jobs that must not start in `gone`. Only sent to stores with
-   * {@link JobStoreFeatures.claimAhead}.
+   * {@link QueueFeatures.claimAhead}.
    */
   readonly check?: readonly ClaimRef[];
   /** The node's handlers. The store claims only jobs that one of these handlers can run. */
@@ -163,7 +163,7 @@ export interface ExchangeRequest {
   /**
    * True if the worker has not called `LimitStore.admit` before this claim. The store must then set `nextAdmissionInMs`
    * in its reply, and must claim nothing if `admit` could claim a job. This field is only sent to stores with
-   * {@link JobStoreFeatures.admissionCheck}.
+   * {@link QueueFeatures.admissionCheck}.
    */
   readonly checkAdmission?: boolean;
   /**

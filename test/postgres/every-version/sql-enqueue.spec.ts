@@ -200,9 +200,12 @@ function singleValueCalls(): Call[] {
       payload,
       options: {},
     })),
-    ...Object.entries({ ...VALUES, durability: [['saved'], ['later']], unknown: [[], [1]] }).flatMap(
-      ([key, values]) => values.flat().map((value) => ({ name: 'job', options: { [key]: value } })),
-    ),
+    ...Object.entries({
+      ...VALUES,
+      durability: [['saved'], ['later']],
+      unknown: [[], [1]],
+      retry: [[], [3]],
+    }).flatMap(([key, values]) => values.flat().map((value) => ({ name: 'job', options: { [key]: value } }))),
     ...[{}, ...VALUES.metadata[0]].map((metadata) => ({
       name: 'job',
       options: { metadata, expiresIn: '1h' },

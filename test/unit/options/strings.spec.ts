@@ -47,7 +47,7 @@ const OPTIONS = Object.entries({
 });
 
 describe('module options that are strings', () => {
-  it.each([...OPTIONS, ['retry', false], ['connection.ssl', true]])(
+  it.each([...OPTIONS, ['connection.ssl', true]])(
     '%s means the same with %j written as a string',
     (path, value) => {
       expect(resolve(withValue(path, String(value)))).toEqual(resolve(withValue(path, value)));

@@ -164,17 +164,15 @@ describe('RatchetTestingModule', () => {
     const app = await compile();
     const thrown: unknown[] = [];
     app.get(Script).act = (ctx) => {
-      for (const context of [ctx, JobContext.prototype]) {
-        try {
-          context.limit.call(ctx, name as never);
-        } catch (error) {
-          thrown.push(error);
-        }
+      try {
+        ctx.limit(name as never);
+      } catch (error) {
+        thrown.push(error);
       }
     };
     await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' });
     await RatchetTester.of(app).runNext();
-    expect(thrown).toMatchObject([{ code: 'LIMIT_NOT_FOUND' }, { code: 'LIMIT_NOT_FOUND' }]);
+    expect(thrown).toMatchObject([{ code: 'LIMIT_NOT_FOUND' }]);
   });
 
   it.each(['dataSource', 'connection', 'transaction', 'store', 'lockStore', 'clock'])(

@@ -5,7 +5,7 @@ import { dirname, join, resolve } from 'node:path';
 import { GUIDE } from '../../docs/guide.js';
 import { ROOT, type Snippet, type SnippetFile } from '../../docs/markdown.js';
 
-const TSGO = join(ROOT, 'node_modules/@typescript/native-preview/bin/tsgo');
+export const TSGO = join(ROOT, 'node_modules/@typescript/native-preview/bin/tsgo');
 
 /** A file of the guide is assembled from several blocks, so messages name the file as well as the page. */
 export function nameOf({ page, fileName }: Snippet): string {
