@@ -190,12 +190,15 @@ async function boot(options: Options, { handlerTransactions }: AppData): Promise
   };
   const quick = { heartbeat: { interval: '200ms', grace: '10s' }, poll: pollOption('50ms') } as const;
   const all = { ...quick, context, handlerTransactions, ...options };
-  return (await apps.boot({}, all, { providers: [Handlers] })).app;
+  const app = await apps.create(apps.module({}, all, { providers: [Handlers] }));
+  // The node binds this method when it starts, so the spy must come first.
+  jest.spyOn(connectionOf(app).queue as Required<JobQueue>, 'insertClaimed');
+  return await app.init();
 }
 
 async function enqueueJobs(app: INestApplicationContext): Promise<JobHandle[]> {
   const scheduler = app.get(JobScheduler);
-  const inserts = jest.spyOn(connectionOf(app).queue as Required<JobQueue>, 'insertClaimed');
+  const inserts = jest.mocked(connectionOf(app).queue as Required<JobQueue>).insertClaimed;
   await until(async () => {
     await (await scheduler.enqueue(Echo, mark('born claimed'))).result();
     const answers = await Promise.all(inserts.mock.results.map(({ value }) => value as Promise<unknown[]>));

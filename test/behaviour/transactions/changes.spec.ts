@@ -288,7 +288,7 @@ describeWithTransactions('a cancel in a transaction', () => {
 });
 
 describeWithTransactions('the transaction of the module option', () => {
-  it('is not joined by a change of a limit or a cancel', async () => {
+  it('is joined by a change of a limit or a cancel', async () => {
     let current: AnyTransaction | undefined = undefined;
     const { scheduler, limits, concurrencyOf, statusOf, begin } = await bootWithData({
       transaction: () => current as never,
@@ -299,7 +299,7 @@ describeWithTransactions('the transaction of the module option', () => {
     await limits.set(Tenant, { concurrency: 2 });
     await scheduler.cancel(job.id, {});
     await open.rollback();
-    expect([await concurrencyOf(), await statusOf(job)]).toEqual([2, 'canceled']);
+    expect([await concurrencyOf(), await statusOf(job)]).toEqual([1, 'pending']);
   });
 });
 

@@ -136,14 +136,14 @@ describeWithTransactions.each(['handler', 'step'])('a call in a transactional %s
 describeWithTransactions(
   'a transactional handler whose transaction the option transaction does not find',
   () => {
-    it('loses its enqueues in a rollback, and gets the warning once', async () => {
+    it('saves its enqueues at a snooze but not at a rollback, and gets the warning once', async () => {
       const { scheduler, run, mails } = await boot({ transaction: () => undefined });
       await run('handler', async (ctx) => {
         await scheduler.enqueue(Mail, 'a');
         if (ctx.execution === 3) throw new Error('out of stock');
         ctx.snooze(1);
       });
-      expect(await mails()).toEqual([]);
+      expect(await mails()).toEqual(['a', 'a']);
       expect(apps.lines(SEPARATELY)).toEqual([]);
       expect(apps.lines(/your services do not see/)).toHaveLength(1);
     });

@@ -95,9 +95,13 @@ describe('health over HTTP', () => {
     expect(await app.ready()).toMatchObject({ code: 503, details: { state: 'drained' } });
   });
 
-  it('is live but not ready while the database is unreachable for longer than the grace period', async () => {
+  it('with requireDatabase, is live but not ready while the database is unreachable for longer than the grace period', async () => {
     const proxy = await proxied();
-    const app = await fixture.boot({ connection: proxy.url, heartbeat });
+    const app = await fixture.boot({
+      connection: proxy.url,
+      heartbeat,
+      readiness: { requireDatabase: true },
+    });
     await app.events.next('beat');
     proxy.freeze();
     const down = await app.until(

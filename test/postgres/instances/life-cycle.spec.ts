@@ -190,7 +190,7 @@ describe('the boot of named instances', () => {
     expect(own.filter((context) => !context.endsWith(':a'))).toEqual([]);
   });
 
-  it('starts all drains before the shutdown hooks of any custom part, which may be slow', async () => {
+  it('ends all drains before the shutdown hooks of any custom part', async () => {
     const states: string[] = [];
     const hook = { onModuleDestroy: () => void states.push(...runtimes.map(({ state }) => state)) };
     const extraProviders = [{ provide: 'hook', useValue: hook }];
@@ -200,7 +200,7 @@ describe('the boot of named instances', () => {
       .list()
       .map((each) => each.get(RatchetRuntime));
     await booted.close();
-    expect(states.slice(0, 2)).toEqual(['draining', 'draining']);
+    expect(states.slice(0, 2)).toEqual(['drained', 'drained']);
   });
 
   it('gives a custom part the providers of its own instance, also in a feature module that is not global', async () => {
