@@ -279,7 +279,6 @@ export {
   type NodeInfo,
   RatchetMonitor,
   type RatchetSnapshot,
-  type WaitingFeature,
 } from './events/ratchet-monitor.js';
 export type { Explanation, Finding, FindingCode, Reason } from './client/reasons/explanation.js';
 export type {

@@ -7,7 +7,6 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
-import { type Feature, type FeatureGate, reserveFor } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { type JobExtras, type SavedOrigin, withExtras } from '../jobs/job-extras.js';
 import { type AllTags, combineTags, contextTags, derivedTags } from '../jobs/job-tags.js';
@@ -25,16 +24,11 @@ import { parsed } from '../store/rules/claims.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 import type { JobOrigin, OriginOptions } from './job-origin.js';
 
-export interface JobCompleterOptions extends OriginOptions {
-  /** Undefined if the store cannot have nodes of an older release. */
-  readonly features?: FeatureGate | undefined;
-}
-
 /** A job as the options of its call describe it. */
 export type DraftJob = NewJob & { readonly expiresInMs?: number; readonly orderKey?: string };
 
 export class JobCompleter {
-  constructor(private readonly options: JobCompleterOptions) {}
+  constructor(private readonly options: OriginOptions) {}
 
   /**
    * Returns the job as the store needs it.
@@ -117,17 +111,10 @@ export class JobCompleter {
       inheritedTags: inheritedTags ?? none,
     });
 
-    const used: Feature[] = [];
-    if (origin?.context !== undefined || inheritedTags) used.push('context');
-    if (tenant !== undefined) used.push('tenant');
-    if (debounce) used.push('debounce');
-    if ((expiresInMs ?? definition.expiresInMs) !== undefined) used.push('expiry');
-    const inactive = used.filter((feature) => this.options.features?.isActive(feature) === false);
-    const permits =
+    const limits =
       isKnown || orderKey === undefined
         ? permitsOf(definition, payload, job.limitKey, { tenant, context })
         : statedPermits(job, orderKey);
-    const limits = inactive.length > 0 ? reserveFor(inactive, permits) : permits;
 
     const tenantField = (debounce ?? job.businessKey ?? job.idempotencyKey) && this.options.context?.tenant;
     const added: Partial<NewJob> = {

@@ -29,13 +29,13 @@ import { readLimitKey } from '../jobs/limits.js';
 import type { JobOverrides } from '../settings/job-overrides.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import { type DraftJob, JobCompleter, type JobCompleterOptions } from './job-completer.js';
-import { type JobOrigin, JobOrigins } from './job-origin.js';
+import { type DraftJob, JobCompleter } from './job-completer.js';
+import { type JobOrigin, JobOrigins, type OriginOptions } from './job-origin.js';
 import { requireTenant, type TenantId } from '../jobs/tenants.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import { transactionRule } from './transaction-option.js';
 
-export interface JobMakerOptions extends JobCompleterOptions {
+export interface JobMakerOptions extends OriginOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
   readonly strictIdempotencyKeys?: boolean;

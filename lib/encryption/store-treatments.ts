@@ -82,7 +82,6 @@ export const STORE_TREATMENTS = {
     forgetFailureHandlers: 'has no values',
     activateFeatures: 'has no values',
     reservations: 'has no values',
-    isInProcess: 'has no values',
     openBucket: 'has no values',
     setBucketStatus: 'has no values',
     unservedLanes: 'has no values',

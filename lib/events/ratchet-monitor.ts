@@ -189,14 +189,6 @@ export interface HungHandlers {
   readonly sinceMs: number;
 }
 
-/** A feature that this process uses, and that some nodes lack. Its jobs run only on the other nodes. */
-export interface WaitingFeature {
-  /** The name of the feature, such as `context`, `debounce` or `expiry`. */
-  readonly feature: string;
-  /** The ids of the nodes that lack the feature. */
-  readonly nodes: readonly string[];
-}
-
 /** The state of Ratchet in this process, as plain values. {@link RatchetMonitor.snapshot} returns it. */
 export interface RatchetSnapshot {
   /** The name of the instance. Absent for the default instance. */
@@ -239,8 +231,6 @@ export interface RatchetSnapshot {
   readonly stuck?: readonly StuckJob[];
   /** One job of each name that this node has held because of changed steps, until the last of them is due. Absent if there are none. */
   readonly changedSteps?: readonly ChangedSteps[];
-  /** The features that this process uses, and that older nodes lack. Absent if there are none. */
-  readonly waitingFeatures?: readonly WaitingFeature[];
   /** The state of encryption in this process. Absent without the module option `encryption`. */
   readonly encryption?: EncryptionStatus;
   /** The state of the spool in this process. Absent without the module option `spool`. */

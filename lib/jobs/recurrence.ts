@@ -135,8 +135,6 @@ export interface JobTemplate extends Readonly<PlainAttributes> {
    * A JSON object that each job gets in its metadata, under the key `ratchet:extras`. It holds the captured context.
    */
   readonly extras?: string | undefined;
-  /** The features that a node must know to run the job. Only a store that older releases can use needs them. */
-  readonly features?: readonly string[] | undefined;
   /** Set if the job's definition has `encrypted: false`. A store ignores this field. */
   readonly isPlain?: true;
   /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */

@@ -47,7 +47,6 @@ type KeysWithoutPromise<Part> = Part extends object
  */
 const EXCEPTIONS: Partial<Record<PropertyKey, Exception>> = {
   features: 'sends no request',
-  isInProcess: 'sends no request',
   travel: 'sends no request',
   watchFailovers: 'sends no request',
   noteCommitted: 'sends no request',

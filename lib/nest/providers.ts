@@ -39,7 +39,6 @@ import { namingInstance, type ResolvedOptions, resolveOptions } from './resolve-
 import { explain } from '../client/reasons/examiner.js';
 import { StalledWaits } from '../client/results/stalled-waits.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
-import { FeatureActivator } from '../client/feature-activator.js';
 import { JobMaker } from '../client/job-maker.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/ratchet-buckets.js';
@@ -282,11 +281,10 @@ function enqueueProviders(): Provider[] {
       [...INTAKE_SERVICES, 'lanes', 'spool'],
       (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool }),
     ),
-    providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
     providerWithServices(
       JobMaker,
-      ['options', 'handlers', 'features', 'route', 'events'],
-      ({ options, handlers, features, route, events }) =>
+      ['options', 'handlers', 'route', 'events'],
+      ({ options, handlers, route, events }) =>
         new JobMaker({
           logger: events.logger.named('RatchetTenants'),
           route,
@@ -296,7 +294,6 @@ function enqueueProviders(): Provider[] {
           handlers,
           overrides: options.overrides.jobs,
           context: options.engine.context,
-          features: features ?? undefined,
         }),
     ),
     providerWithServices(
@@ -386,7 +383,6 @@ function enqueueProviders(): Provider[] {
 
 // Each of the following lists names the dependencies of one service. A function further down builds or configures that
 // service. The test kit reuses the lists and the functions to build its own versions of these services.
-const FEATURE_SERVICES = ['events', 'store', 'options', 'handlers', 'messages'] as const;
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events', 'results'] as const;
@@ -407,27 +403,8 @@ export const RECURRING_SERVICES = [
   'events',
   'handlers',
   'results',
-  'features',
   'intake',
 ] as const;
-
-/** Returns null if no job needs to be reserved during a deploy. */
-function featureActivator({
-  store: { nodes },
-  options,
-  ...rest
-}: Services<typeof FEATURE_SERVICES>): FeatureActivator | null {
-  if (nodes.isInProcess) return null;
-  return new FeatureActivator({
-    ...rest,
-    activate: nodes.activateFeatures.bind(nodes),
-    settings: options.engine,
-    connectsLazily: options.migrations === 'off',
-    // The activation waits for a real database, so it uses real time instead of the replaceable clock.
-    clock: realTime,
-    logger: rest.events.logger.named('RatchetFeatures'),
-  });
-}
 
 export function intakeOptions({
   store,
@@ -481,7 +458,7 @@ export function stepParts(
 }
 
 export function recurringScheduler(
-  { schedules: store, options, features, ...rest }: Services<typeof RECURRING_SERVICES>,
+  { schedules: store, options, ...rest }: Services<typeof RECURRING_SERVICES>,
   transactions?: Transactions,
 ): RecurringScheduler {
   return new RecurringScheduler({
@@ -491,7 +468,6 @@ export function recurringScheduler(
     timeZone: options.recurringTimeZone,
     hasRetries: options.engine.retriesScheduledJobs,
     transactions,
-    features: features ?? undefined,
   });
 }
 

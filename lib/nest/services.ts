@@ -5,7 +5,6 @@
  */
 import type { FactoryProvider } from '@nestjs/common';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { FeatureActivator } from '../client/feature-activator.js';
 import { Intake } from '../client/intake/intake.js';
 import { JobMaker } from '../client/job-maker.js';
 import { JobScheduler } from '../client/job-scheduler.js';
@@ -71,8 +70,6 @@ const TOKENS = {
   debug: DebugPoints,
   boot: AppBoot,
   lanes: LaneWatch,
-  /** The service is `null` if the store cannot have nodes of an older release, and in the test kit. */
-  features: FeatureActivator as Token<FeatureActivator | null>,
   intake: Intake,
   /** The service is `null` without the option `spool`. */
   spool: Spool as Token<Spool | null>,

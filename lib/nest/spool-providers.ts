@@ -60,7 +60,7 @@ export function spoolProviders(): Provider[] {
     ),
     providerWithServices(
       Restorer,
-      ['options', 'store', 'keys', 'messages', 'events', 'features', 'route', 'handlers'],
+      ['options', 'store', 'keys', 'messages', 'events', 'route', 'handlers'],
       ({ options, keys, route, ...rest }) =>
         new Restorer({
           ...rest,

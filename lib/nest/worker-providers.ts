@@ -3,7 +3,6 @@
  * includes this list.
  */
 import type { Provider } from '@nestjs/common';
-import { FeatureActivator } from '../client/feature-activator.js';
 import { Spool } from '../client/spool/spool.js';
 import { KeyRing } from '../encryption/key-ring.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
@@ -62,7 +61,6 @@ const WORKER_SERVICES = [
   'transactions',
   'logs',
   'steps',
-  'features',
   'keys',
   'encryption',
 ] as const;
@@ -98,7 +96,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     factoryProvider(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
     factoryProvider(
       RatchetMonitor,
-      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator, RatchetEncryption, Spool, KeyRing],
+      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, RatchetEncryption, Spool, KeyRing],
       ratchetMonitor,
     ),
   ];
@@ -109,7 +107,6 @@ type WorkerServices = Services<typeof WORKER_SERVICES>;
 function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts {
   const { options, store, clock, events, coordinator, logs, transactions, intake, steps } = services;
   const settings = options.engine;
-  const features = services.features ?? undefined;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
   const tally = new NodeCounters(store.tallies, realTime, events);
   const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
@@ -117,14 +114,13 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
   const isSlow = options.store instanceof PostgresStore && options.store.database.kind === 'embedded';
   const disconnect = { close: async () => store.disconnect?.(), isSlow };
   // These services may still write to the store while closing, so the store is closed after them.
-  const writers = [features, logs, services.results, transactions, intake, steps.waker, tally, services.keys];
+  const writers = [logs, services.results, transactions, intake, steps.waker, tally, services.keys];
   const resources = [...writers, ownCoordinator, store, disconnect];
   return assembleWorker({
     ...services,
     settings,
     lateStore: lateStoreOf(services),
     tally,
-    features,
     archive: options.archive,
     waker: steps.waker,
     version: PACKAGE_VERSION,
@@ -142,14 +138,14 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
   });
 }
 
-function lateStoreOf({ background, options, keys, features }: WorkerServices): LateStore | null {
+function lateStoreOf({ background, options, keys }: WorkerServices): LateStore | null {
   return (
     background && {
       waiting: () => background.waiting,
       async whenReady() {
         await background.whenOpen(options.engine.worker !== false);
-        // These hooks found no database at boot.
-        await Promise.all([keys.onApplicationBootstrap(), features?.onApplicationBootstrap()]);
+        // This hook found no database at boot.
+        await keys.onApplicationBootstrap();
       },
     }
   );
@@ -166,7 +162,6 @@ function ratchetMonitor(
   runtime: RatchetRuntime,
   { nodes }: Pick<StoreConnection, 'nodes'>,
   { engine, readiness }: ResolvedOptions,
-  features: FeatureActivator | null,
   encryption: RatchetEncryption,
   spool: Spool | null,
   keys: KeyRing,
@@ -175,7 +170,6 @@ function ratchetMonitor(
   return new RatchetMonitor({
     snapshot: () => ({
       ...runtime.snapshot(),
-      ...(features?.waiting.length && { waitingFeatures: features.waiting }),
       ...defined({ encryption: encryption.status(), spool: spool?.status(), keyFault: keys.localKeyFault }),
       ...(!readiness.requireDatabase && { isReadyInOutage: true }),
     }),

@@ -27,7 +27,6 @@ import {
   type OccurrenceCounter,
   createRefusedCounter,
 } from './schedule-reports.js';
-import { activateFeatures } from './template-extras.js';
 import { splitBySize } from '../support/collections/split-by-size.js';
 
 /**
@@ -91,7 +90,7 @@ export interface RoundResult {
 
 export interface DueRoundParts extends Pick<
   RecurringParts,
-  'store' | 'clock' | 'events' | 'debug' | 'logger' | 'faults' | 'features'
+  'store' | 'clock' | 'events' | 'debug' | 'logger' | 'faults'
 > {
   readonly planner: FiringPlanner;
   readonly report: OccurrenceReport;
@@ -239,7 +238,6 @@ export class DueRound {
     findings: Findings,
     signal: AbortSignal,
   ): Promise<Firing | undefined> {
-    activateFeatures(schedule, this.#parts.features);
     try {
       const times = await this.#counts.times(schedule, now);
       if (times) return this.#parts.planner.plan(schedule, times, now);

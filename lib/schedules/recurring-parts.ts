@@ -4,7 +4,6 @@
  */
 
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import type { FeatureGate } from '../jobs/features.js';
 import { rankOf } from '../jobs/priority.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
@@ -23,8 +22,6 @@ export interface RecurringParts {
   readonly debug: DebugPoints;
   readonly logger: EngineLogger;
   readonly faults: Pick<FaultLog, 'failed' | 'worked'>;
-  /** Undefined if the store cannot have nodes of an older release. */
-  readonly features?: FeatureGate | undefined;
 }
 
 /**

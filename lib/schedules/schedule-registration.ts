@@ -19,7 +19,7 @@ import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
 import { beforeSuspension, warnOfRunsLeftOut } from './schedule-suspension.js';
-import { activateFeatures, parseExtras } from './template-extras.js';
+import { parseExtras } from './template-extras.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
 import type { RecurringParts } from './recurring-parts.js';
@@ -33,10 +33,7 @@ const PAGE = 500;
 /** The maximum number of schedule ids that a log line lists. */
 const MAX_LISTED_IDS = 10;
 
-export interface ScheduleRegistrationParts extends Pick<
-  RecurringParts,
-  'store' | 'events' | 'logger' | 'features'
-> {
+export interface ScheduleRegistrationParts extends Pick<RecurringParts, 'store' | 'events' | 'logger'> {
   readonly rules: RuleCache;
   /** The ids of the schedules that must not be switched off here. See `ScheduleAgreement.yielded`. */
   readonly yielded?: ReadonlySet<string>;
@@ -76,7 +73,6 @@ export class ScheduleRegistration {
         );
       left = await this.#write(left);
     }
-    for (const { spec } of annotated) activateFeatures(spec, this.parts.features);
     if (annotated.length > this.#postponed.size) this.#report(annotated.length - this.#postponed.size);
     await this.#warnIfRenamed(annotated);
   }
@@ -299,7 +295,7 @@ function comparable(spec: ScheduleSpec): unknown {
     schedule: [id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled],
     businessKey: spec.businessKey,
     dates: datesOf(spec),
-    extras: [parseExtras(spec.template.extras), spec.template.features],
+    extras: parseExtras(spec.template.extras),
     template: [jobName, version, lane, priority, JSON.parse(payload), backoff, timeoutMs, tags],
     attributes: SCHEDULE_ATTRIBUTES.map((attribute) => spec.template[attribute]),
   };

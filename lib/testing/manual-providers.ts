@@ -1,6 +1,5 @@
 /** The provider overrides that `manualRatchet` and `RatchetTestingModule` share, and the factory for their tester. */
 import type { FactoryProvider } from '@nestjs/common';
-import { FeatureActivator } from '../client/feature-activator.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { factoryProvider } from '../nest/ports.js';
 import { RESULT_SERVICES } from '../nest/providers.js';
@@ -27,8 +26,6 @@ import { VirtualClock } from './virtual-clock.js';
 export function manualProviders(baseMs: () => number): FactoryProvider[] {
   return [
     factoryProvider(Clock, [], () => new VirtualClock(baseMs)),
-    // A test has no nodes of an older release, so no job is reserved and no feature is activated.
-    factoryProvider<FeatureActivator | null, []>(FeatureActivator, [], () => null),
     factoryProvider(ClusterCoordinator, [], () => new NoCoordinator()),
     // The timeout of `result()` follows the tester's clock. Polling uses real time, so that `result()` notices a
     // finished job even if the test does not move the clock.

@@ -57,8 +57,6 @@ function singleNode(id: string, handlers: HandlerRegistry, lane: string, now: Da
     buckets: [{ lane, kind: 'standard', status: 'active' }],
     handlers: definitions.map(({ name }) => name),
     profile: {
-      steps: true,
-      hashedKeys: true,
       versions: definitions.map(({ version }) => version),
       expiresInMs: Object.fromEntries(
         definitions.flatMap(({ name, expiresInMs }) =>

@@ -7,7 +7,6 @@ import { AwaitedEnds } from '../cluster/awaited-ends.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { WakeupOrder } from '../cluster/wakeup-order.js';
-import type { FeatureGate } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { rankOf } from '../jobs/priority.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
@@ -74,8 +73,6 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly waker: ParentWaker & { readonly sweep: Pick<PeriodicTask, 'startNow' | 'stop'> };
   /** Counts outcomes for the statistics. */
   readonly tally: Pick<NodeCounters, 'started' | 'settled'>;
-  /** Undefined if the store cannot have nodes of an older release. */
-  readonly features: FeatureGate | undefined;
   readonly encryption: EncryptionSource | undefined;
   /** Undefined without the option `retention.archive`. */
   readonly archive: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
@@ -356,7 +353,7 @@ function assembleMembership(
 
 /** Returns undefined if the node runs no jobs. */
 function assembleRecurring(
-  { store: { nodes }, schedules, locks, settings, features, messages, clock, events, debug }: WorkerInput,
+  { store: { nodes }, schedules, locks, settings, messages, clock, events, debug }: WorkerInput,
   { annotated, logger, faults }: NodePlan,
   executor: Executor,
 ): NodeRecurring | undefined {
@@ -374,7 +371,6 @@ function assembleRecurring(
     graceMs: settings.heartbeat.graceMs,
     convergenceMs: settings.recurring.convergenceMs,
     annotated,
-    features,
     run: (job) => executor.start(job),
   });
 }

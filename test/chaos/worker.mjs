@@ -19,14 +19,9 @@ const { nodes = 1, holdAt, brokerUrl, limited, archivePages, ...settings } = JSO
 const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
   library
 );
-/** A file behind the public entry, by its name of today or by its name in an earlier release. */
-const inner = (...names) => import(names.map((name) => new URL(name, library)).findLast(existsSync).href);
-const { DebugPoints } = await inner(
-  'events/engine-events.js',
-  'observability/engine-events.js',
-  'observability/debug-points.js',
-);
-const { WORKER_PARTS } = await inner('nest/ports.js', 'module/ports.js', 'ratchet.tokens.js');
+const inner = (name) => import(new URL(name, library).href);
+const { DebugPoints } = await inner('events/engine-events.js');
+const { WORKER_PARTS } = await inner('nest/ports.js');
 /** The module options that name the store. */
 const storeOptions = url.startsWith('mongodb:')
   ? { store: (await import(new URL('stores/mongodb/index.js', library).href)).mongoStore({ url }) }

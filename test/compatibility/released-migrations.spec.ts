@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
-import { ARCHIVE_FEATURE, ENCRYPTION_FEATURE } from '../../lib/jobs/features.js';
+import { ENCRYPTION_FEATURE } from '../../lib/jobs/features.js';
 import { EXTRAS_KEY } from '../../lib/jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../lib/jobs/job-rules.js';
 import { MAX_BOOSTS, rankOf } from '../../lib/jobs/priority.js';
@@ -170,7 +170,6 @@ it('the values that the releases have stored are those of the engine', () => {
     EXTRAS_KEY,
     SCHEDULE_KEY: RECURRENCE_KEYS.schedule,
     ENCRYPTION_FEATURE,
-    ARCHIVE_FEATURE,
     batch: batchOf('id'),
     discarded: discardedKey('id'),
   }).toEqual({
@@ -187,7 +186,6 @@ it('the values that the releases have stored are those of the engine', () => {
     EXTRAS_KEY: 'ratchet:extras',
     SCHEDULE_KEY: 'ratchet:schedule',
     ENCRYPTION_FEATURE: 'encryption',
-    ARCHIVE_FEATURE: 'archive',
     batch: "(left(id::text, 28) || '00000000')::uuid",
     discarded: 'uuid_hash_extended(id, 0)',
   });

@@ -2,7 +2,6 @@
  * Joins the compiled library into a few chunks, as the build does. Tests start hundreds of worker processes, and each would otherwise
  * spend half of its start on loading the library's files one by one.
  */
-import { existsSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { type BuildOptions, buildSync } from 'esbuild';
 
@@ -14,22 +13,14 @@ const ENTRIES = [
   'metrics/index.js',
   'stores/mongodb/index.js',
   ...['redis', 'nats', 'amqp'].map((broker) => `cluster/brokers/${broker}.js`),
-  // Earlier releases have these names.
-  'observability/engine-events.js',
-  'observability/debug-points.js',
-  'module/ports.js',
-  'ratchet.tokens.js',
-  ...['redis', 'nats', 'amqp'].map((broker) => `brokers/${broker}.js`),
 ];
-/** The first file of each pair looks for the second in its own folder. The last pair is that of the releases before 0.2.0. */
+/** The first file of each pair looks for the second in its own folder. */
 const HEARTBEAT_THREADS = [
   ['stores/postgres/cluster/heartbeat.js', 'stores/postgres/cluster/beat-worker.mjs'],
   ['stores/mongodb/cluster/heartbeats.js', 'stores/mongodb/cluster/mongo-beat-worker.mjs'],
-  ['cluster/heartbeat/worker-thread-beater.js', 'cluster/heartbeat/beat-worker.mjs'],
 ] as const;
 
 export function bundleLibrary(from: string, to: string): void {
-  const exists = (file: string): boolean => existsSync(join(from, file));
   const shared = {
     absWorkingDir: from,
     bundle: true,
@@ -43,13 +34,13 @@ export function bundleLibrary(from: string, to: string): void {
   } satisfies BuildOptions;
   const { outputs } = buildSync({
     ...shared,
-    entryPoints: ENTRIES.filter(exists),
+    entryPoints: ENTRIES,
     splitting: true,
     outbase: from,
     outdir: to,
     metafile: true,
   }).metafile;
-  for (const [file, script] of HEARTBEAT_THREADS.filter((pair) => pair.some(exists))) {
+  for (const [file, script] of HEARTBEAT_THREADS) {
     const [chunk] = Object.entries(outputs).find(([, { inputs }]) => file in inputs) ?? [];
     if (!chunk) throw new Error(`The library has no file ${file}. Correct the path in bundle-library.ts.`);
     buildSync({ ...shared, entryPoints: [script], outfile: join(from, dirname(chunk), basename(script)) });

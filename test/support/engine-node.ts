@@ -178,7 +178,6 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     // These nodes run no steps, and keep no statistics.
     waker: { childEnded: () => {}, sweep: { startNow: () => {}, stop: async () => {} } },
     tally: { started: () => {}, settled: () => {} },
-    features: undefined,
     encryption: undefined,
     archive: undefined,
     boot: new AppBoot(),

@@ -121,7 +121,7 @@ function describeCases(
   });
 
   it('refuses the command migrate in the same way', async () => {
-    expect(await migrateByCommand()).toEqual({ code: 1, text: expect.stringMatching(REFUSAL) });
+    expect(await migrateByCommand()).toEqual({ code: 3, text: expect.stringMatching(REFUSAL) });
     await expectNoChange();
   });
 

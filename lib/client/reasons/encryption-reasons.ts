@@ -99,11 +99,7 @@ export async function plainJobFindings(
   // With `write: false` on every node, the app is turning encryption off.
   const live = nodes.filter(({ silent }) => !silent);
   if (live.length > 0 && live.every(({ vitals }) => vitals?.encryption?.writes === 'plain')) return [];
-  // A node of release 0.2.0 does not say which of its jobs opt out, so any of them might.
-  const optedOut = nodes.flatMap(
-    ({ profile, features, handlers }) =>
-      profile?.plainNames ?? (features?.includes(ENCRYPTION_FEATURE) ? handlers : []),
-  );
+  const optedOut = nodes.flatMap(({ profile }) => profile?.plainNames ?? []);
   const intended = new Set([...plainNames, ...optedOut]);
   // The payload of a failure job or of a spool's entry is a plain object that contains the encrypted values.
   const groups = (await examination.plainJobs(encryptingInstance !== undefined))

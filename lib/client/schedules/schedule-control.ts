@@ -20,7 +20,6 @@ import { isLockTimeout, StoreError } from '../../store/faults/store-fault.js';
 import type { TransactionEnd } from '../../store/transactions/transaction-end.js';
 import type { Transactions } from '../../store/transactions/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
-import type { FeatureGate } from '../../jobs/features.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { type JobExtras, tenantOf, withTenant } from '../../jobs/job-extras.js';
@@ -44,13 +43,7 @@ import { whyNotStored } from '../../schedules/schedule-overrides.js';
 import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
 import { droppingOverdue } from '../../schedules/schedule-suspension.js';
-import {
-  activateFeatures,
-  givenTags,
-  parseExtras,
-  refusePerTenant,
-  withAdditions,
-} from '../../schedules/template-extras.js';
+import { givenTags, parseExtras, refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type {
@@ -78,8 +71,6 @@ export interface ScheduleControlParts {
     JobMaker,
     'requireOwn' | 'overridden' | 'payload' | 'tagsOf' | 'context' | 'origins' | 'forTenant'
   >;
-  /** Undefined if the store cannot have nodes of an older release. */
-  readonly features?: FeatureGate | undefined;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
   readonly handlers: HandlerRegistry;
@@ -243,7 +234,6 @@ export class ScheduleControl {
     const { template } = row;
     const text = payload && (await this.#payloadOf(label, template, payload.value, id));
     const derived = text === undefined ? undefined : await this.#derivedFrom(text, row);
-    activateFeatures(row, this.#parts.features);
     const request = { id, jobId: newId(), ifBusy, payload: text, ...(derived && { derived }) };
     const occurrence = await store.trigger(request).catch((error: unknown) => {
       throw !end && isLockTimeout(error) ? lockedError(id, error as StoreError, hint) : error;
@@ -402,7 +392,7 @@ export class ScheduleControl {
         : combineTags(template.tags, derivedTags ?? []);
     const completed = {
       ...spec,
-      template: withAdditions(template, { ...tags, tenant, context, definition }),
+      template: withAdditions(template, { ...tags, tenant, context }),
     };
     if (!definition || tenant === undefined || spec.businessKey === undefined) return completed;
     const { key } = unscoped(spec.businessKey);
@@ -460,7 +450,7 @@ export class ScheduleControl {
     if (template.unreadable) throw template.unreadable;
     const origin = this.#originOf(row);
     const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template), origin);
-    const { tags, extras } = withAdditions(template, { ...all, ...origin, definition });
+    const { tags, extras } = withAdditions(template, { ...all, ...origin });
     return { tags, extras };
   }
 
@@ -477,7 +467,6 @@ export class ScheduleControl {
     isRetry: boolean,
   ): Promise<ScheduleSnapshot | undefined> {
     const { store } = this.#target;
-    activateFeatures(spec, this.#parts.features);
     // Concurrent requests that upsert the same schedule differ only in their context, such as a request id. The first
     // write counts for all of them. Otherwise they would use up each other's attempts.
     if (isRetry && row && !annotatedWrite(withContextOf(row, spec), row, now, this.#rules))

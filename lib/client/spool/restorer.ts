@@ -10,7 +10,9 @@ import type { EntryCipher } from '../../encryption/entry-cipher.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import { type Feature, type FeatureGate, reservedFor } from '../../jobs/features.js';
+import { reservedFor } from '../../jobs/features.js';
+import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
+import { rankOf } from '../../jobs/priority.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import { roundedDuration } from '../../store/findings/words.js';
 import { leavesTrace, MIN_TRACE_MS, RECEIPT_MS, type SpooledJob } from '../../store/jobs/spooled-job.js';
@@ -33,7 +35,6 @@ export interface RestorerParts {
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events: EngineEvents;
   readonly instance: string;
-  readonly features: FeatureGate | null;
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   readonly logger: EngineLogger;
 }
@@ -89,7 +90,7 @@ export class Restorer {
     save: NonNullable<JobRecords['restore']>,
     originOfWriter: OriginOfWriter | undefined,
   ): Promise<void> {
-    const { store, messages, events, features } = this.parts;
+    const { store, messages, events } = this.parts;
     const own = await measureOrigin(store.jobs);
     const previous = await this.#awaitPrevious(content);
     const nowMs = own.latestMs + realTime.monotonicMs();
@@ -113,9 +114,9 @@ export class Restorer {
       earliestMs,
       latestMs: Math.max(earliestMs, origin.latestMs - aheadMs),
     });
-    // `isActive` is called for its side effect, which notifies the nodes about jobs that need this feature.
-    for (const { limits } of jobs)
-      for (const feature of reservedFor(limits?.turns)) features?.isActive(feature as Feature);
+    // An entry of 0.4.0 can hold reserved jobs, for which a node looks only after this wakeup.
+    if (jobs.some(({ limits }) => reservedFor(limits?.turns).length > 0))
+      messages.newWork(FEATURE_LIMIT, rankOf('normal'));
     const inserted = requireAccepted(jobs, await save(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);

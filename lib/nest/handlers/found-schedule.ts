@@ -133,7 +133,7 @@ export function buildSchedule(
         const all = combineTags(spec.template.tags, derivedTags(name, tags, decoded));
         schedule.spec = {
           ...spec,
-          template: withAdditions(spec.template, { ...all, context: undefined, definition }),
+          template: withAdditions(spec.template, all),
         };
       } catch (error) {
         throw payloadError(owner, id, error);

@@ -61,15 +61,13 @@ export interface NodeRegistry {
    * reject nodes without that feature, even if both calls happen at the same time. Returns the state of these features
    * and of all features that were named in earlier calls, sorted by name. With an empty list, the call only reads.
    * If a removed node can still claim jobs until its buckets are rescued, that node must delay the activation too.
-   *
-   * Until a feature is active, Ratchet reserves the jobs that use it. Such a job needs a permit of the limit `#feature`
-   * whose key is the feature, and `LimitStore.admit` must give that permit only to nodes with the feature.
    */
   activateFeatures(names: readonly string[]): Promise<readonly FeatureState[]>;
-  /** Looks for reserved jobs with the given names. */
+  /**
+   * Looks for reserved jobs with the given names. Such a job needs a permit of the limit `#feature` whose key is a feature,
+   * and `LimitStore.admit` must give that permit only to nodes with the feature.
+   */
   reservations(names: readonly string[]): Promise<Reservations>;
-  /** True if all nodes are in one process, and so have the same release. Ratchet then reserves no jobs. */
-  readonly isInProcess?: boolean;
 
   /**
    * Opens a bucket. A second call with the same `id` returns the same bucket, so the call can be repeated after a lost

@@ -90,14 +90,10 @@ export const MAX_CHECKED_SIGNALS = 20;
 
 /** The attributes of a job that decide which nodes can run it. */
 export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
-  /**
-   * True if the job has recorded steps. Nodes with an older Ratchet version that does not support steps will not claim
-   * such a job.
-   */
+  /** True if the job has recorded steps. */
   readonly hasSteps?: boolean;
   /**
-   * The job's version as it is stored. If the job's steps use hashed idempotency keys, the number `HASHED_KEYS_MARK`
-   * has been added to the stored version. This field is only set if that may be the case.
+   * The job's version as it is stored. This field is only set if that version may include `HASHED_KEYS_MARK`.
    */
   readonly hashedVersion?: number;
   /** The features that the job is reserved for. Only nodes with all of these features claim the job. */
@@ -203,7 +199,7 @@ export interface NodeFacts {
   readonly schedules?: readonly string[];
   /** The features that the node has registered with. */
   readonly features?: readonly string[];
-  /** `profile`, `vitals` and `vitalsAt` are absent for nodes of earlier releases. */
+  /** `profile` is absent for a node of the test kit, and `vitals` and `vitalsAt` until a node has sent its stats. */
   readonly profile?: NodeProfile;
   readonly vitals?: NodeVitals | undefined;
   /** When the node collected its stats (`vitals`). */

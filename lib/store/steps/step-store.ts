@@ -161,11 +161,6 @@ export interface StepWrite extends ClaimRef {
   readonly advances?: boolean;
   /** The names of steps that were saved without a compensation, but for which the handler now provides one. */
   readonly compensable?: readonly string[];
-  /**
-   * If true, the store permanently marks the job's version with `HASHED_KEYS_MARK` instead of `STEPS_MARK`. Nodes
-   * without support for hashed idempotency keys then do not claim the job.
-   */
-  readonly hashesKeys?: boolean;
 }
 
 /** Asks whether any signal, timer or batch that one job is waiting for is ready. */

@@ -41,7 +41,6 @@ import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemorySession } from './memory-session.js';
 
 export class MemoryNodes implements Required<NodeRegistry> {
-  readonly isInProcess = true;
   readonly #cluster: ClusterTable;
   readonly #jobs: JobTable;
 

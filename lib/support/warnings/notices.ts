@@ -79,8 +79,6 @@ export const NOTICES = {
   ACTION_NOT_SAVED: 'The action was performed, but it could not be recorded in operator_action: <error>',
   CLAIM_AT_INSERT_FAILED: `[once] A job could not be inserted and claimed in one step: <error>. The job is enqueued the
     normal way instead, which is slower.`,
-  FEATURES_NOT_ACTIVATED: `[once] The features <features> could not be activated: <error> Jobs that use them still run,
-    but are claimed more slowly. Ratchet keeps trying.`,
   WAITS_NOT_WOKEN: `[until resolved] Jobs that wait for a signal or a batch could not be woken. A worker tries again
     every second. Error: <error>`,
   COMMITS_NOT_CHECKED: `[until resolved] Could not check whether transactions with new jobs have been committed. Until

@@ -95,6 +95,7 @@ export class NodeLimits {
       messages,
       nodes,
       names: () => this.#unlimitedNames,
+      hasContext: parts.settings.context !== undefined,
       onChange: () => this.#updateIsActive(),
     });
     if (parts.settings.context?.tenant !== undefined) this.twins = new TwinQueues(store, this.#limited);

@@ -19,6 +19,8 @@ export interface ReservedJobsParts extends Pick<NodeBasics, 'clock' | 'faults' |
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
   /** Returns the job names whose handlers on this node have no limits. */
   readonly names: () => readonly string[];
+  /** True if the node sets the option `context`. A node without that option may then have reserved jobs for this node. */
+  readonly hasContext: boolean;
   /** Called when `areExpected` has changed. */
   readonly onChange: () => void;
 }
@@ -76,7 +78,7 @@ export class ReservedJobs {
   async check(): Promise<void> {
     const { nodes, names, clock } = this.parts;
     const found = names().length > 0 ? await nodes.reservations(names()) : undefined;
-    this.#usesFeatures = found !== undefined && found !== 'unused';
+    this.#usesFeatures = found !== undefined && (found !== 'unused' || this.parts.hasContext);
     if (found === 'likely') this.expect();
     else if (clock.monotonicMs() - this.#seenAtMs >= LINGER_MS) this.#set(false);
   }

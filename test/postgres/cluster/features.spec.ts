@@ -1,23 +1,18 @@
-/** Features in a cluster that has only new nodes. upgrade/rolling-deploy.spec.ts adds a real node of version 0.1.0. */
-import { AsyncLocalStorage } from 'node:async_hooks';
+/** Reserved jobs, and the activation of a feature, on PostgreSQL. */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import type { TestingModule } from '@nestjs/testing';
 import { defineJob, Job, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { memoryStore } from 'nestjs-ratchet/memory';
-import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
-import { FeatureActivator } from '../../../lib/client/feature-activator.js';
-import type { FeatureState, Reservations } from '../../../lib/store/nodes/membership.js';
+import type { Reservations } from '../../../lib/store/nodes/membership.js';
 import { ReservedJobs, type ReservedJobsParts } from '../../../lib/worker/limits/reserved-jobs.js';
 import { Apps } from '../../support/module/app.js';
-import { testLogger } from '../../support/test-logger.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { until } from '../../support/until.js';
 
 const Plain = defineJob<object, string>('features.plain');
 const Limited = defineJob<object>('features.limited', { concurrency: 1 });
-const EXPIRING = { expiresIn: '1h' } as const;
+const ENCRYPTION = { keys: { first: Buffer.alloc(32, 1) } };
+const context = { capture: () => 'acme', run: (_: unknown, __: unknown, next: () => unknown) => next() };
 
 @Injectable()
 class PlainHandlers {
@@ -45,7 +40,9 @@ describe('features on PostgreSQL', () => {
   });
   afterEach(async () => {
     await apps.closeAll();
-    await database.query('delete from ratchet.feature; delete from ratchet.job');
+    await database.query(
+      'delete from ratchet.feature; delete from ratchet.data_key; delete from ratchet.job',
+    );
     expect(warnings.splice(0)).toEqual([]);
   });
   afterAll(() => database.drop());
@@ -53,7 +50,7 @@ describe('features on PostgreSQL', () => {
   const logger = {
     log() {},
     error() {},
-    warn: (line: string) => /limits|activated/.test(line) && warnings.push(line),
+    warn: (line: string) => /limits/.test(line) && warnings.push(line),
   };
   async function boot(options: object, providers: (new () => object)[] = []): Promise<JobScheduler> {
     const imports = [RatchetModule.forRoot({ connection: database.url, ...options })];
@@ -65,37 +62,55 @@ describe('features on PostgreSQL', () => {
   const features = () =>
     database.query('select name, activated_at is not null as active from ratchet.feature');
 
-  it('an app that uses no feature activates none', async () => {
-    const scheduler = await boot({}, [PlainHandlers]);
-    await (await scheduler.enqueue(Plain, {})).result();
+  it('a job with a context or an expiry is not reserved, and activates no feature', async () => {
+    const scheduler = await boot({ worker: false, context });
+    expect(await permitsOf((await scheduler.enqueue(Plain, {}, { expiresIn: '1h' })).id)).toBeNull();
     expect(await features()).toEqual([]);
   });
 
-  it('a process without a worker activates the feature of its options at boot, and reserves no job', async () => {
-    const context = { capture: () => 'acme', run: (_: unknown, __: unknown, next: () => unknown) => next() };
-    const scheduler = await boot({ worker: false, context });
-    expect(await features()).toEqual([{ name: 'context', active: true }]);
-    expect(await permitsOf((await scheduler.enqueue(Plain, {})).id)).toBeNull();
-  });
-
-  it('a node without limits runs the first, reserved job of another process at once, and later processes reserve none', async () => {
-    await boot({}, [PlainHandlers]);
-    const first = await (await boot({ worker: false })).enqueue(Plain, {}, { ...EXPIRING, delay: 300 });
-    expect(await permitsOf(first.id)).toEqual(['#feature\texpiry']);
-    expect(await first.result({ timeout: '10s' })).toBe('done');
-
-    const later = await (await boot({ worker: false })).enqueue(Plain, {}, { ...EXPIRING, delay: '1h' });
-    expect(await permitsOf(later.id)).toBeNull();
-  });
-
-  it('a reserved job stays reserved when the node adds the permits of its limits', async () => {
-    const { id } = await (
-      await boot({ worker: false })
-    ).enqueueNamed(Limited.name, {}, { ...EXPIRING, maxRetries: 0 });
+  it('a job that 0.4.0 has reserved stays reserved when the node adds the permits of its limits', async () => {
+    const { id } = await (await boot({ worker: false })).enqueueNamed(Limited.name, {}, { maxRetries: 0 });
+    await database.query(
+      `update ratchet.job set status = 3, turns = array[E'#feature\\texpiry'], line_order = 0, line = id`,
+    );
     const scheduler = await boot({}, [LimitedHandlers]);
     await expect(scheduler.handle(id).result()).rejects.toThrow('broken');
     expect(await permitsOf(id, 'dead_letter')).toEqual(['features.limited\t', '#feature\texpiry']);
   });
+
+  it.each(['node', 'feature'])(
+    'only one succeeds if a node without encryption registers during the activation, and the write to %s is first',
+    async (table) => {
+      await boot({ worker: false });
+      // The trigger stops the first write just before its commit, until this session releases its lock.
+      const locker = await database.connect();
+      await locker.query(`
+        create or replace function public.pause() returns trigger language plpgsql set lock_timeout = 0 as
+          'begin perform pg_advisory_xact_lock_shared(1); return null; end';
+        create trigger pause after insert on ratchet.${table} for each row execute function public.pause();
+        select pg_advisory_lock(1)`);
+      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'`;
+      const waiters = (count: number) => until(async () => (await database.query(waiting)).length === count);
+      const register = () =>
+        boot({}, [PlainHandlers]).then(
+          () => 'started',
+          () => 'rejected',
+        );
+      const activate = () => boot({ worker: false, encryption: ENCRYPTION });
+      const first = table === 'node' ? register() : activate();
+      await waiters(1);
+      const second = table === 'node' ? activate() : register();
+      await waiters(2);
+      await locker.query('select pg_advisory_unlock(1)');
+      const outcomes = await Promise.all([first, second]);
+      await until(async () => (await features()).length === 1);
+      await locker.query(`drop trigger pause on ratchet.${table}`);
+      expect([outcomes.includes('started'), await features()]).toEqual([
+        table === 'node',
+        [{ name: 'encryption', active: table === 'feature' }],
+      ]);
+    },
+  );
 
   it('a role that has only privileges on tables and sequences can activate a feature and register a node', async () => {
     const role = `${database.name}_app`;
@@ -108,91 +123,20 @@ describe('features on PostgreSQL', () => {
       revoke execute on function ratchet.check_node_features() from public`);
     try {
       const url = Object.assign(new URL(database.url), { username: role, password: 'secret' });
-      const scheduler = await boot({ connection: url.href, migrations: 'check' }, [PlainHandlers]);
-      expect(await (await scheduler.enqueue(Plain, {}, EXPIRING)).result()).toBe('done');
+      const scheduler = await boot({ connection: url.href, migrations: 'check', encryption: ENCRYPTION }, [
+        PlainHandlers,
+      ]);
+      expect(await (await scheduler.enqueue(Plain, {})).result()).toBe('done');
       await until(async () => (await features())[0]?.['active'] === true);
     } finally {
       await apps.closeAll();
       await database.query(`drop owned by ${role}; drop role ${role}`);
     }
   });
-
-  it('the test kit neither reserves jobs nor activates features', async () => {
-    const imports = [RatchetModule.forRoot({ connection: database.url })];
-    const app: TestingModule = await apps.boot({ imports, providers: [PlainHandlers] }, manualRatchet);
-    const { id } = await app.get(JobScheduler).enqueue(Plain, {}, EXPIRING);
-    expect(await permitsOf(id)).toBeNull();
-    expect(await RatchetTester.of(app).runNext()).toMatchObject({ outcome: 'succeeded' });
-    expect(await features()).toEqual([]);
-  });
-
-  it('the memory store needs no activation', async () => {
-    const app = await apps.boot({
-      imports: [RatchetModule.forRoot({ store: memoryStore(), worker: false })],
-    });
-    expect(app.get(FeatureActivator, { strict: false })).toBeNull();
-  });
-});
-
-describe('the activation in the background', () => {
-  function setUp(activate: (names: readonly string[]) => Promise<FeatureState[]>) {
-    const clock = new FakeClock();
-    const warnings: unknown[] = [];
-    const gate = new FeatureActivator({
-      activate,
-      clock,
-      settings: { worker: true },
-      handlers: { watch: () => undefined, all: () => [] },
-      connectsLazily: true,
-      messages: { newWork() {} },
-      logger: testLogger({ log() {}, error() {}, warn: (line: unknown) => void warnings.push(line) }),
-    });
-    const pass = async (ms: number): Promise<void> => {
-      await settled();
-      clock.advance(ms);
-      await settled();
-    };
-    return { clock, gate, warnings, pass };
-  }
-
-  it("retries after errors and refusals, outside the caller's async context", async () => {
-    const caller = new AsyncLocalStorage<string>();
-    const contexts: unknown[] = [];
-    const { clock, gate, warnings, pass } = setUp(() => {
-      const attempt = contexts.push(caller.getStore());
-      if (attempt <= 2) return Promise.reject(new Error('permission denied'));
-      return Promise.resolve([
-        { name: 'expiry', isActive: attempt > 3, lackedBy: attempt > 3 ? [] : ['old'] },
-      ]);
-    });
-    caller.run('transaction', () => [gate.isActive('expiry'), gate.isActive('expiry')]);
-    await pass(2_000);
-    await pass(2_000);
-    expect(gate.waiting).toEqual([{ feature: 'expiry', nodes: ['old'] }]);
-    await pass(2_000);
-    expect([gate.isActive('expiry'), gate.waiting, clock.pending]).toEqual([true, [], 0]);
-    expect(contexts).toEqual([undefined, undefined, undefined, undefined]);
-    expect(warnings).toEqual([expect.stringContaining('permission denied')]);
-  });
-
-  it('sends nothing at a lazy boot or after the shutdown', async () => {
-    let attempts = 0;
-    const { clock, gate, pass } = setUp(() => {
-      attempts += 1;
-      return Promise.resolve([]);
-    });
-    await gate.onApplicationBootstrap();
-    gate.isActive('expiry');
-    await gate.close();
-    await pass(60_000);
-    gate.isActive('debounce');
-    await pass(60_000);
-    expect([attempts, clock.pending]).toEqual([1, 0]);
-  });
 });
 
 describe("a node's search for reserved jobs", () => {
-  function setUp(found: Reservations, connected = true) {
+  function setUp(found: Reservations, connected = true, hasContext = false) {
     const clock = new FakeClock();
     const store = { found, checks: 0 };
     const reservations = (): Promise<Reservations> => {
@@ -204,6 +148,7 @@ describe("a node's search for reserved jobs", () => {
       messages: { connected },
       nodes: { reservations },
       names: () => ['a'],
+      hasContext,
       onChange() {},
     };
     const reserved = new ReservedJobs(parts as unknown as ReservedJobsParts);
@@ -237,14 +182,18 @@ describe("a node's search for reserved jobs", () => {
   });
 
   it.each([
-    ['none', 2],
-    ['unused', 1],
-  ] as const)('checks again after a redrive only if the app uses features (%s)', async (found, checks) => {
-    const { reserved, store, pass } = setUp(found);
-    await pass(1);
-    reserved.checkSoon();
-    reserved.checkSoon();
-    await pass(10);
-    expect(store.checks).toBe(checks);
-  });
+    ['none', false, 2],
+    ['unused', true, 2],
+    ['unused', false, 1],
+  ] as const)(
+    'checks again after a redrive only if jobs can be reserved (%s, context: %s)',
+    async (found, hasContext, checks) => {
+      const { reserved, store, pass } = setUp(found, true, hasContext);
+      await pass(1);
+      reserved.checkSoon();
+      reserved.checkSoon();
+      await pass(10);
+      expect(store.checks).toBe(checks);
+    },
+  );
 });

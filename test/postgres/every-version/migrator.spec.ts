@@ -79,16 +79,19 @@ describe('migrations', () => {
   });
 
   it.each([
-    ['job', 'jobs'],
-    ['debounce_failure', 'job'],
-    ['executions', 'job'],
+    [21, 'job', 'jobs'],
+    [21, 'debounce_failure', 'job'],
+    [21, 'executions', 'job'],
+    [22, 'node', 'dead_letter'],
+    [22, 'occurrence', 'schedule'],
+    [22, 'dead_letter', 'node'],
   ])(
-    'hold no lock of migration 21 while they wait for a transaction that reads %s and then %s',
-    async (first, second) => {
-      await migrateTo(20);
+    'hold no lock of migration %i while they wait for a transaction that reads %s and then %s',
+    async (version, first, second) => {
+      await migrateTo(version - 1);
       const [application, owner] = [await database.connect(), await database.connect()];
       await application.query(`begin; select from ratchet.${first}`);
-      const migrated = owner.query(stepSql('ratchet', MIGRATIONS[20]!));
+      const migrated = owner.query(stepSql('ratchet', MIGRATIONS[version - 1]!));
       await somebodyWaits();
       // A deadlock would fail either side after the server's deadlock_timeout.
       await application.query(`select from ratchet.${second}; commit`);

@@ -27,10 +27,7 @@ import {
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { of } from 'rxjs';
 import { z } from 'zod';
-import { FeatureActivator } from '../../../lib/client/feature-activator.js';
 import { LaneWatch } from '../../../lib/cluster/lane-watch.js';
-import { realTime } from '../../../lib/support/timing/clock.js';
-import { testLogger } from '../../support/test-logger.js';
 import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 
 const Double = defineJob<{ n: number }, number>('double');
@@ -209,20 +206,9 @@ describe('RatchetHandlers', () => {
     await expect(ofB.register(Double, () => 1)).rejects.toThrow('WRONG_INSTANCE');
   });
 
-  it('activates the features of a later handler, and counts its lane as served', async () => {
+  it('counts the lane of a later handler as served', async () => {
     const { app, handlers } = await boot();
-    const features = new FeatureActivator({
-      activate: (names) => Promise.resolve(names.map((name) => ({ name, isActive: true, lackedBy: [] }))),
-      settings: { worker: true, context: undefined },
-      handlers: app.get(HandlerRegistry),
-      connectsLazily: true,
-      messages: { newWork: nothing },
-      clock: realTime,
-      logger: testLogger(),
-    });
-    await features.onApplicationBootstrap();
-    await handlers.register('x', nothing, { expiresIn: '1h', lane: 'late' });
-    expect(features.isActive('expiry')).toBe(true);
+    await handlers.register('x', nothing, { lane: 'late' });
     expect(app.get(LaneWatch).served).toContain('late');
   });
 

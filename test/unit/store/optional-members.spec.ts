@@ -8,7 +8,6 @@ import { PARTS, storeDeclarations } from './called-methods.js';
 /** The optional members that the memory store has. It lacks all others, so the other stores need not be asked. */
 const OPTIONAL_FOR_OTHERS = {
   'LockStore.fencedLeases': "an app's own lockStore may lack it",
-  'NodeRegistry.isInProcess': 'the stores for PostgreSQL and MongoDB lack it',
 };
 
 const declarations = storeDeclarations();

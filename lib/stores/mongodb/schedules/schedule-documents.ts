@@ -110,7 +110,7 @@ export function settingsOf(spec: Omit<ScheduleSpec, 'id'>): Omit<ScheduleSpec, '
     template: {
       ...pick(template, ['name', 'version', 'lane', 'priority', 'payload']),
       ...pick(template, [...SCHEDULE_ATTRIBUTES, 'backoff', 'timeoutMs', 'tags']),
-      ...defined(pick(template, ['extras', 'features'])),
+      ...defined(pick(template, ['extras'])),
     },
   };
 }

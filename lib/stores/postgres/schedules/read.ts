@@ -32,7 +32,7 @@ export const SCHEDULE_COLUMNS = `
        s.id, s.revision::text as revision, s.name, s.expression, s.time_zone, s.origin, s.owner, s.job_name, s.job_version, s.lane,
        s.priority, coalesce(s.payload::text, 'null') as payload${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms, s.tags, s.misfire,
        s.catch_up, s.overlap, s.jitter_ms, s.scope, s.business_key, s.enabled, s.paused, s.fault, s.untold,
-       s.extras::text as extras, s.features, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
+       s.extras::text as extras, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
        ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('s.next_at')} as next_at, ${epochMs('s.last_at')} as last_at,
        ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
        ${epochMs('s.removed_at')} as removed_at`;
@@ -245,7 +245,6 @@ function templateOf(columns: Columns): JobTemplate {
     tags: columns.texts('tags'),
     ...defined({
       extras: columns.optional('extras', String),
-      features: columns.optional('features', () => columns.texts('features')),
     }),
   };
 }

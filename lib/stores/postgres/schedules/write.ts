@@ -44,7 +44,6 @@ const COLUMNS = [
   'from_at',
   'until_at',
   'extras',
-  'features',
 ] as const;
 
 /**
@@ -64,7 +63,7 @@ input as materialized (
          origin text, owner text, job_name text, job_version integer, lane text, priority smallint, payload jsonb,
          ${FROM_SCHEDULE.map(({ column, type }) => `${column} ${type}`).join(', ')}, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
          jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
-         keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb, features text[])
+         keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb)
 ),
 locked as materialized (
   select i.* from input i join ${schema}.schedule s on s.id = any (array[i.id])
@@ -124,7 +123,6 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
     anchor_at: anchor,
     from_at: spec.from,
     until_at: spec.until,
-    features: template.features,
     next_at: nextAt === 'keep' ? undefined : nextAt,
     keeps_next: nextAt === 'keep',
   };

@@ -46,14 +46,8 @@ export function describeExtendedSchedules(bench: ScheduleBench): void {
     'fired, promoted and triggered jobs get the extras of the template, unless a trigger has its own',
     async (each) => {
       const context = { tenant: 'acme', user: null };
-      const template = { tags: ['a'], extras: JSON.stringify({ context }), features: ['context'] };
+      const template = { tags: ['a'], extras: JSON.stringify({ context }) };
       const { id } = await each.createSchedule({ overlap: 'queue', template });
-      each.expect((await each.row(id)).template.features).toEqual(['context']);
-      // The node of this case does not know the feature, so the schedule must not need it from here on.
-      const { revision, anchor } = await each.row(id);
-      const spec = each.spec({ id, overlap: 'queue', template: { ...template, features: undefined } });
-      await each.store.write([{ spec, revision, anchor, nextAt: 'keep' }]);
-
       await each.createLiveJob(id);
       await each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'wait' });
       const derived = { tags: ['b'], extras: undefined };
