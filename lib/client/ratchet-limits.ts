@@ -3,7 +3,7 @@
  * the dashboard and the command line use it too.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import { InvalidLimitError, LimitNotFoundError, LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
@@ -108,8 +108,8 @@ const MAX_KEY_COUNT = 1_000;
  * overrides your code until you clear it. A change never stops running jobs. This service works in any process,
  * even with `worker: false`.
  *
- * Every method that takes a limit throws `LimitNotFoundError` if no worker has declared that limit, and
- * `InvalidLimitError` if an argument is invalid.
+ * Every method that takes a limit throws `LIMIT_NOT_FOUND` if no worker has declared that limit, and
+ * `INVALID_LIMIT` if an argument is invalid.
  *
  * @hideconstructor
  */
@@ -142,7 +142,7 @@ export class RatchetLimits {
     const name = await this.#requireKnown('get', limit);
     const { store } = this.#parts;
     const [info] = await store.list(name);
-    if (!info) throw new LimitNotFoundError(name, []);
+    if (!info) throw ratchetError('LIMIT_NOT_FOUND', name, []);
     const key = storedKeyOf('get', info, target);
     const [ofKey] = key === undefined ? [] : await store.keys(name, { most: 1, key });
     if (!ofKey) return info;
@@ -215,7 +215,7 @@ export class RatchetLimits {
       const why =
         `cannot be used, because the limit ${showValue(name)} has no keys for its rate or its concurrency. ` +
         'Leave key out to hold the whole limit.';
-      throw new InvalidLimitError('RatchetLimits.hold', 'options.key', key, why);
+      throw ratchetError('INVALID_LIMIT', 'RatchetLimits.hold', 'options.key', key, why);
     }
     if (!key) await this.#warnOfAllTenants('hold', name, shape);
     await this.#parts.store.hold(name, key, forMs);
@@ -337,13 +337,14 @@ export class RatchetLimits {
   ): Promise<boolean> {
     const { limit: name, numbers } = override;
     const joined = await this.#parts.store.within?.(transaction);
-    if (!joined) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'changes in a transaction');
+    if (!joined)
+      throw ratchetError('LIMITS_UNSUPPORTED', `RatchetLimits.${call}`, 'changes in a transaction');
     // A limit of this process's handlers is declared outside the transaction, so that no worker waits for the commit.
     const info = (await joined.find(name)) ?? (await joined.find(await this.#requireKnown(call, name)));
     if (!info) {
       const why =
         'cannot be changed in this transaction, whose snapshot is older than the limit. Run the transaction again.';
-      throw new InvalidLimitError(`RatchetLimits.${call}`, 'limit', name, why);
+      throw ratchetError('INVALID_LIMIT', `RatchetLimits.${call}`, 'limit', name, why);
     }
     if (!(override.key ?? override.tenant)) await this.#warnOfAllTenants(call, name, info);
     return await joined.override({ limit: name, key: overriddenKey(call, info, override), numbers });
@@ -391,7 +392,7 @@ export class RatchetLimits {
   async #requireKnown(call: string, limit: LimitName): Promise<string> {
     const name = readName(call, limit);
     const names = await this.#names();
-    if (!names.includes(name)) throw new LimitNotFoundError(name, names);
+    if (!names.includes(name)) throw ratchetError('LIMIT_NOT_FOUND', name, names);
     return name;
   }
 
@@ -438,7 +439,7 @@ function overriddenKey(
   const why =
     `cannot be used, because all jobs share the ${shared} of the limit ${showValue(limit.name)}. ` +
     `Give ${shared} a key function, or leave key out to change the whole limit.`;
-  throw new InvalidLimitError('RatchetLimits.set', 'options.key', key, why);
+  throw ratchetError('INVALID_LIMIT', 'RatchetLimits.set', 'options.key', key, why);
 }
 
 function readName(call: string, limit: LimitName): string {
@@ -452,7 +453,7 @@ function read<T>(call: string, path: string, value: unknown, rule: InputRule<T>)
 }
 
 function limitRefusal(call: string): InputRefusal {
-  return (...fault) => new InvalidLimitError(`RatchetLimits.${call}`, ...fault);
+  return (...fault) => ratchetError('INVALID_LIMIT', `RatchetLimits.${call}`, ...fault);
 }
 
 function readNumbers(input: Input): LimitNumbers {

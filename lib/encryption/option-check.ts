@@ -6,7 +6,7 @@
  * A process that started before encryption did is not checked again, because a deploy must not fail the app's requests.
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import type { ScheduleStore, SchedulesWithin } from '../store/schedules/schedule-store.js';
 import { isOutage } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
@@ -97,9 +97,9 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
   }
 }
 
-export function missingOptionError(): InvalidOptionError {
+export function missingOptionError(): RatchetErrorOf<'INVALID_OPTION'> {
   const problem =
     'is missing, but the jobs in this database are encrypted. Set the option as in the other processes of the app. ' +
     'To stop using encryption, see "Turning encryption off" in node_modules/nestjs-ratchet/docs/security.md.';
-  return new InvalidOptionError([{ option: 'encryption', problem }]);
+  return ratchetError('INVALID_OPTION', [{ option: 'encryption', problem }]);
 }

@@ -123,10 +123,13 @@ function workerQueue(queue: JobQueue, claims: Claims, cipher: Cipher): Wrappers[
     },
     async reconcile(request) {
       const answer = await queue.reconcile(request);
-      const jobs = await claims.read(answer.strays.map(({ job }) => job));
+      const jobs = await claims.read(answer.orphanedClaims.map(({ job }) => job));
       return {
         ...answer,
-        strays: answer.strays.map((stray, at) => ({ ...stray, job: jobs[at] as ClaimedJob })),
+        orphanedClaims: answer.orphanedClaims.map((orphan, at) => ({
+          ...orphan,
+          job: jobs[at] as ClaimedJob,
+        })),
       };
     },
     recordLate: (late) =>

@@ -80,16 +80,3 @@ function describeNodes(nodes: readonly string[]): string {
   if (nodes.length === 0) return 'every node that serves the lane';
   return `every node that serves the lane (${counted(nodes.length, 'node')}: ${listFirst(nodes, MAX_NAMED_NODES)})`;
 }
-
-/** The job was never committed, or has been deleted or discarded. See docs/jobs/retention.md. */
-export class JobNotFoundError extends RatchetError {
-  override readonly code = 'JOB_NOT_FOUND';
-
-  constructor(readonly jobId: string) {
-    super(
-      `JOB_NOT_FOUND: There is no job with the id ${showValue(jobId)}. The job was discarded, was never committed, ` +
-        'was deleted after its retention period, ' +
-        "or succeeded and was not kept because its definition has history: 'drop'.",
-    );
-  }
-}

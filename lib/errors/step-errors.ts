@@ -122,7 +122,7 @@ export function describeChange(
     `${owner} ${how} the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. ` +
     (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
     ` inside if (await ctx.changed('…')). If the recorded step was renamed or removed, restore it. ${nextSentence}` +
-    (waitedMs ? ` ${slowBranchMend(waitedMs)}.` : '')
+    (waitedMs ? ` ${slowBranchAdvice(waitedMs)}.` : '')
   );
 }
 
@@ -149,7 +149,7 @@ export function heldStepIn(errorText: string): string {
  * Returns a sentence of advice for an error message, without a full stop. It is used when a replay gave up waiting for
  * a parallel branch of the handler to reach a recorded step.
  */
-export const slowBranchMend = (waitedMs: number): string =>
+export const slowBranchAdvice = (waitedMs: number): string =>
   `If the step is in a parallel branch that needs more than ${waitedMs / 1_000} s to reach it, ` +
   'move the slow work of that branch into a step';
 

@@ -42,7 +42,7 @@ export interface SettledExecution extends ExecutionEvent {
   /** The time until the handler ended or timed out. Undefined if the job was released before that. */
   readonly durationMs?: number | undefined;
   /** False if the job was claimed, but was released before its handler started. */
-  readonly begun?: boolean;
+  readonly started?: boolean;
 }
 
 /**
@@ -195,13 +195,13 @@ export interface EngineEventMap {
   recovered: { readonly where: string; readonly failures: number };
   /**
    * The node compared the jobs that it is running with the jobs that the database has assigned to it. This happens
-   * after a lost reply (`unknown_commit`) and periodically (`interval`). `strays` counts the assigned jobs that the
-   * node did not know about.
+   * after a lost reply (`unknown_commit`) and periodically (`interval`). `orphanedClaims` counts the assigned jobs that
+   * the node did not know about.
    */
   reconciled: {
     readonly cause: 'unknown_commit' | 'interval';
     readonly buckets: number;
-    readonly strays: number;
+    readonly orphanedClaims: number;
     readonly recorded: number;
     readonly lost: number;
   };
@@ -218,7 +218,7 @@ export interface EngineEventMap {
     readonly tookMs: number;
   };
   /**
-   * A claim starts its scan of the pending jobs at a remembered position (`place`). That position was moved or dropped
+   * A claim starts its scan of the pending jobs at a remembered position (`cursor`). That position was moved or dropped
    * for one lane and priority.
    */
   cursor_moved: {
@@ -226,7 +226,7 @@ export interface EngineEventMap {
     readonly lane: string;
     readonly priority: number;
     readonly change: 'raised' | 'lowered' | 'dropped';
-    readonly place: string | undefined;
+    readonly cursor: string | undefined;
   };
   /** A lane has due jobs, but long-running handlers hold every slot that the lane may use. */
   lane_blocked: LaneBlockedEvent;

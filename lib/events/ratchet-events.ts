@@ -310,7 +310,7 @@ function durationOf({ durationMs = 0 }: SettledExecution): number {
   return durationMs;
 }
 
-function releaseReason({ begun, durationMs }: SettledExecution): JobReleasedEvent['reason'] {
-  if (begun === false) return 'unbegun';
+function releaseReason({ started, durationMs }: SettledExecution): JobReleasedEvent['reason'] {
+  if (started === false) return 'unbegun';
   return durationMs === undefined ? 'shutdown' : 'unrecordable';
 }

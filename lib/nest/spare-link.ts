@@ -7,7 +7,7 @@ import { Intake } from '../client/intake/intake.js';
 import { moverDefinition, moverHandler } from '../client/spool/mover.js';
 import { Restorer } from '../client/spool/restorer.js';
 import { SpareEntries } from '../client/spool/spare-entries.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
+import { ratchetError } from '../errors/catalogue.js';
 import type { StoreConnection } from '../store/store.js';
 import { EngineEvents } from '../events/engine-events.js';
 import type { InstanceEntry } from './instances/instance-directory.js';
@@ -38,12 +38,12 @@ export class SpareLink implements OnModuleInit {
     const { main, spare } = this;
     if (spare === main) {
       const problem = `must name another instance, but "${spare.name}" is this instance itself.`;
-      throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
+      throw ratchetError('INVALID_OPTION', [{ option: 'spool.instance', problem }]);
     }
     // Two instances that are each other's spool would pass an entry back and forth without end.
     if (spare.get<ResolvedOptions>(RESOLVED_OPTIONS).spool?.instance !== undefined) {
       const problem = `must name another instance that has no spool.instance of its own, but the instance "${main.name}" names "${spare.name}".`;
-      throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
+      throw ratchetError('INVALID_OPTION', [{ option: 'spool.instance', problem }]);
     }
     const logger = main.get(EngineEvents).logger.named('RatchetSpool');
     if (spare.get<StoreConnection>(ENCRYPTED_STORE).name === 'memory')

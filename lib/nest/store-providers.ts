@@ -4,7 +4,6 @@
  */
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { optionalTransactions } from '../jobs/job-hooks.js';
 import { withInstanceName } from '../errors/instance-error.js';
@@ -151,7 +150,10 @@ async function connect(
     const problem =
       'must provide a Store, such as memoryStore(), but the value of the provider RatchetStore has no method connect. ' +
       'See node_modules/nestjs-ratchet/docs/stores.md.';
-    throw withInstanceName(new InvalidOptionError([{ option: 'store', problem }]), options.engine.instance);
+    throw withInstanceName(
+      ratchetError('INVALID_OPTION', [{ option: 'store', problem }]),
+      options.engine.instance,
+    );
   }
   const connecting = async (): Promise<Partial<StoreConnection> | undefined> => await store.connect(context);
   const connection = await connecting().catch((error: unknown) => {
@@ -166,7 +168,7 @@ async function connect(
   const problem =
     `returned an incomplete connection. The result of connect() must also have ${lacking.join(', ')}. ` +
     'See node_modules/nestjs-ratchet/docs/writing-a-store.md.';
-  throw new InvalidOptionError([{ option: 'store', problem }]);
+  throw ratchetError('INVALID_OPTION', [{ option: 'store', problem }]);
 }
 
 /**

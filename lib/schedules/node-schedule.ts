@@ -100,9 +100,9 @@ export class NodeSchedule {
     this.#previous = at;
     this.#skipsInRow = 0;
     events.emit('schedule_fired', { scheduleId: id, scheduledFor: at, missed });
-    const begun = run(job);
-    this.#runs.add(begun);
-    void this.#follow(begun, at);
+    const started = run(job);
+    this.#runs.add(started);
+    void this.#follow(started, at);
   }
 
   async #follow(run: NodeRun, at: Date): Promise<void> {
@@ -151,11 +151,11 @@ function nodeJob({ spec: { template }, jobName }: AnnotatedSchedule, recurrence:
     version: template.version,
     lane: template.lane,
     priority: template.priority,
-    begun: true,
+    started: true,
     claimSeq: NO_CLAIM,
     payload: JSON.parse(template.payload) as unknown,
     scheduledAt: recurrence.scheduledFor,
-    place: '',
+    cursor: '',
     createdAt: recurrence.scheduledFor,
     waitedMs: 0,
     executions: 1,

@@ -16,7 +16,6 @@ import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { guardModuleGraph } from '../nest/boot-checks.js';
@@ -164,7 +163,7 @@ export class RatchetTestingModule {
 function requireObject(options: unknown): void {
   if (isPlainObject(options)) return;
   const problem = 'must be an object, or be left out.';
-  throw new InvalidOptionError([{ option: 'options', problem }], undefined, 'RatchetTestingModule');
+  throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }], undefined, 'RatchetTestingModule');
 }
 
 /** The options of `RatchetModule` that need a database. The testing module rejects them. */

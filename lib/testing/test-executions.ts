@@ -4,6 +4,7 @@
  */
 
 import { setImmediate } from 'node:timers';
+import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { currentJob } from '../jobs/current-job.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../jobs/job-extras.js';
@@ -26,7 +27,6 @@ import { emitLost, emitSettled, emitStarted } from '../worker/buckets/running.js
 import type { JobSource, Settled } from './job-source.js';
 import { TestChunks } from './test-chunks.js';
 import type { TestSteps } from './test-steps.js';
-import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { ThrownErrors } from './thrown-errors.js';
 import type { VirtualClock } from './virtual-clock.js';
 import type { Services } from '../nest/services.js';
@@ -65,7 +65,7 @@ export interface RanJob<Payload = unknown, Result = unknown> {
    */
   readonly resultNotKept?: string;
   /**
-   * The original value that the handler threw, or a `JobTimeoutError` after a timeout. It is set for the outcomes
+   * The original value that the handler threw, or the error `JOB_TIMEOUT` after a timeout. It is set for the outcomes
    * `failed`, `retried` and `undoing`.
    */
   readonly error: unknown;
@@ -148,14 +148,14 @@ export class TestExecutions {
   /**
    * Releases the job and throws if its handler is transactional and there is no database.
    *
-   * @throws TestingNeedsDatabaseError
+   * @throws `TESTING_NEEDS_DATABASE`
    */
   async requireRunnable({ id, claimSeq, name }: ClaimedJob): Promise<void> {
     const { handlers, transactions, source } = this.parts;
     const handler = handlers.find(name);
     if (!handler?.transactional || transactions) return;
     await source.settle({ id, claimSeq, outcome: 'released' });
-    throw new TestingNeedsDatabaseError(`${handler.owner} is transactional`, true);
+    throw ratchetError('TESTING_NEEDS_DATABASE', `${handler.owner} is transactional`, true);
   }
 
   /**
@@ -215,19 +215,19 @@ export class TestExecutions {
    * Starts the handler immediately, and resolves when the outcome is recorded.
    *
    * @param standIn - For a job of a chunk, the handler through which the job joins the call.
-   * @throws TestingNeedsDatabaseError if the handler reaches a transactional step and there is no database.
+   * @throws `TESTING_NEEDS_DATABASE` if the handler reaches a transactional step and there is no database.
    */
   async start(job: ClaimedJob, standIn?: RegisteredHandler, gatheredMs = 0): Promise<RanJob> {
     const { source, settings, handlers, retryPolicy, transactions } = this.parts;
     const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
-    let refusal: TestingNeedsDatabaseError | undefined;
+    let refusal: RatchetErrorOf<'TESTING_NEEDS_DATABASE'> | undefined;
     // Without a database, `begin` returns no transaction. A transactional step takes that to mean that the job's claim
     // is lost, and records nothing.
     const noTransactions: TransactionSource = {
       context: undefined,
       mayBeStrict: () => false,
       begin: (_, { owner }) => {
-        refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`, true);
+        refusal ??= ratchetError('TESTING_NEEDS_DATABASE', `${owner} is transactional`, true);
         return Promise.resolve(undefined);
       },
     };

@@ -60,7 +60,7 @@ describe('a small claim after several wakeups for single jobs', () => {
       await scene.node.inserted(other);
     const [id] = await insertJobs(1, 3);
     expect(await claim()).toMatchObject({
-      claimed: [{ id, begun: true, executions: 1 }],
+      claimed: [{ id, started: true, executions: 1 }],
       takes: 1,
       others: 1,
     });

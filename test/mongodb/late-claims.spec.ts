@@ -49,7 +49,7 @@ const KINDS: Record<string, () => Promise<[string, Claim]>> = {
 
 async function findOrphans(): Promise<string[]> {
   const request = { buckets: [scene.node.bucket], known: [], unsettled: [] };
-  return (await scene.connection.queue.reconcile(request)).strays.map(({ job }) => job.id);
+  return (await scene.connection.queue.reconcile(request)).orphanedClaims.map(({ job }) => job.id);
 }
 
 /** Lets a claim fail while its write is on the way. Returns the function that lets the write arrive. */

@@ -190,7 +190,7 @@ class World {
         const bucket = this.#bucket(step.node);
         const known = this.claims.filter((claim) => claim.bucket.id === bucket.id);
         const answer = await store.reconcile({ buckets: [bucket], known, unsettled: [] });
-        expect(answer).toEqual({ strays: [], recorded: [], lost: [], deposed: [] });
+        expect(answer).toEqual({ orphanedClaims: [], recorded: [], lost: [], superseded: [] });
       }
     }
   }

@@ -24,7 +24,7 @@ describe('with the oldest supported pg, which cannot pipeline', () => {
   it('jobs can be claimed, inserted as already claimed, and settled', async () => {
     const { claimed } = await f.claim();
     const jobs = [...claimed, ...(await f.store.insertClaimed(f.bucket, [newJob()]))];
-    expect(jobs.map(({ begun }) => begun)).toEqual([true, false, true]);
+    expect(jobs.map(({ started }) => started)).toEqual([true, false, true]);
     await f.succeed(jobs);
     for (const { id } of jobs)
       expect(await f.store.get(id)).toMatchObject({ status: 'succeeded', executions: 1 });

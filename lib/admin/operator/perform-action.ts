@@ -2,8 +2,8 @@
  * Performs or previews an operator's action by calling the public services, and builds the sentence that describes the
  * result. Called by `Operator`. The sentences are logged, so they must never contain a payload.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { defined } from '../../support/collections/defined.js';
-import { JobNotFoundError } from '../../errors/control-errors.js';
 import { counted, showValue } from '../../errors/wording.js';
 import type {
   BulkOutcome,
@@ -574,7 +574,7 @@ async function actOnJob(scheduler: JobScheduler, action: SingleJobAction): Promi
       : await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
   if (result !== false) return true;
   const job = await scheduler.get(id);
-  if (!job) throw new JobNotFoundError(id);
+  if (!job) throw ratchetError('JOB_NOT_FOUND', id);
   if (kind === 'cancel' && job.undoing) return 'is being undone, and will end when the undo is complete';
   if (kind === 'discard')
     return job.endedAt ? `is ${STILL_NEEDED}` : `has the status ${job.status}. Cancel the job first`;

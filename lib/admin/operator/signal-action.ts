@@ -1,5 +1,5 @@
 /** Validates the action with which an operator sends a signal. Called by `readAction` and perform-action.ts. */
-import { TenantConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
+import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import { findInexactNumber } from '../../support/input/json-numbers.js';
 import type { Input } from '../../support/input/reader.js';
@@ -37,13 +37,17 @@ export async function checkSignalScope(
   { signal: name, key = '', tenant }: SignalAction,
 ): Promise<{ readonly scope: SignalScope; readonly isAwaited: boolean }> {
   const refuse = (problem: string): never => {
-    throw new TenantConflictError(`The signal ${showValue(name)} ${problem}`);
+    throw ratchetError('TENANT_CONFLICT', `The signal ${showValue(name)} ${problem}`);
   };
   const isAwaited = await steps.isAwaited({ name, key });
   const isPerTenant = await steps.isAwaitedPerTenant({ name, key });
   if (tenant === undefined) {
     if (isPerTenant)
-      throw new TenantRequiredError(`The signal ${showValue(name)}`, 'no tenant is named. Add --tenant ID.');
+      throw ratchetError(
+        'TENANT_REQUIRED',
+        `The signal ${showValue(name)}`,
+        'no tenant is named. Add --tenant ID.',
+      );
     return { scope: !isAwaited && isPerTenant === false ? { tenant: OPERATOR } : {}, isAwaited };
   }
   if (isPerTenant === undefined) refuse('cannot have a tenant in this store. Leave out --tenant.');

@@ -48,10 +48,13 @@ export class ClaimedJobs {
       exchange: async (request) => this.#inAnswer(await queue.exchange(request)),
       reconcile: async (request) => {
         const answer = await queue.reconcile(request);
-        const jobs = await this.#complete(answer.strays.map(({ job }) => job));
+        const jobs = await this.#complete(answer.orphanedClaims.map(({ job }) => job));
         return {
           ...answer,
-          strays: answer.strays.map((stray, at) => ({ ...stray, job: jobs[at] as ClaimedJob })),
+          orphanedClaims: answer.orphanedClaims.map((orphan, at) => ({
+            ...orphan,
+            job: jobs[at] as ClaimedJob,
+          })),
         };
       },
       insertClaimed: async (bucket, jobs) => this.#complete(await queue.insertClaimed(bucket, jobs)),

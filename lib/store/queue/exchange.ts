@@ -104,7 +104,9 @@ export interface ProgressReport {
  */
 export type StreamPlace = string;
 
-/** `StreamPlace`, and the fields `place` and `floors`, are published, so they keep their names. The engine says cursor. */
+/**
+ * `StreamPlace`, and the fields `cursor` and `floors`, are published, so they keep their names. The engine says cursor.
+ */
 export type StreamCursor = StreamPlace;
 
 /** One request of a worker for one bucket. It records outcomes and progress, claims jobs, or does both. */
@@ -248,13 +250,13 @@ export interface ClaimedJob extends JobAttributes {
    * `scheduledAt` in the database's own text format. The worker uses it to decide where later claims start to search
    * (`floors`).
    */
-  readonly place: StreamPlace;
+  readonly cursor: StreamPlace;
   readonly createdAt: Date;
   /**
    * True if the job counts as started by this claim. False if the job was claimed for the node's buffer, in which case
    * its outcome reports when it started.
    */
-  readonly begun: boolean;
+  readonly started: boolean;
   /** The time between the job's due time and this claim. */
   readonly waitedMs: number;
   /** The number of started executions, including this one. The handler sees it as `ctx.execution`. */
@@ -349,7 +351,7 @@ export interface ReconcileRequest {
   readonly known: readonly { readonly id: string; readonly claimSeq: string }[];
   /** The finished claims in `known` whose outcome was sent, but may not have been committed. */
   readonly unsettled: readonly { readonly id: string; readonly claimSeq: string; readonly drop?: boolean }[];
-  /** True if the node will not take over the `strays` of this answer. */
+  /** True if the node will not take over the `orphanedClaims` of this answer. */
   readonly isReadOnly?: boolean;
 }
 
@@ -358,7 +360,7 @@ export interface ReconcileAnswer {
    * The jobs that the store has assigned to this node, but that are missing from the request's `known` list. Each comes
    * with its bucket. The node takes these jobs over.
    */
-  readonly strays: readonly { readonly bucketId: string; readonly job: ClaimedJob }[];
+  readonly orphanedClaims: readonly { readonly bucketId: string; readonly job: ClaimedJob }[];
   /** The ids from `unsettled` whose outcome was committed. */
   readonly recorded: readonly string[];
   /** The ids from `recorded` of jobs that failed and must now run their compensations. Absent if there are none. */
@@ -366,5 +368,5 @@ export interface ReconcileAnswer {
   /** The ids of the jobs that this node lost before it could record their outcome. */
   readonly lost: readonly string[];
   /** The ids of the buckets that the node no longer owns. */
-  readonly deposed: readonly string[];
+  readonly superseded: readonly string[];
 }

@@ -182,7 +182,7 @@ export interface AdmissionFacts<Job extends Candidate> {
 
 export interface Admissions<Job> {
   /** The jobs to claim, in order. If `begun` is false, the job goes into the node's buffer instead of starting. */
-  readonly chosen: readonly { readonly job: Job; readonly begun: boolean }[];
+  readonly chosen: readonly { readonly job: Job; readonly started: boolean }[];
   /** True if `chosen` ends early, because no slot is free and the next job may not wait in the node's buffer. */
   readonly cutOff: boolean;
   /** True if at least one job got all of its permits, even if a job without limits then won its slot. */
@@ -263,7 +263,7 @@ export function chooseAdmissions<Job extends Candidate>(
   return {
     chosen: slots
       .slice(0, cut < 0 ? max : cut)
-      .flatMap(({ job }, index) => (job ? [{ job, begun: index < request.want }] : [])),
+      .flatMap(({ job }, index) => (job ? [{ job, started: index < request.want }] : [])),
     cutOff: cut >= 0,
     hadPermits: winners.length > 0,
     leftPermits,

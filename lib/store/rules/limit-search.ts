@@ -96,5 +96,5 @@ export function slotsLeft(
   // A bucket prefetches jobs into its buffer only if its handlers are fast, so it will soon have a free slot. If the
   // buffer is not full, count at least one slot as free.
   const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
-  return Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
+  return Math.max(want - claimed.filter(({ started }) => started).length, hasBufferCapacity ? 1 : 0);
 }

@@ -167,7 +167,7 @@ export interface AppTransactions<Tx = unknown> {
    * Waits for that transaction to end first. `standing` means that the transaction was rolled back and the claim is
    * still held.
    */
-  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'>;
+  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'held' | 'recorded' | 'lost'>;
   /**
    * Checks whether the database server is unreachable, is read-only or has been replaced. If so, a job whose
    * transaction has just failed does not use up an attempt. Never rejects.

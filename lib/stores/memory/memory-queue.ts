@@ -85,9 +85,9 @@ export class MemoryQueue implements JobQueue {
   reconcile({ buckets, known, unsettled }: ReconcileRequest): Promise<ReconcileAnswer> {
     return this.session.run((now) => {
       const { cluster, jobs } = this.session.data;
-      const deposed = buckets.filter((ref) => !cluster.bucket(ref)).map(({ id }) => id);
+      const superseded = buckets.filter((ref) => !cluster.bucket(ref)).map(({ id }) => id);
       const knownJobs = new Set(known.map((claim) => jobs.held(claim)));
-      const strays = buckets
+      const orphanedClaims = buckets
         .filter((ref) => cluster.bucket(ref))
         .flatMap(({ id: bucketId }) =>
           jobs
@@ -103,11 +103,11 @@ export class MemoryQueue implements JobQueue {
         const execution = job?.executions.findLast(
           (candidate) => candidate.claimSeq === claimSeq && wasSettled(candidate),
         );
-        const wasDropped = !job && drop && deposed.length === 0;
+        const wasDropped = !job && drop && superseded.length === 0;
         (execution || wasDropped ? recorded : lost).push(id);
         if (execution?.beganUndo) undoing.push(id);
       }
-      return { strays, recorded, lost, deposed, ...(undoing.length > 0 && { undoing }) };
+      return { orphanedClaims, recorded, lost, superseded, ...(undoing.length > 0 && { undoing }) };
     });
   }
 

@@ -17,8 +17,8 @@ export const STATUS = { pending: 0, running: 1, paused: 2, waiting: 3 } satisfie
  */
 export const UNDO = { owed: 1, begun: 2 };
 
-/** The values of the column `line_order`. Each number is the index of that order in `LINE_ORDERS`. */
-export const LINE_ORDER = { none: 0, kept: 1, held: 2 } satisfies Record<LimitOrder, number>;
+/** The values of the column `line_order`. Each number is the index of that order in `QUEUE_ORDERS`. */
+export const QUEUE_ORDER = { none: 0, kept: 1, held: 2 } satisfies Record<LimitOrder, number>;
 
 /**
  * A SQL condition for pending jobs, on the alias `j`. This condition and the three below it each match one partial

@@ -77,7 +77,7 @@ export function postgresJobStore(options: PostgresJobStoreOptions): PostgresJobS
     transactionEnds: (ids) => transactionEnds(session, ids),
     writerOf: (transaction, jobId) => writerOf(session, transaction, jobId),
     reachedBy: (transaction) => reachedBy(session, transaction),
-    stands: (claim, connection) => isClaimHeld(session, claim, connection),
+    isClaimHeld: (claim, connection) => isClaimHeld(session, claim, connection),
     settleWithin: (transaction, settlement) =>
       session.withPartitions(() => settleWithin(session, transaction, settlement), transaction),
     noteCommitted: (settlement) =>

@@ -65,7 +65,7 @@ export class RecentWrites {
 
   claimed(jobs: readonly ClaimedJob[]): void {
     // Only remember a job that has started. A job that is released before it starts leaves no row to check later.
-    const job = jobs.find(({ begun }) => begun);
+    const job = jobs.find(({ started }) => started);
     if (job) this.claims.add({ id: job.id, claimSeq: job.claimSeq });
   }
 

@@ -528,7 +528,7 @@ export class WorkerBucket {
     const { gate, limits } = this.parts;
     const refusal = gate.check(job, definition, limits.twins?.detours.get(job));
     if (refusal) void this.#settleRefused(job, refusal);
-    else if (!job.begun) this.buffer.add(job, nowMs);
+    else if (!job.started) this.buffer.add(job, nowMs);
     else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
   }
 
@@ -537,7 +537,7 @@ export class WorkerBucket {
     this.parts.limits.notStarted(job);
     const { settlement } = await refusal;
     // Mark the job as not started. If the node then loses the claim, no lost execution is reported.
-    this.outbox.add(settlement.outcome === 'failed' ? job : { ...job, begun: false }, settlement);
+    this.outbox.add(settlement.outcome === 'failed' ? job : { ...job, started: false }, settlement);
     this.#refused.delete(job);
     this.parts.recorder.trigger();
   }

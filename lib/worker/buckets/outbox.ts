@@ -62,7 +62,7 @@ export type JobFacts = Pick<
   | 'executions'
   | 'failures'
   | 'crashes'
-  | 'begun'
+  | 'started'
   | 'metadata'
   | 'turns'
   | 'parentId'
@@ -78,7 +78,7 @@ function factsOf(job: JobFacts): JobFacts {
     executions: job.executions,
     failures: job.failures,
     crashes: job.crashes,
-    begun: job.begun,
+    started: job.started,
     metadata: job.metadata,
     turns: job.turns,
     parentId: job.parentId,

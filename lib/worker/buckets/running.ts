@@ -354,11 +354,11 @@ export function emitSettled(
   const outcome = beginsUndo ? 'undoing' : outcomeOf(settlement);
   const failed = outcome === 'failed' || outcome === 'retried' || (beginsUndo && !settlement.byHandler);
   const failures = (advanced ? 0 : job.failures) + (failed ? 1 : 0);
-  const begun = job.begun || beganMs !== undefined;
+  const started = job.started || beganMs !== undefined;
   if (failed && inHandlersContext)
     inHandlersContext(() => logFailure(job, settlement, outcome, failures, events.logger));
   else if (failed) logFailure(job, settlement, outcome, failures, events.logger);
-  if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage && !settlement.isHeld);
+  if (started) events.meter?.settled(job, outcome, tookMs, settlement.outage && !settlement.isHeld);
   if (events.heard('settled')) {
     events.emit(
       'settled',
@@ -369,7 +369,7 @@ export function emitSettled(
         crashes: advanced ? 0 : job.crashes,
         delayMs,
         durationMs: tookMs,
-        begun,
+        started,
       }),
     );
   }

@@ -65,7 +65,7 @@ export interface CursorProbe {
 export interface CursorChange {
   readonly priority: PriorityRank;
   readonly change: 'raised' | 'lowered' | 'dropped';
-  readonly place: StreamCursor | undefined;
+  readonly cursor: StreamCursor | undefined;
 }
 
 interface Stream {
@@ -196,7 +196,7 @@ export class ScanCursors {
     stream.slowInRow = 0;
     stream.cursor = undefined;
     stream.highWaterMark = undefined;
-    return hadCursor ? [{ priority, change: 'dropped', place: undefined }] : [];
+    return hadCursor ? [{ priority, change: 'dropped', cursor: undefined }] : [];
   }
 
   #afterSlowProbe(
@@ -214,14 +214,14 @@ export class ScanCursors {
       this.#generation += 1;
       return before === oldest
         ? []
-        : [{ priority, change: before === undefined ? 'raised' : 'lowered', place: oldest }];
+        : [{ priority, change: before === undefined ? 'raised' : 'lowered', cursor: oldest }];
     }
     // The probe found no job up to `upTo`, so the cursor can move there. But claims that ran in the meantime may
     // already have moved the cursor further, and then it stays.
     if (before === undefined || stream.highWaterMark === upTo || stream.lastClaimed === upTo)
       stream.cursor = upTo;
     stream.highWaterMark = undefined;
-    return before === stream.cursor ? [] : [{ priority, change: 'raised', place: stream.cursor }];
+    return before === stream.cursor ? [] : [{ priority, change: 'raised', cursor: stream.cursor }];
   }
 
   #hasCursor(): boolean {
@@ -413,7 +413,7 @@ export class StreamCursors {
     const lastByPriority = new Map<PriorityRank, ClaimedJob>();
     for (const job of claimed) if (!Suspects.is(job)) lastByPriority.set(job.priority, job);
     const last: Positions = {};
-    for (const [priority, { id, place: cursor }] of lastByPriority) {
+    for (const [priority, { id, cursor }] of lastByPriority) {
       this.#lastClaimed.set(priority, { id, cursor, generation: used.generation });
       last[priority] = cursor;
     }

@@ -407,15 +407,15 @@ export class Claimer extends Loop {
     const changes = this.#limitChanges;
     if (!acceptFill) admissions.begin();
     return this.#send(bucket, asked, admit, ({ claimed, counted, nextDueInMs = Infinity }, nowMs) => {
-      const isStale = ({ begun }: ClaimedJob): boolean =>
-        begun ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
+      const isStale = ({ started }: ClaimedJob): boolean =>
+        started ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
       const fresh = claimed.filter((job) => !isStale(job));
-      const countedIds = counted ? claimed.flatMap(({ id, begun }) => (begun ? id : [])) : [];
+      const countedIds = counted ? claimed.flatMap(({ id, started }) => (started ? id : [])) : [];
       admissions.answered(nowMs + nextDueInMs, [...uncalledIds, ...countedIds]);
       if (fresh.length < claimed.length) bucket.releaseUnstarted(claimed.filter(isStale));
       if (acceptFill) return acceptFill(fresh);
       bucket.accept(fresh);
-      bucket.markSlotsFilled(fresh.filter(({ begun }) => begun).length);
+      bucket.markSlotsFilled(fresh.filter(({ started }) => started).length);
     });
   }
 
@@ -564,11 +564,11 @@ export class Claimer extends Loop {
  */
 function remainingRequest<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
   const { claimed, cutOff, pendingInMs = Infinity } = admission;
-  const begun = claimed.filter((job) => job.begun).length;
-  const want = asked.want - begun;
+  const started = claimed.filter((job) => job.started).length;
+  const want = asked.want - started;
   // If the claim of jobs with limits stopped early (`cutOff`), one of them may still be waiting for a slot. Do not
   // prefetch jobs without limits, because they would overtake it.
-  const wantAhead = cutOff ? 0 : asked.wantAhead - (claimed.length - begun);
+  const wantAhead = cutOff ? 0 : asked.wantAhead - (claimed.length - started);
   if (pendingInMs > 0 || want + wantAhead === 0) return undefined;
   return { ...asked, want, wantAhead, suspect: asked.suspect && !claimed.some((job) => Suspects.is(job)) };
 }

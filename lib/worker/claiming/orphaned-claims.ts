@@ -48,20 +48,20 @@ export class OrphanedClaims {
     if (cause === 'unknown_commit') this.#withLostReply.add(bucket);
     bucket.beginRequest(0, true);
     try {
-      const { strays } = await this.reconcile([bucket], ref.id, { isReadOnly: false });
+      const { orphanedClaims } = await this.reconcile([bucket], ref.id, { isReadOnly: false });
       bucket.claimFailures.worked('reconcile');
       bucket.markReconciled();
 
-      const jobs = strays.map(({ job }) => job);
+      const jobs = orphanedClaims.map(({ job }) => job);
       for (const job of jobs) {
         // The claim was made a while ago. By now another job may have its slot, the job may no longer count against a
         // rate limit, or a limit may have been paused.
-        if (job.turns || (job.begun && bucket.slots.free === 0)) bucket.releaseUnstarted([job]);
+        if (job.turns || (job.started && bucket.slots.free === 0)) bucket.releaseUnstarted([job]);
         else bucket.accept([job]);
       }
       // The adopted jobs may have been paused while the node did not know about them.
       bucket.buffer.requireCheck();
-      events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
+      events.emit('reconciled', { cause, buckets: 1, orphanedClaims: jobs.length, recorded: 0, lost: 0 });
       if (cause === 'interval' && jobs.length > 0) this.#logFound(bucket, jobs.length);
     } catch (error) {
       bucket.claimFailures.failed('reconcile', error, clock.monotonicMs());
@@ -88,7 +88,7 @@ export class OrphanedClaims {
       isReadOnly,
     });
     await debug.reach('reconcile.answered', who);
-    for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
+    for (const bucket of buckets) if (answer.superseded.includes(bucket.ref.id)) bucket.lose();
     return answer;
   }
 
@@ -111,21 +111,22 @@ export class OrphanedClaims {
   async #scan(): Promise<void> {
     const buckets = [...this.all];
     if (buckets.length === 0) return;
-    const findOrphans = async (): Promise<ReconcileAnswer['strays']> =>
-      (await this.reconcile(buckets, 'interval')).strays;
+    const findOrphans = async (): Promise<ReconcileAnswer['orphanedClaims']> =>
+      (await this.reconcile(buckets, 'interval')).orphanedClaims;
     const first = new Set((await findOrphans()).map(({ job }) => job.id));
-    const strays = first.size === 0 ? [] : (await findOrphans()).filter(({ job }) => first.has(job.id));
-    if (strays.length === 0)
+    const orphanedClaims =
+      first.size === 0 ? [] : (await findOrphans()).filter(({ job }) => first.has(job.id));
+    if (orphanedClaims.length === 0)
       this.parts.events.emit('reconciled', {
         cause: 'interval',
         buckets: buckets.length,
-        strays: 0,
+        orphanedClaims: 0,
         recorded: 0,
         lost: 0,
       });
     for (const bucket of buckets) {
       if (bucket.hasEnded && bucket.isIdle) continue;
-      if (!strays.some(({ bucketId }) => bucketId === bucket.ref.id)) continue;
+      if (!orphanedClaims.some(({ bucketId }) => bucketId === bucket.ref.id)) continue;
       bucket.requireReconcile('interval');
       bucket.changed();
     }

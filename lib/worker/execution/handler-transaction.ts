@@ -69,7 +69,7 @@ export class HandlerTransaction implements StepTransaction {
   }
 
   /** The members of the transaction that the handler's `ctx` needs. */
-  get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
+  get started(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
     return this.parts.transaction;
   }
 
@@ -236,7 +236,7 @@ export class HandlerTransaction implements StepTransaction {
     const { retries, source, owner } = this.parts;
     const claim = { id, claimSeq, ...(drop ? { drop } : {}) };
     const fate = await retries.until('commit of a handler', () => source.fateOf(claim), `${id}/${claimSeq}`);
-    if (fate === 'standing') throw ratchetError('TRANSACTION_CUT_OFF', owner, { cause });
+    if (fate === 'held') throw ratchetError('TRANSACTION_CUT_OFF', owner, { cause });
     return fate;
   }
 

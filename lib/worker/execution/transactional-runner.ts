@@ -97,14 +97,14 @@ export class TransactionalRunner implements Runner {
   #callHandler(transaction: HandlerTransaction): Promise<HandlerEnd> {
     const { transactions, context, stages } = this.parts;
     this.#transaction = transaction;
-    context.enter(transaction.begun);
-    if (transaction.begun.isStrict) context.holdProgress();
+    context.enter(transaction.started);
+    if (transaction.started.isStrict) context.holdProgress();
     const start = (): Promise<unknown> =>
       OwnTransaction.run(transaction.own, () => {
         stages.startTimeout();
         return stages.callHandler();
       });
-    const running = transactions.context?.run(transaction.begun.handle, start) ?? start();
+    const running = transactions.context?.run(transaction.started.handle, start) ?? start();
     return running.then(
       (result) => ({ result }),
       (error: unknown) => ({ error }),
@@ -126,7 +126,7 @@ export class TransactionalRunner implements Runner {
         settlement = decision.withLastProgress(settlement);
         // The database has no start time for a job that waited in the node's buffer.
         const ranMs = clock.monotonicMs() - beganMs;
-        return (job.begun ? settlement : { ...settlement, ranMs }) as SettlementWithin;
+        return (job.started ? settlement : { ...settlement, ranMs }) as SettlementWithin;
       });
       transaction.conflicts.forget(job.id);
       this.commit = completed === 'recorded' ? 'done' : 'none';

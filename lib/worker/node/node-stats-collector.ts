@@ -85,7 +85,7 @@ export class NodeStatsCollector {
       transactional: transactions.limit,
       clockMs: clock.now().getTime(),
       runningMs: Object.fromEntries(
-        long(({ job }) => !job.begun).map((holder) => [keyOf(holder), Math.round(holder.ageMs)]),
+        long(({ job }) => !job.started).map((holder) => [keyOf(holder), Math.round(holder.ageMs)]),
       ),
       awaitingTransaction: long((holder) => holder.awaitsTransaction).map(keyOf),
       chunks: chunks.length > 0 ? chunks : undefined,

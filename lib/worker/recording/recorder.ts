@@ -229,7 +229,7 @@ export class Recorder extends Loop {
       events.emit('reconciled', {
         cause: 'unknown_commit',
         buckets: 1,
-        strays: 0,
+        orphanedClaims: 0,
         recorded: recorded.size,
         lost: lost.size,
       });
@@ -270,7 +270,7 @@ export class Recorder extends Loop {
     // permits.
     this.#releaseKept(outcome);
     // The job never started, so there is no lost execution to report.
-    if (!job.begun && beganMs === undefined) return;
+    if (!job.started && beganMs === undefined) return;
     emitLost(events, job, 'claim', bucket.ref);
     // `removeTenant` must also learn of a workflow that has noticed its cancel through a rejected step.
     if (late ?? (settlement.outcome !== 'released' || (!outcome.isHandlerRunning && tenantOf(job.metadata))))
@@ -431,7 +431,7 @@ function allowedDelayMs({ job, settlement, tookMs = 0, commit, skips }: Outcome)
  * it was claimed. The database does not know when, so the time since the start is added.
  */
 function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Settlement {
-  return job.begun || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
+  return job.started || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
 }
 
 /**

@@ -120,7 +120,7 @@ export class StepTransactions {
       const children = new HandlerChildren();
       const record = await attempt.call({
         name: attempt.step.name,
-        transaction: transaction.begun.handle,
+        transaction: transaction.started.handle,
         own: transaction.own,
         children,
         enclose: (work) => transaction.enclose(work),
@@ -129,7 +129,7 @@ export class StepTransactions {
       const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);
       if (missed) throw missed.error;
       const { write, strictWrite = write } = attempt;
-      return await this.#commit(transaction, record, transaction.begun.isStrict ? strictWrite : write);
+      return await this.#commit(transaction, record, transaction.started.isStrict ? strictWrite : write);
     } catch (error) {
       transaction.own.end(false);
       await transaction.rollBack();

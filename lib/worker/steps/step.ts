@@ -125,7 +125,7 @@ export interface StepTransactionSource {
 /** The open transaction of one attempt of a step. */
 export interface StepTransaction {
   readonly own: OwnTransaction;
-  readonly begun: { readonly handle: unknown; readonly isStrict: boolean };
+  readonly started: { readonly handle: unknown; readonly isStrict: boolean };
   /** Calls the step's function, so that the hooks of the app's ORM run in the function's async context. */
   enclose(work: () => unknown): Promise<unknown>;
   /** Commits with `last` as the last statement. */

@@ -8,7 +8,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { ratchetError } from '../../errors/catalogue.js';
-import { slowBranchMend } from '../../errors/step-errors.js';
+import { slowBranchAdvice } from '../../errors/step-errors.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
@@ -297,7 +297,7 @@ export class Undo {
   #endWithout(step: string): ReplayEnd {
     const { owner, node } = this.parts;
     if (!this.#hasEndedAtCancel) {
-      const problem = `${owner} no longer reaches the step "${step}" with its compensate function. ${slowBranchMend(node.graceMs)}`;
+      const problem = `${owner} no longer reaches the step "${step}" with its compensate function. ${slowBranchAdvice(node.graceMs)}`;
       const held = this.replay.holdFor(step, 'no longer reaches the compensate function of', node.graceMs);
       return held ?? this.#failure(problem);
     }

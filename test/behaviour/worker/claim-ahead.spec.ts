@@ -201,7 +201,7 @@ describe('a bucket that claims ahead', () => {
     const exchange = node.queue.exchange.bind(node.queue);
     node.queue.exchange = async (request) => {
       const answer = await exchange(request);
-      for (const { id, begun } of answer.claimed) if (!begun) ahead.push(id);
+      for (const { id, started } of answer.claimed) if (!started) ahead.push(id);
       return answer;
     };
     await workOff(node, 300);
@@ -266,7 +266,7 @@ describe('a bucket that claims ahead', () => {
       node.events.next('idle'),
       node.runtime.start(),
     ]);
-    expect(reconciled).toMatchObject({ strays: 2 });
+    expect(reconciled).toMatchObject({ orphanedClaims: 2 });
     expect(node.ran).toEqual([other]);
     expect(await node.jobs.get(paused)).toMatchObject({ status: 'paused', executions: 0 });
   });

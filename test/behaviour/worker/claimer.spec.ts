@@ -125,7 +125,7 @@ describe('the claimer', () => {
     const reconciled = one.events.next('reconciled');
     const settled = one.events.next('settled');
     await one.enqueue({});
-    expect(await reconciled).toMatchObject({ cause: 'unknown_commit', strays: 1 });
+    expect(await reconciled).toMatchObject({ cause: 'unknown_commit', orphanedClaims: 1 });
     await settled;
   });
 

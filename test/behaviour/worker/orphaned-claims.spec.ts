@@ -83,7 +83,7 @@ describe('the periodic check for orphaned claims', () => {
     offReconcile();
     const reconciled = one.events.next('reconciled');
     goOn.resolve();
-    expect(await reconciled).toMatchObject({ cause: 'interval', strays: 0 });
+    expect(await reconciled).toMatchObject({ cause: 'interval', orphanedClaims: 0 });
     await settled;
     expect(new Set(runs).size).toBe(2);
     expect(runs).toHaveLength(2);
@@ -109,7 +109,7 @@ describe('the periodic check for orphaned claims', () => {
       await goOn.promise;
       return {
         ...(await real(request)),
-        strays: [{ bucketId: request.buckets[0]!.id, job: stray! }],
+        orphanedClaims: [{ bucketId: request.buckets[0]!.id, job: stray! }],
       };
     };
     let stray: ClaimedJob | undefined;
@@ -125,7 +125,7 @@ describe('the periodic check for orphaned claims', () => {
     await settled;
     const reconciled = one.events.next('reconciled');
     goOn.resolve();
-    expect(await reconciled).toMatchObject({ strays: 0 });
+    expect(await reconciled).toMatchObject({ orphanedClaims: 0 });
     expect(runs).toHaveLength(1);
   });
 });

@@ -31,7 +31,7 @@ describe('a claim whose reply was lost', () => {
     jest.spyOn(queue, 'reconcile').mockImplementation(async (request) => {
       await mailStarted.promise;
       const answer = await reconcile(request);
-      if (answer.strays.length > 0) setImmediate(isFound.resolve);
+      if (answer.orphanedClaims.length > 0) setImmediate(isFound.resolve);
       return answer;
     });
 

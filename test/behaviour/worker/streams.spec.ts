@@ -81,7 +81,7 @@ describe('scanning a lane for due jobs', () => {
       }
       const dropped = one.events.next('cursor_moved', ({ change }) => change === 'dropped');
       one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 0.1 });
-      expect(await dropped).toMatchObject({ place: undefined });
+      expect(await dropped).toMatchObject({ cursor: undefined });
     },
   );
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, RatchetLimits } from 'nestjs-ratchet';
-import { orderedLine } from '../../../lib/stores/postgres/sql/stored-permits.js';
+import { orderedQueueId } from '../../../lib/stores/postgres/sql/stored-permits.js';
 import { byKey, type Work, work } from '../../behaviour/limits/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 
@@ -27,7 +27,7 @@ describe('RatchetLimits', () => {
       `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line, line_order, turns)
        select md5(n::text)::uuid, 'charge', 1, 'default', 2, now(), now(), 3, $1, 2, array[E'charge\\tmany', E'api\\t']
          from generate_series(1, 60000) n`,
-      [orderedLine('charge', 'many')],
+      [orderedQueueId('charge', 'many')],
     );
     const [api, , mail] = await limits.list();
     expect(api!.approximate).toBe(true);

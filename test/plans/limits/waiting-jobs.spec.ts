@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { orderedLine } from '../../../lib/stores/postgres/sql/stored-permits.js';
+import { orderedQueueId } from '../../../lib/stores/postgres/sql/stored-permits.js';
 import { selectHasWaitingJobs } from '../../../lib/stores/postgres/limits/waiting-jobs.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
@@ -26,7 +26,7 @@ describe('the search for jobs that wait for a freed permit', () => {
       );
       await client.query('set enable_seqscan = off; set enable_bitmapscan = off');
       const { text } = selectHasWaitingJobs('ratchet');
-      const parameters = [0, ['sync\tother'], [orderedLine('sync', 'other')]];
+      const parameters = [0, ['sync\tother'], [orderedQueueId('sync', 'other')]];
       // The function plans its statement in the first call, and those pages would count too.
       await client.query(text, parameters);
       const { rows } = await client.query(`explain (analyze, buffers, format json) ${text}`, parameters);

@@ -69,7 +69,7 @@ export interface ModelClaim {
   readonly seq: string;
   readonly bucket: ModelBucket;
   /** Undefined: it waits in a buffer. `unrecorded`: only its process knows that it has begun. */
-  begun: 'recorded' | 'unrecorded' | undefined;
+  started: 'recorded' | 'unrecorded' | undefined;
 }
 
 export class ModelJob {
@@ -88,17 +88,17 @@ export class ModelJob {
     readonly dueMs: number,
   ) {}
 
-  claimed(bucket: ModelBucket, begun: boolean): ModelClaim {
+  claimed(bucket: ModelBucket, started: boolean): ModelClaim {
     this.place = 'running';
     this.seq += 1;
-    this.executions += begun ? 1 : 0;
-    this.claim = { job: this, seq: String(this.seq), bucket, begun: begun ? 'recorded' : undefined };
+    this.executions += started ? 1 : 0;
+    this.claim = { job: this, seq: String(this.seq), bucket, started: started ? 'recorded' : undefined };
     return this.claim;
   }
 
   settled(outcome: Outcome): void {
-    const begun = this.claim?.begun;
-    if (begun && begun !== 'recorded') this.executions += 1;
+    const started = this.claim?.started;
+    if (started && started !== 'recorded') this.executions += 1;
     this.#leave();
     if (outcome === 'succeeded') this.place = 'succeeded';
     else if (outcome === 'failed') this.place = 'dead';
@@ -108,11 +108,11 @@ export class ModelJob {
 
   /** Its node stopped: charged if the database knows that it had begun. Any other may have, and counts an execution. */
   takenBack(): void {
-    const begun = this.claim?.begun;
-    if (begun !== 'recorded') this.executions += 1;
+    const started = this.claim?.started;
+    if (started !== 'recorded') this.executions += 1;
     this.#leave();
     this.seq += 1;
-    if (!begun || begun === 'unrecorded') return;
+    if (!started || started === 'unrecorded') return;
     this.crashes += 1;
     if (this.crashes > BUDGET) this.place = 'dead';
   }

@@ -22,11 +22,11 @@ export async function takeTurn(
 ): Promise<void> {
   const { node } = bucket;
   const held = node.claims.filter((claim) => claim.bucket === bucket);
-  const waiting = held.filter(({ begun }) => !begun);
+  const waiting = held.filter(({ started }) => !started);
   const released = spec.release === 0 ? [] : waiting.slice(-spec.release);
   const beginning = waiting.filter((claim) => !released.includes(claim)).slice(0, spec.begin);
   const settling: Settling[] = released.map((claim) => [claim, 'released']);
-  const running = held.filter(({ begun }) => begun);
+  const running = held.filter(({ started }) => started);
   for (const { claim, outcome } of spec.settle) {
     const [settled] = running.length === 0 ? [] : running.splice(claim % running.length, 1);
     if (settled) settling.push([settled, outcome]);
@@ -39,7 +39,7 @@ export async function takeTurn(
     spec.unchecked || check.length === 0
       ? beginning
       : mayBegin(world, beginning, await ask(world, bucket, { check }));
-  for (const claim of begins) claim.begun = 'unrecorded';
+  for (const claim of begins) claim.started = 'unrecorded';
   await claimInOrder(world, bucket, free, spec.want - free);
   if (spec.born) await insertClaimed(world, bucket, spec.born);
 }
@@ -102,7 +102,7 @@ function claimed(
   answer: Pick<ExchangeAnswer, 'claimed'>,
   free: number,
 ): string[] {
-  for (const { id, claimSeq, begun: byClaim, crashes } of answer.claimed) {
+  for (const { id, claimSeq, started: byClaim, crashes } of answer.claimed) {
     const job = claimable.find((each) => each.id === id);
     if (!job) throw new Error(`job ${id} was claimed, although it could not be`);
     bucket.node.claims.push(job.claimed(bucket, byClaim));
@@ -110,7 +110,7 @@ function claimed(
   }
   // One that may be a poison pill is the first to begin, wherever it stands in the order.
   const order = [...answer.claimed].sort((a, b) => Number(b.crashes >= 2) - Number(a.crashes >= 2));
-  expect(order.map((job) => job.begun)).toEqual(order.map((_, place) => place < free));
+  expect(order.map((job) => job.started)).toEqual(order.map((_, place) => place < free));
   return order.map(({ id }) => id);
 }
 
@@ -171,6 +171,6 @@ function settlementOf([claim, outcome]: Settling): Settlement {
     outcome,
     ...(outcome === 'retried' || outcome === 'snoozed' ? { delayMs: 0 } : {}),
     ...(outcome === 'failed' || outcome === 'retried' ? { error: 'e' } : {}),
-    ...(claim.begun && claim.begun !== 'recorded' ? { ranMs: 1 } : {}),
+    ...(claim.started && claim.started !== 'recorded' ? { ranMs: 1 } : {}),
   };
 }

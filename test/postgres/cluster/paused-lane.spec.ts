@@ -47,7 +47,7 @@ describe('a paused lane', () => {
     await lanes.resumeLane(lane);
     const freed = await store.exchange(turn(bucket, { want: 10 }));
     expect(freed).toMatchObject({ paused: false });
-    expect(freed.claimed.map(({ id, begun }) => [id, begun])).toContainEqual([suspect.id, true]);
+    expect(freed.claimed.map(({ id, started }) => [id, started])).toContainEqual([suspect.id, true]);
     expect(freed.claimed).toHaveLength(2);
   });
 
@@ -55,6 +55,6 @@ describe('a paused lane', () => {
     const bucket = await store.openBucket(await registerTestNode(store), 'other');
     await new PostgresBucketStore(store.session).pauseLane('elsewhere');
     await store.insert([newJob({ lane: 'other' })]);
-    expect(await store.exchange(turn(bucket))).toMatchObject({ paused: false, claimed: [{ begun: true }] });
+    expect(await store.exchange(turn(bucket))).toMatchObject({ paused: false, claimed: [{ started: true }] });
   });
 });

@@ -26,9 +26,9 @@ afterAll(async () => {
 });
 
 async function all(action: ControlAction, query: JobQuery): Promise<void> {
-  let place: ControlPlace | undefined;
-  do ({ next: place } = await store.control(action, query, place));
-  while (place);
+  let cursor: ControlPlace | undefined;
+  do ({ next: cursor } = await store.control(action, query, cursor));
+  while (cursor);
 }
 
 const deadlocks = async (): Promise<number> => {

@@ -45,7 +45,7 @@ describe('an admission that finds a single new job', () => {
       await created.database.query('alter table ratchet.line add check (false) not valid');
       const [id] = await limited.insert(1, 'a');
       const { turns } = limited.permits('a');
-      expect((await limited.admit()).claimed).toMatchObject([{ id, begun: true, executions: 1, turns }]);
+      expect((await limited.admit()).claimed).toMatchObject([{ id, started: true, executions: 1, turns }]);
       expect(await created.database.query('select from ratchet.line_change')).toEqual([]);
     },
   );
@@ -132,7 +132,7 @@ describe('an admission that finds a single new job', () => {
   it('counts the start against a rate', async () => {
     const limited = await quietBucket({ ...ORDERED, rateLimit: { max: 1, durationMs: HOUR_MS } });
     await limited.insert(1, 'a');
-    expect(await limited.admit()).toMatchObject({ claimed: [{ begun: true }], counted: true });
+    expect(await limited.admit()).toMatchObject({ claimed: [{ started: true }], counted: true });
   });
 
   it('returns a large payload', async () => {
@@ -145,7 +145,7 @@ describe('an admission that finds a single new job', () => {
   it('claims the job ahead if no slot is free', async () => {
     const limited = await quietBucket();
     await limited.insert(1, 'a');
-    expect((await limited.admit({ want: 0, wantAhead: 1 })).claimed).toMatchObject([{ begun: false }]);
+    expect((await limited.admit({ want: 0, wantAhead: 1 })).claimed).toMatchObject([{ started: false }]);
   });
 
   it('removes the row of a key queue that was listed before its job was due', async () => {

@@ -162,9 +162,9 @@ describe('reconciling claims after a lost reply', () => {
     const reconciled = events.next('reconciled', ({ cause }) => cause === 'unknown_commit');
     const other = await scheduler.enqueue(Write);
     await lost;
-    const { strays } = await reconciled;
+    const { orphanedClaims } = await reconciled;
     // Of the two claims only the one that the lost reply brought is news.
-    expect(strays).toBeLessThanOrEqual(1);
+    expect(orphanedClaims).toBeLessThanOrEqual(1);
     held.resolve();
     for (const one of [id, other.id]) {
       expect(await ended(one)).toMatchObject({ status: 'succeeded', executions: 1 });

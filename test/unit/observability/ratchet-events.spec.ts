@@ -35,7 +35,7 @@ describe('RatchetEvents', () => {
     engine.emit('settled', { ...SETTLED, outcome: 'snoozed', delayMs: 10 });
     engine.emit('settled', { ...SETTLED, outcome: 'released', durationMs: undefined });
     engine.emit('settled', { ...SETTLED, outcome: 'released' });
-    engine.emit('settled', { ...SETTLED, outcome: 'released', durationMs: undefined, begun: false });
+    engine.emit('settled', { ...SETTLED, outcome: 'released', durationMs: undefined, started: false });
     engine.emit('lost', { ...EXECUTION, bucket: 'b', reason: 'claim' });
     cancel();
     const failure = { error: 'Error: x', failures: 1, durationMs: 50 };

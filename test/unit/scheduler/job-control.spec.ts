@@ -26,13 +26,13 @@ const step = (matched: number, changed: readonly ControlledJob[], after?: string
 
 /** A store that answers with these steps, one after another. */
 function scripted(steps: readonly (ControlStep | Error)[], views: readonly Partial<JobView>[] = []) {
-  const asked: { action: ControlAction; query: JobQuery; place: ControlPlace | undefined }[] = [];
+  const asked: { action: ControlAction; query: JobQuery; cursor: ControlPlace | undefined }[] = [];
   const answers = [...steps];
   const left = [...views];
   const made = listScheduler({
     store: {
-      control: async (action, query, place) => {
-        asked.push({ action, query, place });
+      control: async (action, query, cursor) => {
+        asked.push({ action, query, cursor });
         const answer = answers.shift();
         if (!answer) throw new Error('one step too many');
         if (!('matched' in answer)) throw answer;
@@ -53,9 +53,9 @@ describe('a bulk action', () => {
     await expect(acting).resolves.toEqual({ matched: 4, changed: 3, aborted: false });
     expect(turns).toBe(1);
     expect(asked).toEqual([
-      { action: { kind: 'cancel' }, query: { tags: ['a'] }, place: undefined },
-      { action: { kind: 'cancel' }, query: { tags: ['a'] }, place: { after: 'a', asOf: 'then' } },
-      { action: { kind: 'cancel' }, query: { tags: ['a'] }, place: { after: 'b', asOf: 'then' } },
+      { action: { kind: 'cancel' }, query: { tags: ['a'] }, cursor: undefined },
+      { action: { kind: 'cancel' }, query: { tags: ['a'] }, cursor: { after: 'a', asOf: 'then' } },
+      { action: { kind: 'cancel' }, query: { tags: ['a'] }, cursor: { after: 'b', asOf: 'then' } },
     ]);
   });
 

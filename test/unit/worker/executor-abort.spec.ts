@@ -405,13 +405,13 @@ describe('an execution that is waiting for its transaction to start', () => {
   } {
     let begin!: (transaction: unknown) => void;
     let fail!: (error: unknown) => void;
-    const begun = new Promise((resolve, reject) => {
+    const started = new Promise((resolve, reject) => {
       begin = resolve;
       fail = reject;
     });
     const fixture = new ExecutorFixture(() => undefined, {
       transactional: true,
-      transactions: { context: undefined, mayBeStrict: () => false, begin: () => begun as never },
+      transactions: { context: undefined, mayBeStrict: () => false, begin: () => started as never },
     });
     return { fixture, begin, fail };
   }

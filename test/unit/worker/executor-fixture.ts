@@ -78,7 +78,7 @@ export function claimed(given: Partial<ClaimedJob> = {}): ClaimedJob {
     claimSeq: '9',
     payload: { n: 1 },
     scheduledAt: new Date(0),
-    place: '1970-01-01 00:00:00+00',
+    cursor: '1970-01-01 00:00:00+00',
     createdAt: new Date(0),
     waitedMs: 0,
     executions: 1,
@@ -92,7 +92,7 @@ export function claimed(given: Partial<ClaimedJob> = {}): ClaimedJob {
     metadata: undefined,
     parentId: undefined,
     lastError: undefined,
-    begun: true,
+    started: true,
     ...given,
   };
 }

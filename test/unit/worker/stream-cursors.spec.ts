@@ -15,12 +15,12 @@ import fc from 'fast-check';
 
 const SLOW = FAST_PROBE_MS * 5;
 const P = 2;
-const place = (n: number): string => String(n).padStart(8, '0');
+const cursor = (n: number): string => String(n).padStart(8, '0');
 
 /** A floor after two slow probes at the last claimed place. */
 function floored(at: number): ScanCursors {
   const floors = new ScanCursors();
-  floors.claimed(floors.inUse(), { [P]: place(at) });
+  floors.claimed(floors.inUse(), { [P]: cursor(at) });
   for (let round = 0; round < 2; round += 1)
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, round);
   return floors;
@@ -29,7 +29,7 @@ function floored(at: number): ScanCursors {
 describe('ScanCursors', () => {
   it('sets no cursor while probes are fast, or after a single slow probe', () => {
     const floors = new ScanCursors();
-    floors.claimed(floors.inUse(), { [P]: place(5) });
+    floors.claimed(floors.inUse(), { [P]: cursor(5) });
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, 0);
     expect(floors.inUse().floors).toEqual({});
@@ -39,21 +39,21 @@ describe('ScanCursors', () => {
   });
 
   it('sets a cursor after two slow probes, at the last claimed position or at an older pending job', () => {
-    expect(floored(5).inUse().floors).toEqual({ [P]: place(5) });
+    expect(floored(5).inUse().floors).toEqual({ [P]: cursor(5) });
     const behind = new ScanCursors();
-    behind.claimed(behind.inUse(), { [P]: place(5) });
+    behind.claimed(behind.inUse(), { [P]: cursor(5) });
     for (let round = 0; round < 2; round += 1) {
-      behind.probed(behind.beginProbe(), { oldest: { [P]: place(3) }, tookMs: SLOW }, 0);
+      behind.probed(behind.beginProbe(), { oldest: { [P]: cursor(3) }, tookMs: SLOW }, 0);
     }
-    expect(behind.inUse().floors).toEqual({ [P]: place(3) });
+    expect(behind.inUse().floors).toEqual({ [P]: cursor(3) });
   });
 
   it('advances the cursor with each claim, and drops it after a fast probe', () => {
     const floors = floored(5);
-    floors.claimed(floors.inUse(), { [P]: place(9) });
-    expect(floors.inUse().floors).toEqual({ [P]: place(9) });
+    floors.claimed(floors.inUse(), { [P]: cursor(9) });
+    expect(floors.inUse().floors).toEqual({ [P]: cursor(9) });
     expect(floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.2 }, 0)).toEqual([
-      { priority: P, change: 'dropped', place: undefined },
+      { priority: P, change: 'dropped', cursor: undefined },
     ]);
     expect(floors.inUse().floors).toEqual({});
   });
@@ -61,38 +61,38 @@ describe('ScanCursors', () => {
   it('does not let a claim that was in flight move the cursor past a job that a probe has found', () => {
     const floors = floored(5);
     const inFlight = floors.inUse();
-    floors.probed(floors.beginProbe(), { oldest: { [P]: place(2) }, tookMs: SLOW }, 0);
-    floors.claimed(inFlight, { [P]: place(9) });
-    expect(floors.inUse().floors).toEqual({ [P]: place(2) });
+    floors.probed(floors.beginProbe(), { oldest: { [P]: cursor(2) }, tookMs: SLOW }, 0);
+    floors.claimed(inFlight, { [P]: cursor(9) });
+    expect(floors.inUse().floors).toEqual({ [P]: cursor(2) });
   });
 
   it('returns the cursor to its furthest position once no job is waiting behind it', () => {
     const floors = floored(5);
-    floors.probed(floors.beginProbe(), { oldest: { [P]: place(2) }, tookMs: SLOW }, 0);
-    floors.claimed(floors.inUse(), { [P]: place(2) });
+    floors.probed(floors.beginProbe(), { oldest: { [P]: cursor(2) }, tookMs: SLOW }, 0);
+    floors.claimed(floors.inUse(), { [P]: cursor(2) });
     const probe = floors.beginProbe();
-    expect(probe.streams).toEqual([{ priority: P, upTo: place(5) }]);
+    expect(probe.streams).toEqual([{ priority: P, upTo: cursor(5) }]);
     floors.probed(probe, { oldest: {}, tookMs: SLOW }, 0);
-    expect(floors.inUse().floors).toEqual({ [P]: place(5) });
+    expect(floors.inUse().floors).toEqual({ [P]: cursor(5) });
   });
 
   it('probes only after claims, and waits at least a second and twenty times the duration of the last probe', () => {
     const floors = new ScanCursors();
     expect(floors.nextProbeInMs(0)).toBeUndefined();
-    floors.claimed(floors.inUse(), { [P]: place(1) });
+    floors.claimed(floors.inUse(), { [P]: cursor(1) });
     expect(floors.nextProbeInMs(0)).toBe(0);
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.2 }, 100);
     expect(floors.nextProbeInMs(200)).toBeUndefined();
-    floors.claimed(floors.inUse(), { [P]: place(2) });
+    floors.claimed(floors.inUse(), { [P]: cursor(2) });
     expect(floors.nextProbeInMs(200)).toBe(900);
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 100 }, 1_100);
-    floors.claimed(floors.inUse(), { [P]: place(3) });
+    floors.claimed(floors.inUse(), { [P]: cursor(3) });
     expect(floors.nextProbeInMs(1_100)).toBe(2_000);
   });
 
   it('probes early after 3000 jobs, within its time budget, unless a cursor is set', () => {
     const waitAfter = (floors: ScanCursors, jobs: number): number | undefined => {
-      floors.claimed(floors.inUse(), { [P]: place(9) }, jobs);
+      floors.claimed(floors.inUse(), { [P]: cursor(9) }, jobs);
       return floors.nextProbeInMs(1);
     };
     const floors = new ScanCursors();
@@ -142,7 +142,7 @@ describe('ScanCursors', () => {
           const claim = (used: CursorsInUse): number[] => {
             const from = used.floors[P] ?? '';
             const taken = [...rows]
-              .filter((row) => place(row) >= from)
+              .filter((row) => cursor(row) >= from)
               .sort((a, b) => a - b)
               .slice(0, 3);
             for (const row of taken) rows.delete(row);
@@ -150,18 +150,18 @@ describe('ScanCursors', () => {
           };
           const answer = (): void => {
             const last = exchange?.taken.at(-1);
-            if (exchange && last !== undefined) floors.claimed(exchange.used, { [P]: place(last) });
+            if (exchange && last !== undefined) floors.claimed(exchange.used, { [P]: cursor(last) });
             exchange = undefined;
           };
           const ask = (): void => {
             const asked = floors.beginProbe();
             const upTo = asked.streams[0]?.upTo;
-            const found = upTo === undefined ? [] : [...rows].filter((row) => place(row) <= upTo);
+            const found = upTo === undefined ? [] : [...rows].filter((row) => cursor(row) <= upTo);
             probe = { asked, oldest: found.length > 0 ? Math.min(...found) : undefined };
           };
           const hear = (tookMs: number): void => {
             if (!probe) return;
-            const oldest = probe.oldest === undefined ? {} : { [P]: place(probe.oldest) };
+            const oldest = probe.oldest === undefined ? {} : { [P]: cursor(probe.oldest) };
             floors.probed(probe.asked, { oldest, tookMs }, 0);
             probe = undefined;
           };

@@ -88,7 +88,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const served = { atMs: nowMs, id: newId() };
   let counted = false;
-  const claimed = chosen.map(({ job: { job }, begun }) => {
+  const claimed = chosen.map(({ job: { job }, started }) => {
     const { wokenInARow, queues } = data.limits;
     const queue = queues.of(job);
     const permits = job.state.limits?.turns ?? [];
@@ -99,7 +99,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
       wokenInARow.set(permit.limit, isResumed(job) ? (wokenInARow.get(permit.limit) ?? 0) + 1 : 0);
     }
     if (queue && permits.some(({ key, rateKey }) => key || rateKey)) queue.served = served;
-    const claim = data.jobs.claim(job, ref, now, { isAhead: !begun });
+    const claim = data.jobs.claim(job, ref, now, { isAhead: !started });
     let isTrial = false;
     for (const permit of permits) {
       const open = data.limits.openBreaker(permit, search.declared(permit.limit));

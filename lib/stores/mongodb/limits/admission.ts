@@ -308,7 +308,7 @@ export class Admitter {
   ): Promise<Partial<AdmissionAnswer>> {
     const { database } = this;
     const fitting = withinBytes(
-      choice.chosen.map(({ job, begun }) => ({ ...job.job, begun, hasMore: job.hasMore })),
+      choice.chosen.map(({ job, started }) => ({ ...job.job, started, hasMore: job.hasMore })),
     );
     const cutOff = choice.cutOff || fitting.length < choice.chosen.length;
     await freeExpiredSeatsAndTrials(database, states);
@@ -341,7 +341,7 @@ export class Admitter {
         ...(job.seats ?? []),
         ...permits.map((permit) => ({ ...takeSeat(permit, job), rateKey: permit.rateKey, ...claim })),
       ];
-      return { ...job, seats, begunAt: job.begun ? now : undefined };
+      return { ...job, seats, begunAt: job.started ? now : undefined };
     });
     const groups = groupClaims(seated);
     const won = await attempt.write(

@@ -35,7 +35,7 @@ import { settle, type Settled } from './settle.js';
 const NOTHING_CLAIMED = { claimed: [], nextDueInMs: undefined };
 
 /** The state of a claim whose outcome may have been recorded. */
-export type Fate = 'standing' | 'recorded' | 'undoing' | 'lost' | 'absent';
+export type Fate = 'held' | 'recorded' | 'undoing' | 'lost' | 'absent';
 
 export class MongoQueue implements JobQueue {
   readonly #claimer: JobClaimer;
@@ -77,7 +77,7 @@ export class MongoQueue implements JobQueue {
       const stored = await database.buckets.find({ _id: { $in: buckets.map(({ id }) => id) } }).toArray();
       const isOwned = ({ id, epoch }: (typeof buckets)[number]): boolean =>
         stored.some((one) => one._id === id && one.epoch === epoch && one.status !== 'lost');
-      const deposed = buckets.filter((bucket) => !isOwned(bucket)).map(({ id }) => id);
+      const superseded = buckets.filter((bucket) => !isOwned(bucket)).map(({ id }) => id);
       const inBuckets = { bucketId: { $in: buckets.filter(isOwned).map(({ id }) => id) } };
       const knownClaims = new Set(known.map(keyOf));
       const orphans = await this.claims.reconcile(isReadOnly, async () => {
@@ -89,11 +89,15 @@ export class MongoQueue implements JobQueue {
           .map(({ _id }) => _id);
         return ids.length === 0 ? [] : database.jobs.find({ _id: { $in: ids }, ...inBuckets }).toArray();
       });
-      const strays = orphans.map((job) => ({
+      const orphanedClaims = orphans.map((job) => ({
         bucketId: job.bucketId ?? '',
         job: toClaimedJob(job, database.now),
       }));
-      return { strays, deposed, ...(await this.#classifyOutcomes(unsettled, deposed.length === 0)) };
+      return {
+        orphanedClaims,
+        superseded,
+        ...(await this.#classifyOutcomes(unsettled, superseded.length === 0)),
+      };
     });
   }
 
@@ -176,7 +180,7 @@ export class MongoQueue implements JobQueue {
     const [recorded, undoing, lost]: [string[], string[], string[]] = [[], [], []];
     for (const [index, claim] of claims.entries()) {
       const fate = fates[index];
-      if (fate === 'standing') continue;
+      if (fate === 'held') continue;
       this.#inDoubt.delete(keyOf(claim));
       const wasDropped = fate === 'absent' && claim.drop && ownsBuckets;
       (fate === 'recorded' || fate === 'undoing' || wasDropped ? recorded : lost).push(claim.id);
@@ -198,7 +202,7 @@ export async function fatesOf(database: Database, claims: readonly ClaimRef[]): 
     claims.map(async ({ id, claimSeq }) => {
       const job = jobs.get(id);
       if (!job) return 'absent';
-      if (isHeld(job, claimSeq)) return 'standing';
+      if (isHeld(job, claimSeq)) return 'held';
       if (job.status === 'succeeded' && String(job.claimSeq) === claimSeq) return 'recorded';
       const execution = await closedExecution(database, job, claimSeq);
       if (!execution || !wasSettled(execution)) return 'lost';

@@ -109,7 +109,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
     });
   }
 
-  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'> {
+  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'held' | 'recorded' | 'lost'> {
     const { database } = this;
     return database.request('record', async () => {
       await database.abandoned.abortOfClaims([claim]);
@@ -117,7 +117,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
       const update = { $set: { revision: newRevision() } };
       await database.jobs.updateOne(fenceOf(claim), update, { maxTimeMS: LOCK_WAIT_MS });
       const [fate] = await fatesOf(database, [claim]);
-      if (fate === 'standing' || fate === 'recorded') return fate;
+      if (fate === 'held' || fate === 'recorded') return fate;
       return fate === 'absent' && claim.drop ? 'recorded' : 'lost';
     });
   }

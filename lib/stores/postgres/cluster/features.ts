@@ -5,7 +5,7 @@
  */
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { STATUS } from '../job-codes.js';
-import { RESERVED_PREFIX, standsInLine } from '../limits/permit-sql.js';
+import { RESERVED_PREFIX, isInKeyQueue } from '../limits/permit-sql.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
@@ -89,7 +89,7 @@ select case
                    or (f.activated_at is null and exists (${nodesLacking(schema, 'f.name')})))
     or exists (select from ${schema}.line l where l.name = any ($2::text[]) and ${isReserved('l')})
     or exists (select from (select distinct line from ${schema}.line_change where name = any ($2::text[])) c
-                cross join lateral (select j.turns from ${schema}.job j where j.line = c.line and ${standsInLine('j')} order by j.line limit 1) j
+                cross join lateral (select j.turns from ${schema}.job j where j.line = c.line and ${isInKeyQueue('j')} order by j.line limit 1) j
                 where ${isReserved('j')})
     or exists (select from (select j.name, j.turns from ${schema}.job j where j.status = ${STATUS.running} and j.line is not null order by j.bucket) j
                 where j.name = any ($2::text[]) and ${isReserved('j')})

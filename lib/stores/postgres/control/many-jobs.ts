@@ -30,8 +30,8 @@ import {
   tablesOf,
   tableOf,
 } from '../query/find-jobs.js';
-import { notedLines } from '../insert/insert-jobs.js';
-import { unorderedLineOf } from '../sql/stored-permits.js';
+import { notedKeyQueues } from '../insert/insert-jobs.js';
+import { unorderedQueueIdOf } from '../sql/stored-permits.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
 import { canceling, flagsOf, redriving } from './one-job.js';
@@ -268,10 +268,10 @@ retries as (
         action.priority === undefined ? 'j.priority' : parameters.add(action.priority, 'smallint');
       // An ordered job stays in the queue of its key. Any other queue holds jobs of only one lane and priority. The
       // trigger line_changed notes only the queue that a job joins, so this statement notes the queue that it leaves.
-      const line = `case when j.line_order = 0 then ${unorderedLineOf(lane, priority)} else j.line end`;
+      const queueId = `case when j.line_order = 0 then ${unorderedQueueIdOf(lane, priority)} else j.line end`;
       const isElsewhere = `(j.lane, j.priority) <> (${lane}, ${priority})`;
-      return `${changing(schema, `lane = ${lane}, priority = ${priority}, line = ${line}`, isElsewhere)},
-${notedLines(schema, 'taken')}`;
+      return `${changing(schema, `lane = ${lane}, priority = ${priority}, line = ${queueId}`, isElsewhere)},
+${notedKeyQueues(schema, 'taken')}`;
     }
   }
 }

@@ -8,7 +8,7 @@ import { isUuid } from '../../../support/input/values.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
-import { notedLines } from '../insert/insert-jobs.js';
+import { notedKeyQueues } from '../insert/insert-jobs.js';
 import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
@@ -136,7 +136,7 @@ revived as (
   on conflict do nothing
   returning id, name, version, lane, priority, line
 ),
-${notedLines(schema, 'revived')},
+${notedKeyQueues(schema, 'revived')},
 ${notedSuperseded(schema, 'revived')},
 closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome,

@@ -397,7 +397,7 @@ interface AnswerRow {
   readonly jobs?: string | null;
   readonly due?: number | null;
   readonly admission_in?: number | null;
-  readonly unrecorded?: readonly { readonly id: string; readonly stands: boolean }[] | null;
+  readonly unrecorded?: readonly { readonly id: string; readonly isHeld: boolean }[] | null;
   readonly spawned?: ExchangeAnswer['spawned'] | null;
   readonly gone?: readonly string[] | null;
   readonly undoing?: readonly string[] | null;
@@ -417,7 +417,7 @@ export function decodeExchange(
     undoing,
     admission_in: admissionIn,
   } = row as AnswerRow;
-  const left = new Map(unrecorded?.map(({ id, stands }) => [id, stands]));
+  const left = new Map(unrecorded?.map(({ id, isHeld }) => [id, isHeld]));
   const sent = settle.map(({ id }) => id);
   return {
     owned: status !== null,

@@ -82,8 +82,8 @@ export async function reconcile(
   const ids = request.buckets.map(({ id }) => id);
   const rows = await session.service(awaitBuckets, [ids, request.buckets.map(({ epoch }) => epoch)]);
   const ours = new Set(rows.map((row) => row['id'] as string));
-  const deposed = ids.filter((id) => !ours.has(id));
-  const strays = await session.service(selectOrphanedClaims, [
+  const superseded = ids.filter((id) => !ours.has(id));
+  const orphanedClaims = await session.service(selectOrphanedClaims, [
     [...ours],
     request.known.map(({ id }) => id),
     request.known.map(({ claimSeq }) => claimSeq),
@@ -93,20 +93,20 @@ export async function reconcile(
     session.offsetMs,
     unsettled.map(({ id }) => id),
     unsettled.map(({ claimSeq }) => claimSeq),
-    unsettled.map(({ drop }) => deposed.length === 0 && drop === true),
+    unsettled.map(({ drop }) => superseded.length === 0 && drop === true),
   ];
   const fates = unsettled.length === 0 ? [] : await session.service(selectUnsettled, parameters);
   const withFate = (fate: string): string[] =>
     fates.filter((row) => row['fate'] === fate).map((row) => row['id'] as string);
   const undoing = withFate('undoing');
   return {
-    strays: strays.flatMap(({ bucket, lane, jobs }) =>
+    orphanedClaims: orphanedClaims.flatMap(({ bucket, lane, jobs }) =>
       decodeClaimedJobs(jobs, lane as string).map((job) => ({ bucketId: bucket as string, job })),
     ),
     recorded: [...withFate('recorded'), ...undoing],
     ...(undoing.length > 0 && { undoing }),
     lost: withFate('lost'),
-    deposed,
+    superseded,
   };
 }
 

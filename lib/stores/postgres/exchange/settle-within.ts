@@ -159,9 +159,9 @@ export async function settleWithin(
 export async function fateOf(
   session: PostgresSession,
   { id, claimSeq, drop }: ClaimRef & { readonly drop?: boolean },
-): Promise<'standing' | 'recorded' | 'lost'> {
+): Promise<'held' | 'recorded' | 'lost'> {
   const [heldClaim] = await session.service(awaitClaim, [id, claimSeq]);
-  if (heldClaim) return 'standing';
+  if (heldClaim) return 'held';
   const [row] = await session.service(selectFate, [session.offsetMs, id, claimSeq, drop === true]);
   return row?.['recorded'] === 'true' ? 'recorded' : 'lost';
 }

@@ -238,7 +238,7 @@ dropped_payload as (
  */
 function unrecorded(schema: string, recorded: string): string {
   return `unrecorded as (
-  select s.id, (select true from ${schema}.job j where j.id = any (array[s.id]) and ${fence('s.seq')}) is true as stands
+  select s.id, (select true from ${schema}.job j where j.id = any (array[s.id]) and ${fence('s.seq')}) is true as "isHeld"
     from unnest(@ids::uuid[], @seqs::bigint[]) as s (id, seq)
    where (select count(*) from ${recorded}) < cardinality(@ids::uuid[]) and s.id not in (select id from ${recorded})
 )`;

@@ -5,7 +5,7 @@
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { batchOf } from '../derived-ids.js';
-import { holdsLine } from '../limits/permit-sql.js';
+import { blocksKeyQueue } from '../limits/permit-sql.js';
 import { hasMark } from '../version-marks.js';
 import { owesUndo } from '../sql/step-facts.js';
 
@@ -21,7 +21,7 @@ export function needInHistory(schema: string): string {
 /** Returns SQL for the `Need` of the row `d` of the dead letter, or null. */
 export const needInDeadLetter = (schema: string): string =>
   `case when d.version > ${HASHED_KEYS_MARK} and ${owesUndo(schema, 'd.id')} then 'undo'
-        when ${holdsLine('d')} then 'order' else ${needInHistory(schema)} end`;
+        when ${blocksKeyQueue('d')} then 'order' else ${needInHistory(schema)} end`;
 
 /** Returns a query for the oldest job that can still receive signals. Ids are only roughly in the order of enqueues. */
 export function oldestJob(schema: string): string {

@@ -111,7 +111,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     from input i
   returning id${limited ? ', line, name' : ''}
 )`,
-    ...(limited ? [notedLines(schema, 'created')] : []),
+    ...(limited ? [notedKeyQueues(schema, 'created')] : []),
     ...(large ? [largePayloads(schema)] : []),
   ];
   return `
@@ -197,7 +197,7 @@ export const selectParentClaimsHeld: MakeStatement = (schema) => ({
  * `line_change`, so that the next claim of jobs with limits checks those queues. `inserted` names a CTE with the
  * columns `line` (the queue's id) and `name`.
  */
-export function notedLines(schema: string, inserted: string): string {
+export function notedKeyQueues(schema: string, inserted: string): string {
   return `noted_lines as (
   insert into ${schema}.line_change (line, name) select distinct line, name from ${inserted} where line is not null
 )`;

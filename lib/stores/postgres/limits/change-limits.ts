@@ -22,10 +22,10 @@ import type {
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { writeInside } from '../callers-transaction.js';
-import { holdsLine, isOfLimit } from './permit-sql.js';
+import { blocksKeyQueue, isOfLimit } from './permit-sql.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { orderedLine, permitText } from '../sql/stored-permits.js';
+import { orderedQueueId, permitText } from '../sql/stored-permits.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 
 /**
@@ -299,7 +299,7 @@ changed as (select from closed union all select from resumed union all select fr
   /** Unblocks a queue of ordered jobs that is held up by a failed job. `$1` is the id of the queue. */
   unblock: (schema) => ({
     text: `
-with changed as (update ${schema}.dead_letter d set unblocked = true where d.line = $1::uuid and ${holdsLine('d')} returning d.line, d.name)
+with changed as (update ${schema}.dead_letter d set unblocked = true where d.line = $1::uuid and ${blocksKeyQueue('d')} returning d.line, d.name)
 insert into ${schema}.line_change (line, name) select line, name from changed returning 'true' as changed`,
   }),
 };
@@ -321,7 +321,7 @@ export async function changeLimit(
   if (change.kind === 'set') return overrideNumbers(session, { limit: name, numbers: change.numbers });
   if (change.kind === 'clear') return overrideNumbers(session, { limit: name, numbers: undefined });
   const rows = await (change.kind === 'unblock'
-    ? session.app(CHANGES.unblock, [orderedLine(name, change.key)])
+    ? session.app(CHANGES.unblock, [orderedQueueId(name, change.key)])
     : change.kind === 'resume' && change.key
       ? session.app(endHoldOfKey, [permitText(name, change.key), session.offsetMs])
       : session.app(CHANGES[change.kind], [name, session.offsetMs]));

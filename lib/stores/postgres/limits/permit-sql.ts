@@ -4,19 +4,19 @@
  */
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { TRIAL_REPORT_MS } from '../../../store/rules/breaker.js';
-import { LINE_ORDER, STATUS } from '../job-codes.js';
+import { QUEUE_ORDER, STATUS } from '../job-codes.js';
 
 /** Sorts the live jobs `j` of a key queue, as `key_queue_position` and the index `job_line` do. */
 export const positionOf = (j: string): string =>
-  `(case when ${j}.line_order = ${LINE_ORDER.none} then ${j}.scheduled_at when ${j}.executions = 0 then greatest(${j}.scheduled_at, ${j}.created_at) else ${j}.created_at end)`;
+  `(case when ${j}.line_order = ${QUEUE_ORDER.none} then ${j}.scheduled_at when ${j}.executions = 0 then greatest(${j}.scheduled_at, ${j}.created_at) else ${j}.created_at end)`;
 
 /** SQL condition: the live job `j` waits in a key queue, or is paused and blocks that queue. See `is_in_key_queue`. */
-export const standsInLine = (j: string): string =>
-  `${j}.line is not null and (${j}.status = ${STATUS.waiting} or (${j}.status = ${STATUS.paused} and ${j}.line_order = ${LINE_ORDER.held}))`;
+export const isInKeyQueue = (j: string): string =>
+  `${j}.line is not null and (${j}.status = ${STATUS.waiting} or (${j}.status = ${STATUS.paused} and ${j}.line_order = ${QUEUE_ORDER.held}))`;
 
 /** SQL condition: the failed job `d` blocks its key queue. */
-export const holdsLine = (d: string): string =>
-  `${d}.line_order = ${LINE_ORDER.held} and ${d}.unblocked is null`;
+export const blocksKeyQueue = (d: string): string =>
+  `${d}.line_order = ${QUEUE_ORDER.held} and ${d}.unblocked is null`;
 
 /** SQL condition: the permit belongs to the limit `name`. The condition can use an index. */
 export const isOfLimit = (permit: string, name: string): string =>

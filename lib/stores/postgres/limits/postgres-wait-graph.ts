@@ -9,8 +9,8 @@ import { isInBatch, batchOf } from '../derived-ids.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { concurrencyOfKey, frontOf, limitOfPermit } from '../sql/limit-facts.js';
-import { LINE_ORDERS, splitPermit } from '../sql/stored-permits.js';
-import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
+import { QUEUE_ORDERS, splitPermit } from '../sql/stored-permits.js';
+import { QUEUE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
 const MAX_ANCESTORS = 1_000;
 /**
@@ -42,7 +42,7 @@ with recursive ancestors as (
   select $1::uuid as id, null::text as turn, 0 as depth
   union all
   select p.id, p.turn, a.depth + 1 from ancestors a cross join lateral (
-    select p.id, case when p.line_order > ${LINE_ORDER.none} then p.turns[1] end as turn
+    select p.id, case when p.line_order > ${QUEUE_ORDER.none} then p.turns[1] end as turn
       from ${schema}.batch b join ${schema}.job p on p.id = any (array[b.parent_id])
      where b.id = ${batchOf('a.id')} and ${isInBatch('a.id')} and b.ended_at is null
        and (select true from ${schema}.step s where s.job_id = p.id
@@ -63,7 +63,7 @@ const awaitsOnlyChildren = (schema: string, j: string): string =>
  */
 const parentAhead = (schema: string, j: string): string => `
   select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
-   where ${j}.line_order > ${LINE_ORDER.none} and ${j}.status = ${STATUS.waiting} and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
+   where ${j}.line_order > ${QUEUE_ORDER.none} and ${j}.status = ${STATUS.waiting} and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
      and (select ${concurrencyOfKey(schema, 'r', `${j}.turns[1]`)} = 1
             from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfPermit(`${j}.turns[1]`)})
    limit 1`;
@@ -100,7 +100,7 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
 const blockingParentsText = (schema: string): string => `
 select j.id::text as id
   from (select w.job_id from ${schema}.step_wait w where w.signal = '${BATCH_END}' order by w.signal, w.key limit ${MAX_BATCH_WAITS}) w
- cross join lateral (select j.id, j.line from ${schema}.job j where j.id = w.job_id and j.line_order > ${LINE_ORDER.none} limit 1) j
+ cross join lateral (select j.id, j.line from ${schema}.job j where j.id = w.job_id and j.line_order > ${QUEUE_ORDER.none} limit 1) j
  where (select count(*) from (${frontOf(schema, 'j.line', 2)}) f) > 1
  limit ${MAX_STARTS}`;
 
@@ -125,7 +125,7 @@ export class PostgresWaitGraph implements Required<WaitGraph> {
       const link = { jobId: id as string, waitsFor: waitsFor as string };
       if (permit === null) return link;
       const { limit, key } = splitPermit(permit as string);
-      const holds = LINE_ORDERS[Number(order)] === 'held';
+      const holds = QUEUE_ORDERS[Number(order)] === 'held';
       return { ...link, limit, ...(key && { key }), ...(holds && { holdsWhenPaused: holds }) };
     });
   }

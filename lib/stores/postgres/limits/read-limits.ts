@@ -14,7 +14,7 @@ import type {
 import { breakerState } from '../../../store/rules/breaker.js';
 import type { WhichKeys } from '../../../store/rules/limit-keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import { holdsLine, isOfLimit, positionOf, standsInLine } from './permit-sql.js';
+import { blocksKeyQueue, isOfLimit, positionOf, isInKeyQueue } from './permit-sql.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, parseRows, reviveTimes } from '../sql.js';
@@ -31,7 +31,7 @@ import {
   sharedPermit,
   permitHolders,
 } from '../sql/limit-facts.js';
-import { orderedLine, orderedLineOf, permitText } from '../sql/stored-permits.js';
+import { orderedQueueId, orderedQueueIdOf, permitText } from '../sql/stored-permits.js';
 import type { Permit } from '../../../jobs/permits.js';
 import { STATUS } from '../job-codes.js';
 
@@ -87,25 +87,25 @@ export async function findDeclared(
  *
  * @param subjects - A query for the subjects under which a job `j` is counted. The query can read `j.turns` and
  * `j.rate_turns`.
- * @param ownLine - SQL for the id of one queue from which more jobs are read than from the others.
+ * @param ownQueue - SQL for the id of one queue from which more jobs are read than from the others.
  */
-function counting(schema: string, subjects: string, ownLine = 'null::uuid'): string {
-  const nextLine = (after: string): string => `
-    select j.line, ${limitOfPermit('j.turns[1]')} as name from ${schema}.job j where ${standsInLine('j')} and ${after}
+function counting(schema: string, subjects: string, ownQueue = 'null::uuid'): string {
+  const nextKeyQueue = (after: string): string => `
+    select j.line, ${limitOfPermit('j.turns[1]')} as name from ${schema}.job j where ${isInKeyQueue('j')} and ${after}
      order by j.line, ${positionOf('j')}, j.id limit 1`;
   return `
 ${survey(schema, 'live', `case when ${isWaiting('j', NOW)} then j.turns end as turns, j.rate_turns`, DEFAULT_READ_BUDGET)},
 lines as (
-  select f.*, 1 as hops from (${nextLine(IS_ESTIMATED)}) f
+  select f.*, 1 as hops from (${nextKeyQueue(IS_ESTIMATED)}) f
   union all
-  select n.*, l.hops + 1 from lines l cross join lateral (${nextLine('j.line > l.line')}) n where l.hops <= ${MAX_KEY_QUEUES}
+  select n.*, l.hops + 1 from lines l cross join lateral (${nextKeyQueue('j.line > l.line')}) n where l.hops <= ${MAX_KEY_QUEUES}
 ),
 beyond as materialized (select from lines where hops > ${MAX_KEY_QUEUES}),
 shares as materialized (
   select line, greatest(1, ${MAX_QUEUED_JOBS_READ} / (select count(distinct name) from lines) / count(*) over (partition by name)) as most
-    from lines where line is distinct from ${ownLine}
+    from lines where line is distinct from ${ownQueue}
   union all
-  select ${ownLine}, ${MAX_QUEUED_JOBS_READ} where ${ownLine} is not null and ${IS_ESTIMATED}
+  select ${ownQueue}, ${MAX_QUEUED_JOBS_READ} where ${ownQueue} is not null and ${IS_ESTIMATED}
 ),
 seen as (
   select turns, rate_turns, 1 as running, 0 as in_lines, false as is_cut, 0::bigint as weight from (${permitHolders(schema, NOW)}) j
@@ -220,9 +220,9 @@ const selectKeys: MakeStatement = (schema) => {
   const ratePermit = `case when ${isKeyed('concurrency')} and not ${isKeyed('rateLimit')} and r.declared -> 'perTenant' is null then ${shared} else k.turn end`;
   return {
     text: `
-with recursive ${counting(schema, subjects, orderedLineOf(asked))},
+with recursive ${counting(schema, subjects, orderedQueueIdOf(asked))},
 stopped (turn) as (
-  (select d.turns[1] from ${schema}.dead_letter d where ${holdsLine('d')} order by d.line limit ${MAX_STOPPED_KEYS})
+  (select d.turns[1] from ${schema}.dead_letter d where ${blocksKeyQueue('d')} order by d.line limit ${MAX_STOPPED_KEYS})
   union
   (select h.turn from ${schema}.limit_hold h
     where starts_with(h.turn, ${shared}) and h.turn <> ${shared} and h.until > ${NOW} order by h.turn limit ${MAX_STOPPED_KEYS})
@@ -243,7 +243,7 @@ chosen as materialized (
 select json_strip_nulls(to_json(f))::text as row from (
   select substr(k.turn, length(${shared}) + 1) as key, k.running, k.waiting, k.approximate, k.is_idle,
          n.concurrency, n.rate_max as max, n.rate_ms as "durationMs", ${openedAtOf(schema, `nullif(k.turn, ${shared})`)} as "openedAt",
-         ${blockerOf(schema, orderedLineOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', ratePermit], NOW)}
+         ${blockerOf(schema, orderedQueueIdOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', ratePermit], NOW)}
     from chosen k left join ${schema}.limit_rule r on r.name = $2::text left join ${schema}.limit_key n on n.turn = k.turn
 ) f order by f.running + f.waiting desc, f.is_idle, f.key collate "C"`,
   };
@@ -303,10 +303,10 @@ select json_strip_nulls(json_build_object('queue', turn, 'id', id, 'atMs', date_
   union all
   select f.* from unnest($2::uuid[]) as l (line) cross join lateral (
     (select j.turns[1], j.id, j.limit_key, false, j.claim_seq > 0 and ${isWaiting('j', NOW)}, ${positionOf('j')} from ${schema}.job j
-      where j.line = l.line and ${standsInLine('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
+      where j.line = l.line and ${isInKeyQueue('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
     union all
     (select d.turns[1], d.id, d.limit_key, false, false, to_timestamp(0) from ${schema}.dead_letter d
-      where d.line = l.line and ${holdsLine('d')} order by d.line limit 1)) f
+      where d.line = l.line and ${blocksKeyQueue('d')} order by d.line limit 1)) f
 ) e`,
 });
 
@@ -314,8 +314,8 @@ export async function queueFronts(
   session: PostgresSession,
   queues: readonly Pick<Permit, 'limit' | 'key'>[],
 ): Promise<QueuedEntry[]> {
-  const lines = queues.map(({ limit, key }) => orderedLine(limit, key));
-  const rows = await session.byWorker(selectQueueFronts, [session.offsetMs, lines]);
+  const queueIds = queues.map(({ limit, key }) => orderedQueueId(limit, key));
+  const rows = await session.byWorker(selectQueueFronts, [session.offsetMs, queueIds]);
   return rows.map(({ row }) => JSON.parse(row as string) as QueuedEntry);
 }
 

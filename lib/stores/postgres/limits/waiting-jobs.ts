@@ -7,7 +7,7 @@ import { MAX_WAITING_READ } from '../../../store/rules/admission.js';
 import { askedAt } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
-import { orderedLine, permitText } from '../sql/stored-permits.js';
+import { orderedQueueId, permitText } from '../sql/stored-permits.js';
 
 /** `$1` is the clock offset, `$2` the permits, and `$3` the ids of their ordered queues. */
 export const selectHasWaitingJobs: MakeStatement = (schema) => ({
@@ -22,7 +22,7 @@ export async function hasWaitingJobs(
   const parameters = [
     session.offsetMs,
     permits.map(({ limit, key }) => permitText(limit, key)),
-    permits.map(({ limit, key }) => orderedLine(limit, key)),
+    permits.map(({ limit, key }) => orderedQueueId(limit, key)),
   ];
   // The connection for background work can be busy for seconds, and the next job may depend on this reply.
   const [row] = await session.record(selectHasWaitingJobs, parameters);

@@ -284,7 +284,7 @@ export function findJobs(
     where ${conditionOn(table, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
     order by ${alias}.id desc limit ${tableLimit})`;
   });
-  const most = parameters.add(page.limit, 'bigint');
+  const maxJobs = parameters.add(page.limit, 'bigint');
   const large =
     form === 'brief'
       ? `null::jsonb as metadata, null::jsonb as progress, null::jsonb as result, ${headline('g.error')} as error, null::jsonb as payload,
@@ -313,7 +313,7 @@ weighed as materialized (
 )
 select to_json(v)::text as row, v.found::text as found
   from weighed v
- where v.place <= ${most} and (v.bytes <= ${MAX_PAGE_BYTES} or v.place = 1)
+ where v.place <= ${maxJobs} and (v.bytes <= ${MAX_PAGE_BYTES} or v.place = 1)
  order by v.id desc`,
   };
 }

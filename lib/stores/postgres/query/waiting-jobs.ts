@@ -23,12 +23,12 @@ import {
   openBreakerOf,
   permitHolders,
 } from '../sql/limit-facts.js';
-import { decodePermits, LINE_ORDERS } from '../sql/stored-permits.js';
+import { decodePermits, QUEUE_ORDERS } from '../sql/stored-permits.js';
 import { isForDebounce, positionOf } from '../limits/permit-sql.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { reviveTimes } from '../sql.js';
 import { askedAt, isAtWait } from './live-status.js';
-import { NEVER_DUE, LINE_ORDER } from '../job-codes.js';
+import { NEVER_DUE, QUEUE_ORDER } from '../job-codes.js';
 
 const NOW = askedAt('$1');
 
@@ -50,7 +50,7 @@ held as materialized (
 )
 select json_strip_nulls(to_json(f))::text as facts from (
   select a.id, a.line_order, a.turns, a.rate_turns, front.*,
-         case when a.line_order = ${LINE_ORDER.held} then ${blockerOf(schema, 'a.line')} end as "blockedBy",
+         case when a.line_order = ${QUEUE_ORDER.held} then ${blockerOf(schema, 'a.line')} end as "blockedBy",
          (select json_agg((select to_jsonb(s) || coalesce((select turns from held) -> t.turn, '{}') from (
                     select ${concurrencyOfKey(schema, 'r', 't.turn')} as concurrency, r.paused_at is not null as paused,
                            (select to_jsonb(o) from (${openBreakerOf(schema, breakerScopeOf('r'), ['t.turn', 't.rate_turn'], NOW)}) o) as breaker,
@@ -111,7 +111,7 @@ export async function whatJobsWaitFor(
       }));
       return [
         stored.id,
-        waitingForOf({ ...stored, permits, order: LINE_ORDERS[stored.line_order] ?? 'none' }),
+        waitingForOf({ ...stored, permits, order: QUEUE_ORDERS[stored.line_order] ?? 'none' }),
       ];
     }),
   );

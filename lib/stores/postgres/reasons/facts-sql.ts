@@ -24,7 +24,7 @@ import { NOTES } from '../../../store/steps/step-store.js';
 import { pendingLanes } from '../cluster/lanes.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../sql/limit-facts.js';
-import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
+import { blocksKeyQueue, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { sampledRows, strideOf } from '../statistics/sample.js';
@@ -254,7 +254,7 @@ select ${NOW} as now, $2::text as schema,
                      d.id as "jobId", d.ended_at as "failedAt"
                 from (select distinct on (d.line) d.* from (
                         select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d
-                         where ${holdsLine('d')} order by d.line limit ${MAX_COUNTED}) d order by d.line, d.ended_at) d
+                         where ${blocksKeyQueue('d')} order by d.line limit ${MAX_COUNTED}) d order by d.line, d.ended_at) d
                cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedLines",
        (select lane from first_lanes where hops = ${MAX_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
        ${jsonArray(`select name, count(*) from (

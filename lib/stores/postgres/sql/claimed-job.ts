@@ -20,7 +20,7 @@ type EncodedJob = [
   scheduledUs: number,
   createdUs: number,
   executions: number,
-  begun: 0 | 1,
+  started: 0 | 1,
   payload: unknown,
   // Each of these elements is optional, and is recognized by its type. The permits (`turns`) and the trace are not in
   // `RareFields`, because apps that use them usually have them on most jobs.
@@ -99,7 +99,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     scheduledUs,
     createdUs,
     executions,
-    begun,
+    started,
     payload,
     ...more
   ] = row;
@@ -120,13 +120,13 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     claimSeq,
     payload,
     scheduledAt: new Date(scheduledUs / 1000),
-    place: cursor,
+    cursor,
     createdAt: new Date(createdUs / 1000),
     waitedMs: (nowUs - scheduledUs) / 1000,
     // If the job was claimed before a slot was free, the database counts this execution only when the outcome is
     // recorded. So add 1 here.
-    executions: begun ? executions : executions + 1,
-    begun: begun === 1,
+    executions: started ? executions : executions + 1,
+    started: started === 1,
     failures: 0,
     crashes: 0,
     maxRetries: undefined,

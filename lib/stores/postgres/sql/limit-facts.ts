@@ -6,11 +6,11 @@
 import {
   breakerPermitOf,
   hasActiveTrial,
-  holdsLine,
+  blocksKeyQueue,
   isForDebounce,
   keptPermits,
   positionOf,
-  standsInLine,
+  isInKeyQueue,
 } from '../limits/permit-sql.js';
 import { STATUS } from '../job-codes.js';
 
@@ -96,17 +96,17 @@ export const openBreakerOf = (
  * Returns a query for the first jobs in one queue (`line`) of jobs that wait for the same permits. It reads up to
  * `most` jobs from the index. `where` can refer to a job as `q`.
  */
-export const frontOf = (schema: string, line: string, most: string | number, where = 'true'): string => `
+export const frontOf = (schema: string, queueId: string, most: string | number, where = 'true'): string => `
   select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${positionOf('q')} as place from ${schema}.job q
-   where q.line = ${line} and ${standsInLine('q')} and ${where} order by q.line, ${positionOf('q')}, q.id limit ${most}`;
+   where q.line = ${queueId} and ${isInKeyQueue('q')} and ${where} order by q.line, ${positionOf('q')}, q.id limit ${most}`;
 
 /**
  * Returns SQL for the id of the job that blocks an ordered queue, or null. That is a job that failed under
  * `onFailure: 'hold'`, or else the first job of the queue if it is paused.
  */
-export const blockerOf = (schema: string, line: string): string => `coalesce(
-  (select d.id from ${schema}.dead_letter d where d.line = ${line} and ${holdsLine('d')} order by d.line limit 1),
-  (select f.id from (${frontOf(schema, line, 1)}) f where f.status = ${STATUS.paused}))`;
+export const blockerOf = (schema: string, queueId: string): string => `coalesce(
+  (select d.id from ${schema}.dead_letter d where d.line = ${queueId} and ${blocksKeyQueue('d')} order by d.line limit 1),
+  (select f.id from (${frontOf(schema, queueId, 1)}) f where f.status = ${STATUS.paused}))`;
 
 /**
  * Returns a query for the jobs that hold permits, with the columns `(id, turns, rate_turns, kept_until)`. The result is

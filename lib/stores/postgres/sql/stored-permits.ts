@@ -11,7 +11,7 @@ import type { NewJob } from '../../../store/jobs/new-job.js';
  * The ways in which jobs that wait for a limit can be ordered. The index of each entry is its value in the column
  * `line_order`.
  */
-export const LINE_ORDERS: readonly LimitOrder[] = ['none', 'kept', 'held'];
+export const QUEUE_ORDERS: readonly LimitOrder[] = ['none', 'kept', 'held'];
 
 /** The columns that `permitFields` writes, with their SQL types. */
 export const PERMIT_COLUMNS_TYPED = 'line uuid, line_order smallint, turns text[], rate_turns text[]';
@@ -31,14 +31,14 @@ export function splitPermit(text: string): { readonly limit: string; readonly ke
  * Ordered jobs wait in one queue for each limit and key. Returns the id of that queue. For a job with several limits,
  * pass its first limit.
  */
-export const orderedLine = (limit: string, key: string): string => idOf(permitText(limit, key));
+export const orderedQueueId = (limit: string, key: string): string => idOf(permitText(limit, key));
 
-/** Returns SQL that computes the same id as `orderedLine`, from the stored name of a permit. */
-export const orderedLineOf = (permit: string): string =>
+/** Returns SQL that computes the same id as `orderedQueueId`, from the stored name of a permit. */
+export const orderedQueueIdOf = (permit: string): string =>
   `left(encode(sha256(convert_to(${permit}, 'UTF8')), 'hex'), 32)::uuid`;
 
 /** Returns SQL for the id that `permitFields` gives to the queue of the unordered job `j`, in this lane and priority. */
-export function unorderedLineOf(lane: string, priority: string): string {
+export function unorderedQueueIdOf(lane: string, priority: string): string {
   const parts = [
     'j.name',
     'j.version',
@@ -69,11 +69,11 @@ export function permitFields(
     ? 'null'
     : list(({ rateKey }) => rateKey);
   const [first] = permits;
-  const line =
+  const queueId =
     order !== 'none' && first
-      ? orderedLine(first.limit, first.key)
+      ? orderedQueueId(first.limit, first.key)
       : idOf([name, version, lane, priority, keys, rateKeys].join('\0'));
-  return `"line":"${line}","line_order":${LINE_ORDERS.indexOf(order)},"turns":${keys},"rate_turns":${rateKeys}`;
+  return `"line":"${queueId}","line_order":${QUEUE_ORDERS.indexOf(order)},"turns":${keys},"rate_turns":${rateKeys}`;
 }
 
 export function decodePermits(permits: readonly string[], ratePermits: readonly string[] | null): Permit[] {

@@ -24,11 +24,11 @@ import {
   rateMsOf,
   permitHolders,
 } from '../sql/limit-facts.js';
-import { isForDebounce, positionOf, standsInLine } from '../limits/permit-sql.js';
+import { isForDebounce, positionOf, isInKeyQueue } from '../limits/permit-sql.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
-import { WAITING, LINE_ORDER, STATUS } from '../job-codes.js';
+import { WAITING, QUEUE_ORDER, STATUS } from '../job-codes.js';
 
 /**
  * How many of the oldest jobs to read in total. This number is divided among all pairs of lane and priority. Each pair
@@ -118,7 +118,7 @@ const ruleOf = (permit: string, field: string, type = 'int'): string =>
  */
 const selectFronts: MakeStatement = (schema) => {
   const nextKeyQueue = (which: string): string => `
-    select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${standsInLine('j')} and ${which}
+    select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${isInKeyQueue('j')} and ${which}
      order by j.line, ${positionOf('j')}, j.id limit 1`;
   const ownNumber = (permit: string, column: Parameters<typeof ofKey>[2]): string =>
     `case when ${ruleOf(permit, 'hasKeyNumbers', 'boolean')} then ${ofKey(schema, permit, column)} end`;
@@ -146,8 +146,8 @@ sample as (
 ),
 lines as materialized (
   -- An ordered job whose limit nobody has declared was enqueued under a limit of 1.
-  select line, sum(old) as oldest_jobs, max(line_order) = ${LINE_ORDER.held} as may_be_blocked,
-         bool_or(line_order > ${LINE_ORDER.none} and coalesce(${concurrency('u.turn')}, 1) = 1) as is_strict
+  select line, sum(old) as oldest_jobs, max(line_order) = ${QUEUE_ORDER.held} as may_be_blocked,
+         bool_or(line_order > ${QUEUE_ORDER.none} and coalesce(${concurrency('u.turn')}, 1) = 1) as is_strict
     from (select j.*, 1 as old from json_to_recordset($2::json) as s (lane text, priority smallint) cross join lateral (
             select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j
              where ${WAITING} and j.lane = s.lane and j.priority = s.priority and j.scheduled_at <= ${NOW}
@@ -170,7 +170,7 @@ fronts as materialized (
              case when l.is_strict then (array_agg(q.scheduled_at order by q.no))[1] else min(q.scheduled_at) end as due_at
         from (select q.*, row_number() over () as no, count(*) over () as jobs from (
                 select j.id, j.name, j.lane, j.priority, j.status, j.scheduled_at, j.turns, j.rate_turns from ${schema}.job j
-                 where j.line = l.line and ${standsInLine('j')} and ${positionOf('j')} <= ${NOW}
+                 where j.line = l.line and ${isInKeyQueue('j')} and ${positionOf('j')} <= ${NOW}
                  order by j.line, ${positionOf('j')}, j.id limit l.max_jobs) q) q
        where q.status = ${STATUS.waiting} and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
 ),

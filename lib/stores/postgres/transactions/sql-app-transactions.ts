@@ -50,7 +50,10 @@ export function sqlAppTransactions(
     pool: source,
     mayBeStrict: (isolation) => (isolation === undefined ? isStrictByDefault : isStrictIsolation(isolation)),
     async begin(request) {
-      const transaction = await source.begin({ ...request, wanted: (on) => store.stands(request.claim, on) });
+      const transaction = await source.begin({
+        ...request,
+        wanted: (on) => store.isClaimHeld(request.claim, on),
+      });
       if (!transaction) return undefined;
       try {
         const isStrict = isStrictIsolation((await store.enlist(transaction)).isolation);

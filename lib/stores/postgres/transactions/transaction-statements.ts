@@ -34,7 +34,7 @@ export interface TransactionStatements {
   reachedBy(transaction: StoreTransaction): Promise<boolean>;
 
   /** Checks whether a claim is still held. The check runs on the given connection, and takes no locks. */
-  stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean>;
+  isClaimHeld(claim: ClaimRef, connection: StoreTransaction): Promise<boolean>;
   /**
    * Records the outcome of a claim inside a transaction of the app, so that the outcome commits together with the
    * handler's writes. Returns `false` if the claim is no longer held, and the caller must then roll back.
@@ -60,7 +60,7 @@ export interface TransactionStatements {
    * lost. Waits until that transaction has ended on the server. The result `standing` means that the transaction was
    * rolled back and the claim is still held.
    */
-  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'>;
+  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'held' | 'recorded' | 'lost'>;
   /**
    * Checks whether the server is currently unreachable, read-only or replaced. If so, a transaction that has just
    * failed does not count as an attempt. Never rejects.

@@ -335,7 +335,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     const last = () => source.settle(transaction, success(job)).then(() => Promise.reject(ROLLBACK));
     expect(await errorOf(() => transaction.commit(last))).toBe(ROLLBACK);
     await transaction.end();
-    expect([await written(scene), await source.fateOf(keyOf(job))]).toEqual([0, 'standing']);
+    expect([await written(scene), await source.fateOf(keyOf(job))]).toEqual([0, 'held']);
     expect((await scene.node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
   });
 

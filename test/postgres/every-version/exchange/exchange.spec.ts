@@ -255,7 +255,7 @@ describe('claiming', () => {
         [1, 2, 3, 4, 5].map((n) => ({ id: uuid(n), overdue: n === 1 ? 1 : 60 })),
       );
       const [first] = (await turn(bucket, { want: 1 })).claimed;
-      const request = { want: 9, readAll, floors: { 2: first!.place } };
+      const request = { want: 9, readAll, floors: { 2: first!.cursor } };
       const { claimed } = await turn(bucket, { ...request, floorIds: { 2: uuid(4) } });
       expect(claimed.map(({ id }) => id)).toEqual([4, 5, 1].map(uuid));
       expect((await turn(bucket, request)).claimed).toMatchObject([{ id: uuid(3) }]);

@@ -64,7 +64,7 @@ describe('a claim on a pipelined connection', () => {
         for each row when (new.lane = 'default') execute function refuse()`);
       expect(await Promise.allSettled([f.claim(), f.claim(other)])).toMatchObject([
         { reason: { sourceCode: 'P0001' } },
-        { value: { claimed: [{ begun: true }, { begun: false }] } },
+        { value: { claimed: [{ started: true }, { started: false }] } },
       ]);
       await f.database.query('drop trigger refuse on ratchet.job');
       await expectUsable(pid);

@@ -37,7 +37,7 @@ async function claimed(overrides = {}): Promise<ClaimedJob> {
   return jobs[0]!;
 }
 
-async function begun(): Promise<StoreTransaction> {
+async function begin(): Promise<StoreTransaction> {
   await client.query('begin');
   const transaction = { ...transactionOf(client), mark: randomUUID() };
   await store.enlist(transaction);
@@ -50,7 +50,7 @@ const success = ({ id, claimSeq }: ClaimedJob, rest: object = {}) =>
 describe('an outcome recorded within the application’s transaction', () => {
   it('becomes visible at the commit, and not before', async () => {
     const job = await claimed();
-    const transaction = await begun();
+    const transaction = await begin();
     await client.query(`insert into note values ('row')`);
     expect(await store.settleWithin(transaction, success(job, { result: '{"a":1}', progress: '5' }))).toBe(
       true,
@@ -70,16 +70,16 @@ describe('an outcome recorded within the application’s transaction', () => {
 
   it('is undone by a rollback', async () => {
     const job = await claimed();
-    const transaction = await begun();
+    const transaction = await begin();
     expect(await store.settleWithin(transaction, success(job))).toBe(true);
     await client.query('rollback');
     expect(await store.get(job.id)).toMatchObject({ status: 'running' });
-    expect(await store.fateOf(job)).toBe('standing');
+    expect(await store.fateOf(job)).toBe('held');
   });
 
   it('keeps neither the job nor its payload for a success with drop: true', async () => {
     const job = await claimed({ payload: JSON.stringify({ text: 'x'.repeat(3_000) }) });
-    const transaction = await begun();
+    const transaction = await begin();
     expect(await store.settleWithin(transaction, success(job, { drop: true }))).toBe(true);
     await client.query('commit');
     expect(await store.get(job.id)).toBeUndefined();
@@ -89,7 +89,7 @@ describe('an outcome recorded within the application’s transaction', () => {
 
   it('can be a snooze, which ends the execution and makes the job due after the delay', async () => {
     const job = await claimed();
-    const transaction = await begun();
+    const transaction = await begin();
     const snooze = { id: job.id, claimSeq: job.claimSeq, outcome: 'snoozed', delayMs: 60_000 } as const;
     expect(await store.settleWithin(transaction, snooze)).toBe(true);
     await client.query('commit');
@@ -104,7 +104,7 @@ describe('an outcome recorded within the application’s transaction', () => {
   it('takes the start time of a job that was claimed ahead from the duration that the node reports', async () => {
     await store.insert([newJob()]);
     const [job] = (await store.exchange(turn(bucket, { want: 0, wantAhead: 1 }))).claimed;
-    const transaction = await begun();
+    const transaction = await begin();
     expect(await store.settleWithin(transaction, success(job!, { ranMs: 5_000 }))).toBe(true);
     await client.query('commit');
     const view = await store.get(job!.id);
@@ -115,7 +115,7 @@ describe('an outcome recorded within the application’s transaction', () => {
   it('pauses a snoozed job that has a pause request', async () => {
     const job = await claimed();
     await database.query('update ratchet.job set pause_requested = true');
-    const transaction = await begun();
+    const transaction = await begin();
     await store.settleWithin(transaction, {
       id: job.id,
       claimSeq: job.claimSeq,
@@ -130,7 +130,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     const job = await claimed();
     const { id, claimSeq } = job;
     await store.exchange(turn(bucket, { want: 0, settle: [{ id, claimSeq, outcome: 'released' }] }));
-    const transaction = await begun();
+    const transaction = await begin();
     expect(await store.settleWithin(transaction, success(job))).toBe(false);
     await client.query('commit');
     expect(await store.get(job.id)).toMatchObject({ status: 'pending' });
@@ -141,7 +141,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     'is not written after the handler has sent its own %s',
     async (end) => {
       const job = await claimed();
-      const transaction = await begun();
+      const transaction = await begin();
       await client.query(end);
       await expect(store.settleWithin(transaction, success(job))).rejects.toMatchObject({
         code: 'TRANSACTION_NOT_ACTIVE',
@@ -153,7 +153,7 @@ describe('an outcome recorded within the application’s transaction', () => {
 
   it('fails if an earlier statement has aborted the transaction', async () => {
     const job = await claimed();
-    const transaction = await begun();
+    const transaction = await begin();
     await client.query('select 1/0').catch(() => undefined);
     await expect(store.settleWithin(transaction, success(job))).rejects.toMatchObject({
       sourceCode: '25P02',
@@ -162,16 +162,16 @@ describe('an outcome recorded within the application’s transaction', () => {
 
   it('does not lock the job forever if the process freezes before the commit', async () => {
     const job = await claimed();
-    const transaction = await begun();
+    const transaction = await begin();
     expect(await store.settleWithin(transaction, success(job))).toBe(true);
     // Nothing more is sent: fateOf waits until the server has ended the session, as any taker of the row would.
-    expect(await fate(job)).toBe('standing');
+    expect(await fate(job)).toBe('held');
     await expect(client.query('commit')).rejects.toThrow();
   }, 20_000);
 
   it('makes fateOf wait until the transaction ends', async () => {
     const job = await claimed();
-    const transaction = await begun();
+    const transaction = await begin();
     await store.settleWithin(transaction, success(job));
     const asked = store.fateOf(job);
     await somebodyWaits();
@@ -186,8 +186,8 @@ describe('the check whether a claim is still held', () => {
     await client.query('begin');
     await client.query('select from ratchet.job where id = $1 for update', [job.id]);
     const connection = transactionOf(await database.connect());
-    expect(await store.stands(job, connection)).toBe(true);
-    expect(await store.stands({ ...job, claimSeq: '99' }, connection)).toBe(false);
+    expect(await store.isClaimHeld(job, connection)).toBe(true);
+    expect(await store.isClaimHeld({ ...job, claimSeq: '99' }, connection)).toBe(false);
     await client.query('rollback');
   });
 });

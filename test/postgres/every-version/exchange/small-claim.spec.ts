@@ -51,7 +51,12 @@ describe('a small claim', () => {
     ]);
     const answer = await claim();
     expect(answer).toMatchObject({ ids: [uuid(2), uuid(1)], trips: 1, owned: true, nextDueInMs: undefined });
-    expect(answer.claimed[0]).toMatchObject({ begun: true, executions: 1, claimSeq: '1', payload: { n: 1 } });
+    expect(answer.claimed[0]).toMatchObject({
+      started: true,
+      executions: 1,
+      claimSeq: '1',
+      payload: { n: 1 },
+    });
     expect(await claim()).toMatchObject({ ids: [], trips: 1, owned: true });
     const settle = answer.claimed.map(({ id, claimSeq }) => ({
       id,

@@ -87,7 +87,7 @@ describe("history: 'drop'", () => {
     const reconciled = one.events.next('reconciled', ({ cause }) => cause === 'unknown_commit');
     const settled = one.events.next('settled');
     const [id = ''] = await one.enqueue({ payload: LARGE });
-    expect(await reconciled).toMatchObject({ recorded: 1, lost: 0, strays: 0 });
+    expect(await reconciled).toMatchObject({ recorded: 1, lost: 0, orphanedClaims: 0 });
     expect(await settled).toMatchObject({ jobId: id, outcome: 'succeeded' });
     expect(runs).toBe(1);
     expect(await left(id)).toEqual(NOTHING);

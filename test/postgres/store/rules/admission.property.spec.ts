@@ -74,10 +74,10 @@ itAdmitsLikePostgres(
         const request = { ...play.request({ want, priorityBoostMs }), wantAhead, limits };
         const { claimed, cutOff, counted } = await store.limits!.admit(request);
         await store.limits!.admit({ ...request, want: 0, wantAhead: 0 });
-        const taken = claimed.map(({ id, begun }) => `${play.numberOf(id)}${begun ? '' : ' ahead'}`);
+        const taken = claimed.map(({ id, started }) => `${play.numberOf(id)}${started ? '' : ' ahead'}`);
         play.lines.push({ want, wantAhead, taken: taken.sort(), cutOff, counted });
         claims.push(...claimed.toSorted((a, b) => play.numberOf(a.id) - play.numberOf(b.id)));
-        await play.claim(want - claimed.filter(({ begun }) => begun).length);
+        await play.claim(want - claimed.filter(({ started }) => started).length);
       }
       const ended = kind === 'end' ? takeOne(claims, index) : undefined;
       if (ended) {

@@ -150,11 +150,12 @@ export class Contest {
     if (counted) await play.store.limits!.admit({ ...request, want: 0, wantAhead: 0 });
     const claimed = answer.claimed.toSorted((a, b) => play.numberOf(a.id) - play.numberOf(b.id));
     this.running.push(...claimed.map((job) => ({ side, job })));
-    const free = want - claimed.filter(({ begun }) => begun).length;
+    const free = want - claimed.filter(({ started }) => started).length;
     if (free > 0 && pendingInMs !== undefined)
       await play.store.queue.exchange(play.request({ ...request, want: free }));
     const taken = claimed.map(
-      ({ id, begun, isTrial }) => `${play.numberOf(id)}${begun ? '' : ' ahead'}${isTrial ? ' trial' : ''}`,
+      ({ id, started, isTrial }) =>
+        `${play.numberOf(id)}${started ? '' : ' ahead'}${isTrial ? ' trial' : ''}`,
     );
     return { side, taken, cutOff, waitsForRival: Math.round(nextDueInMs) === RECHECK_MS };
   }

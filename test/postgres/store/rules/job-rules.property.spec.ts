@@ -218,7 +218,7 @@ class Run {
     const expected = taken.map(({ job, state }) => claimedJobOf(job, state, now));
     const comparable = ({ outageMs, ...job }: (typeof expected)[number]) => ({
       ...job,
-      place: undefined,
+      cursor: undefined,
       firstDueAt:
         job.firstDueAt && Math.round((job.scheduledAt.getTime() - job.firstDueAt.getTime()) / STEP_MS),
       waitedMs: Math.round(job.waitedMs / STEP_MS),

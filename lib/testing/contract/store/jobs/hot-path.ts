@@ -25,10 +25,10 @@ export function describeAhead(bench: JobBench): void {
     const jobs = [node.job({ priority: 1 }), node.job({ priority: 4 }), node.job({ priority: 3 })];
     await bench.jobs.insert(jobs);
     const { claimed } = await node.exchange({ want: 1, wantAhead: 2 });
-    bench.expect(claimed.map(({ id, begun, executions }) => ({ id, begun, executions }))).toEqual([
-      { id: jobs[1]?.id, begun: true, executions: 1 },
-      { id: jobs[2]?.id, begun: false, executions: 1 },
-      { id: jobs[0]?.id, begun: false, executions: 1 },
+    bench.expect(claimed.map(({ id, started, executions }) => ({ id, started, executions }))).toEqual([
+      { id: jobs[1]?.id, started: true, executions: 1 },
+      { id: jobs[2]?.id, started: false, executions: 1 },
+      { id: jobs[0]?.id, started: false, executions: 1 },
     ]);
     bench.expect(await bench.jobs.executions(jobs[0]?.id ?? '')).toEqual([]);
     bench.expect(await bench.jobs.get(jobs[0]?.id ?? '')).toMatchObject({ status: 'running', executions: 0 });
@@ -50,8 +50,8 @@ export function describeAhead(bench: JobBench): void {
       .toMatchObject({ claimed: [{ id: first.id }, { id: second.id }], nextDueInMs: 0 });
     bench.expect(await node.exchange({ wantAhead: 9 })).toMatchObject({ claimed: [], nextDueInMs: 0 });
     bench.expect((await node.exchange({ want: 1, wantAhead: 9 })).claimed).toMatchObject([
-      { id: ran.id, begun: true, executions: 2 },
-      { id: last.id, begun: false, executions: 1 },
+      { id: ran.id, started: true, executions: 2 },
+      { id: last.id, started: false, executions: 1 },
     ]);
   });
 
@@ -88,13 +88,13 @@ export function describeAhead(bench: JobBench): void {
   it('a crash does not count against a job that was claimed ahead, but the next crash of that job does', async () => {
     const node = await bench.node();
     await bench.jobs.insert([node.job(), node.job()]);
-    const [begun, ahead] = (await node.exchange({ want: 1, wantAhead: 1 })).claimed;
-    if (!begun || !ahead) throw new Error('Expected two jobs to be claimed.');
+    const [started, ahead] = (await node.exchange({ want: 1, wantAhead: 1 })).claimed;
+    if (!started || !ahead) throw new Error('Expected two jobs to be claimed.');
     bench.expect(await node.crash()).toMatchObject({ buckets: 1, recovered: 1, failed: 0, unbegun: 1 });
     bench
-      .expect(await bench.jobs.get(begun.id))
+      .expect(await bench.jobs.get(started.id))
       .toMatchObject({ status: 'pending', crashes: 1, executions: 1 });
-    bench.expect(await bench.jobs.executions(begun.id)).toMatchObject([{ outcome: 'crashed', number: 1 }]);
+    bench.expect(await bench.jobs.executions(started.id)).toMatchObject([{ outcome: 'crashed', number: 1 }]);
     bench
       .expect(await bench.jobs.get(ahead.id))
       .toMatchObject({ status: 'pending', crashes: 0, executions: 1 });
@@ -108,10 +108,10 @@ export function describeAhead(bench: JobBench): void {
       .toMatchObject({ owned: false, gone: [ahead.id] });
     bench.expect((await node.settle(ahead, { outcome: 'succeeded', ranMs: 1 })).lost).toEqual([ahead.id]);
 
-    await bench.jobs.cancel(begun.id);
+    await bench.jobs.cancel(started.id);
     const heir = await bench.nodeIn(node.bucket.lane);
     bench.expect((await heir.exchange({ wantAhead: 1 })).claimed).toEqual([]);
-    bench.expect(await heir.claim()).toMatchObject([{ id: ahead.id, begun: true, executions: 2 }]);
+    bench.expect(await heir.claim()).toMatchObject([{ id: ahead.id, started: true, executions: 2 }]);
     await heir.crash();
     bench.expect(await bench.jobs.get(ahead.id)).toMatchObject({ crashes: 1, executions: 2 });
   });
@@ -154,12 +154,12 @@ export function describeAhead(bench: JobBench): void {
     const node = await bench.node();
     const [known, orphanedClaim] = await claimAhead(node, 2);
     if (!known || !orphanedClaim) throw new Error('Expected two jobs to be claimed ahead.');
-    const { strays } = await bench.queue.reconcile({
+    const { orphanedClaims } = await bench.queue.reconcile({
       buckets: [node.bucket],
       known: [keyOf(known)],
       unsettled: [],
     });
-    bench.expect(strays.map(({ job }) => [job.id, job.begun])).toEqual([[orphanedClaim.id, false]]);
+    bench.expect(orphanedClaims.map(({ job }) => [job.id, job.started])).toEqual([[orphanedClaim.id, false]]);
   });
 }
 
@@ -186,7 +186,9 @@ export function describeInsertClaimed(bench: JobBench): void {
     const claimed = await offer(node, [node.job(given), node.job(given)]);
     bench.expect(await (await bench.nodeIn(node.bucket.lane)).claim()).toEqual([]);
     for (const job of claimed) {
-      bench.expect(job).toMatchObject({ ...given, payload: { contract: true }, begun: true, executions: 1 });
+      bench
+        .expect(job)
+        .toMatchObject({ ...given, payload: { contract: true }, started: true, executions: 1 });
       bench.expect(await bench.jobs.executions(job.id)).toMatchObject([{ outcome: 'running', number: 1 }]);
       bench.expect((await node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
       bench.expect(await bench.jobs.get(job.id)).toMatchObject({ status: 'succeeded', executions: 1 });

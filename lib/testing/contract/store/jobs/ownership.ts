@@ -161,15 +161,15 @@ export function describeOwnership(bench: JobBench): void {
     bench.expect([...answer.recorded].sort()).toEqual([done.id, retried.id, dropped.id].sort());
     bench.expect(answer.lost).toEqual([gone.id]);
     bench
-      .expect(answer.strays.map(({ bucketId, job }) => [bucketId, job.id]))
+      .expect(answer.orphanedClaims.map(({ bucketId, job }) => [bucketId, job.id]))
       .toEqual([[node.bucket.id, orphanedClaim.id]]);
-    bench.expect(answer.deposed).toEqual([]);
+    bench.expect(answer.superseded).toEqual([]);
     const known = await bench.queue.reconcile({
       buckets: [node.bucket],
       known: [orphanedClaim],
       unsettled: [orphanedClaim],
     });
-    bench.expect(known).toEqual({ strays: [], recorded: [], lost: [], deposed: [] });
+    bench.expect(known).toEqual({ orphanedClaims: [], recorded: [], lost: [], superseded: [] });
   });
 
   it('a bucket cannot be deleted while it holds a job', async () => {
@@ -227,7 +227,9 @@ export function describeOwnership(bench: JobBench): void {
     const job = await node.claimOne();
     await bench.nodes.rescueOwn((await bench.nodeIn(node.bucket.lane, 'deposed-node')).ref, 3);
     const answer = await bench.queue.reconcile({ buckets: [node.bucket], known: [job], unsettled: [job] });
-    bench.expect(answer).toEqual({ strays: [], recorded: [], lost: [job.id], deposed: [node.bucket.id] });
+    bench
+      .expect(answer)
+      .toEqual({ orphanedClaims: [], recorded: [], lost: [job.id], superseded: [node.bucket.id] });
   });
 
   it('cancel ends a pending job immediately', async () => {

@@ -17,12 +17,12 @@ export function describeUpkeep(bench: JobBench): void {
       await node.inserted({ name: 'contract.other' });
       const old = await node.inserted();
       const claimed = await node.claimOne({ priority: 4 });
-      const streams = [{ priority: 2 as const, upTo: claimed.place }];
+      const streams = [{ priority: 2 as const, upTo: claimed.cursor }];
       const answer = await bench.queue.probe?.({ lane: node.bucket.lane, handlers, streams });
       bench.expect(Object.keys(answer?.oldest ?? {})).toEqual(['2']);
       bench.expect((answer?.tookMs ?? -1) >= 0).toBe(true);
       const [job] = await node.claim();
-      bench.expect(job).toMatchObject({ id: old.id, place: answer?.oldest[2] });
+      bench.expect(job).toMatchObject({ id: old.id, cursor: answer?.oldest[2] });
       bench
         .expect((await bench.queue.probe?.({ lane: node.bucket.lane, handlers, streams }))?.oldest)
         .toEqual({});
@@ -39,7 +39,7 @@ export function describeUpkeep(bench: JobBench): void {
     bench.expect(stream).toMatchObject({ priority: 2, foreign: 2, own: true, hidden: 0 });
     bench.expect([...(stream?.names ?? [])].sort()).toEqual(['contract.job', 'contract.other']);
     const { claimed } = await node.exchange({ want: 1, floors: { 2: stream?.resumeAt ?? '' } });
-    bench.expect(claimed.map(({ id, place: cursor }) => [id, cursor])).toEqual([[own.id, stream?.resumeAt]]);
+    bench.expect(claimed.map(({ id, cursor }) => [id, cursor])).toEqual([[own.id, stream?.resumeAt]]);
     bench
       .expect(await bench.queue.foreign({ lane: node.bucket.lane, handlers, floors: {} }))
       .toMatchObject([{ foreign: 2, own: false }]);

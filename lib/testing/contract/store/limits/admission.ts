@@ -20,7 +20,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
     expect(await scene.node.claim()).toEqual([]);
     const job = await limited.admitOne();
     const { turns: permits } = limited.permits('a');
-    expect(job).toMatchObject({ id, begun: true, executions: 1, payload, turns: permits, limitKey: 'a' });
+    expect(job).toMatchObject({ id, started: true, executions: 1, payload, turns: permits, limitKey: 'a' });
     expect((await scene.node.settle(job, SUCCEEDED)).recorded).toEqual([id]);
     const { nextDueInMs, pendingInMs, ...answer } = await limited.admit();
     expect(answer).toMatchObject({
@@ -209,11 +209,11 @@ export function describeConcurrency({ it, expect }: Cases): void {
     const keyed = await Limited.declare(scene, { name: 'user', concurrency: 1, isKeyed: true });
     for (const key of ['a', 'b']) await keyed.insert(2, key);
     const { claimed } = await keyed.admit({ want: 1, wantAhead: 5 });
-    expect(claimed.map(({ begun }) => begun).sort()).toEqual([false, true]);
+    expect(claimed.map(({ started }) => started).sort()).toEqual([false, true]);
     await scene.jobs.control({ kind: 'cancel' }, {});
     const shared = await Limited.declare(scene, { concurrency: 5 });
     await shared.insert(3);
-    expect((await shared.admit({ want: 1, wantAhead: 5 })).claimed).toMatchObject([{ begun: true }]);
+    expect((await shared.admit({ want: 1, wantAhead: 5 })).claimed).toMatchObject([{ started: true }]);
   });
 
   it('insert reports replacedLimited only if the replaced job had limits', async (scene) => {
