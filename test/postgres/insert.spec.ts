@@ -416,7 +416,7 @@ describe('PostgresJobStore.insert', () => {
     expect(await payloadsOf(jobs)).toHaveLength(26);
   });
 
-  it('gives older nodes null for a rejected job, and leaves its idempotency key free', async () => {
+  it('gives a caller without "explains" null for a rejected job, and leaves its idempotency key free', async () => {
     const metadata = (tenant: string) => ({ 'ratchet:extras': { tenant } });
     await store.insert([newJob({ businessKey: 'old', metadata: JSON.stringify(metadata('a')) })]);
     const { id, name, version, lane, priority } = newJob();

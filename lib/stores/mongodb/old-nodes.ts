@@ -47,7 +47,7 @@ export async function refuseOldNodes(database: Database): Promise<void> {
  * @param isInUse - False for a new database.
  */
 export async function shutOutOldNodes(database: Database, isInUse: boolean): Promise<void> {
-  // The role `readWrite` may not add a validator. A node of 0.3.0 can then still start, and handles every job correctly.
+  // The role `readWrite` may not add a validator. That must not fail the migration, so docs/upgrading.md names this limit.
   await database.db
     .command({ collMod: database.nameOf('node'), validator: { $nor: [IS_OLD] } })
     .catch((error: unknown) => {

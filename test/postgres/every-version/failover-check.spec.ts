@@ -255,7 +255,7 @@ describe('the metric ratchet_database_lossy_failovers_total', () => {
 });
 
 describe('the sequence of node epochs and lock tokens', () => {
-  it('jumps at a failover even when the role has only USAGE on it, so that older nodes also get high numbers', async () => {
+  it('jumps at a failover even when the role has only USAGE on it', async () => {
     const role = `uses_sequence_${String(process.pid)}`;
     const next = async (): Promise<number> =>
       Number((await apps.database.query<{ n: string }>(`select nextval('ratchet.node_epoch') as n`))[0]?.n);

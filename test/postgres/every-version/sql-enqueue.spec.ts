@@ -808,7 +808,7 @@ describe('the SQL function enqueue', () => {
         code: '42501',
       });
       await apps.database.query(
-        `revoke select on ratchet.job from ${role}; revoke all on ratchet.idempotency_key, ratchet.feature, ratchet.line_change from ${role}`,
+        `revoke select on ratchet.job from ${role}; revoke all on ratchet.idempotency_key from ${role}`,
       );
       await enqueue({});
       await enqueue({ orderKey: 'a' });

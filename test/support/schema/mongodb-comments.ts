@@ -23,7 +23,7 @@ export const SECTIONS: Sections = {
         closedSince: 'Finds the jobs that contain executions which retention may delete.',
         unusual: 'Lists failed, canceled and paused jobs without reading the others.',
         suspended: 'Separates the jobs that are at a wait from the other jobs of a queue.',
-        reserved: 'Finds the jobs that are reserved for nodes that know a feature.',
+        reserved: 'Finds the jobs that are reserved for nodes that have a feature.',
         'branches.topic': 'Finds the jobs that wait for a signal, or for the end of a batch.',
         'batch.id': 'Counts the jobs of a batch by status.',
         keyQueue: 'Lists the jobs of each key queue, in their order.',
