@@ -341,7 +341,7 @@ export type {
   WaitingFor,
   WaitingForLimit,
 } from './store/jobs/job-control.js';
-export type { WaitCycle } from './store/steps/wait-graph.js';
+export type { WaitCycle, WaitLink } from './store/steps/wait-graph.js';
 export type { JobLogLevel, JobLogLine } from './store/jobs/job-logs.js';
 export { RatchetStore } from './store/ratchet-store.js';
 export type { BucketKind, BucketStatus, NodeRef } from './store/nodes/membership.js';

@@ -15,7 +15,9 @@ import type * as TypeOrm from 'typeorm';
 export type IfTypeOrm<Installed, Missing> = string extends keyof TypeOrm.QueryRunner ? Missing : Installed;
 
 export type DataSource = IfTypeOrm<TypeOrm.DataSource, never>;
+/** @inline */
 export type EntityManager = IfTypeOrm<TypeOrm.EntityManager, never>;
+/** @inline */
 export type QueryRunner = IfTypeOrm<TypeOrm.QueryRunner, never>;
 
 /**

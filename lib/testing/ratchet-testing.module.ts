@@ -92,7 +92,11 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
     mockTransaction?: MockTransactionOption | undefined;
   };
 
-/** `RatchetTestingOptions`, but numbers, booleans and durations may also be strings. */
+/**
+ * `RatchetTestingOptions`, but numbers, booleans and durations may also be strings.
+ *
+ * @inline
+ */
 type TestingOptionsInput = WithStrings<
   RatchetTestingOptions,
   | 'context'

@@ -86,7 +86,7 @@ exit $failed
 
   it.each([
     ['silent lint', 'lint: lint'],
-    ['check:compatibility', 'types: compatibility with the releases'],
+    ['check:compatibility', 'types: compatibility with the last release'],
     ['check:package', 'gate-package: package'],
     ['gate-postgres-transactions', 'gate-postgres: tests (gate-postgres-transactions)'],
   ])('without arguments fails if %s fails, and still runs the last suite', (FAILING, step) => {
