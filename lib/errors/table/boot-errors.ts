@@ -58,7 +58,7 @@ export const BOOT_ERRORS = {
       'Run `npm ls nestjs-ratchet` to see which package requires which version.',
   },
   /**
-   * One of your modules provides a class that only `RatchetModule` may provide, such as `JobStore`. Pass the provider
+   * One of your modules provides a class that only `RatchetModule` may provide, such as `LockStore`. Pass the provider
    * to `forRoot` instead.
    *
    * Ratchet would never use that provider.
@@ -130,7 +130,7 @@ export const BOOT_ERRORS = {
     describe: (message: string) => message,
   },
   /**
-   * The `store` or custom `jobStore` does not support limits, circuit breakers or values for single keys. See
+   * The `store` does not support limits, circuit breakers or values for single keys. See
    * docs/stores.md.
    */
   LIMITS_UNSUPPORTED: {

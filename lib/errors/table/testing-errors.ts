@@ -8,12 +8,12 @@ export const TESTING_ERRORS = {
   /**
    * Only tests may move Ratchet's clock, and `NODE_ENV` is `production`.
    *
-   * `JobStore.travel` throws this error.
+   * A store's `jobs.travel` throws this error.
    */
   TRAVEL_REFUSED: {
     name: 'TravelRefusedError',
     describe: () =>
-      'JobStore.travel cannot move the clock while NODE_ENV is "production". ' +
+      'jobs.travel cannot move the clock while NODE_ENV is "production". ' +
       'It is only meant for tests.',
   },
   /**
