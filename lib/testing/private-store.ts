@@ -31,8 +31,6 @@ import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { bareKey } from '../jobs/job-rules.js';
 import { tenantInText } from '../jobs/job-extras.js';
 
-type MemoryConnection = StoreConnection;
-
 /**
  * Wraps the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
  * are written on the first call that needs them. The connection is never closed, so that a test can still read jobs
@@ -42,13 +40,12 @@ type MemoryConnection = StoreConnection;
  */
 export function privateStore(store: Store, handlers: HandlerRegistry, events: EngineEvents): Store {
   return {
-    connect: async (context) =>
-      privateConnection((await store.connect(context)) as MemoryConnection, handlers, events),
+    connect: async (context) => privateConnection(await store.connect(context), handlers, events),
   };
 }
 
 function privateConnection(
-  store: MemoryConnection,
+  store: StoreConnection,
   handlers: HandlerRegistry,
   events: EngineEvents,
 ): StoreConnection {
@@ -80,10 +77,6 @@ function privateConnection(
     schedules: after(register, servedHere(schedules, handlers)),
     steps: privateSteps(steps),
     close: () => Promise.resolve(),
-    // A unit test has no database, no running node and no operator.
-    buckets: undefined,
-    tallies: undefined,
-    actions: undefined,
   });
 }
 

@@ -13,8 +13,7 @@ export const TESTING_ERRORS = {
   TRAVEL_REFUSED: {
     name: 'TravelRefusedError',
     describe: () =>
-      'jobs.travel cannot move the clock while NODE_ENV is "production". ' +
-      'It is only meant for tests.',
+      'jobs.travel cannot move the clock while NODE_ENV is "production". ' + 'It is only meant for tests.',
   },
   /**
    * The test uses a feature that `RatchetTestingModule` does not have. Use `manualRatchet`, or `mockTransaction` for a

@@ -7,7 +7,7 @@ import { Apps } from '../../support/module/app.js';
 const apps = new Apps();
 afterEach(() => apps.closeAll());
 
-it('without PostgreSQL, an operator can cancel a job, and actions() rejects with a hint to the operator.acted event', async () => {
+it('without PostgreSQL, an operator can cancel a job, and actions() lists that action', async () => {
   const app = await apps.boot({ imports: [RatchetTestingModule.forRoot()] });
   const operator = app.get(Operator);
   const acted = new Promise((resolve) => app.get(RatchetEvents).on('operator.acted', resolve));
@@ -17,5 +17,5 @@ it('without PostgreSQL, an operator can cancel a job, and actions() rejects with
     changed: 1,
   });
   expect(await acted).toMatchObject({ actor: 'ann', kind: 'cancel' });
-  await expect(operator.actions()).rejects.toThrow(/jobStore.*operator\.acted/);
+  expect(await operator.actions()).toMatchObject([{ actor: 'ann', kind: 'cancel' }]);
 });
