@@ -7,7 +7,7 @@ import type { ResolvedBackoff } from './backoff.js';
 
 /**
  * The attributes that have the same name and value in the options of `enqueue`, in every store and in `find`. Add new
- * attributes here. An attribute must be JSON, and must be optional so that custom stores still compile. It must also be
+ * attributes here. An attribute must be JSON, and must be optional, because stored jobs lack it. It must also be
  * small and not secret, because it does not count towards the size of a job and is never encrypted.
  */
 export interface PlainAttributes {

@@ -50,7 +50,7 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
   move: ['pending', 'waiting', 'paused'],
 };
 
-/** Returns the statuses that an action applies to. `discard` is not a `JobAction`, because custom stores get those. */
+/** Returns the statuses that an action applies to. `discard` is not a `JobAction`, because a store has a method of its own for it. */
 export function statusesFor(action: JobAction | 'discard'): readonly JobStatus[] {
   return action === 'discard' ? TERMINAL_STATUSES : ACTS_ON[action];
 }

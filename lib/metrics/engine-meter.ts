@@ -264,7 +264,7 @@ export class EngineMeter implements JobMeter {
     const { databaseTime, databaseErrors } = this.instruments;
     for (const kind of FAULT_KINDS) databaseErrors.of(kind);
     if (!store.watchRequests) {
-      // A custom store may not report its requests. Fall back to the worker's own requests, which claim and settle
+      // The memory store does not report its requests. Fall back to the worker's own requests, which claim and settle
       // jobs.
       events.on('round_trip', ({ tookMs }) => databaseTime.of('exchange').add(tookMs));
       events.on('fault', ({ kind }) => (databaseErrors.of(kind).value += 1));

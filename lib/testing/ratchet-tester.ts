@@ -160,7 +160,7 @@ export class RatchetTester {
     definition?: JobDefinition<In, Out, Result>,
   ): Promise<EnqueuedJob<In>[]> {
     this.#requireOwn(definition);
-    await this.#parts.steps?.whenIdle();
+    await this.#parts.steps.whenIdle();
     const jobs = await this.#parts.source.jobs();
     return jobs
       .filter((job) => isWaitingToRun(job) && (!definition || job.name === definition.name))
@@ -371,7 +371,7 @@ export class RatchetTester {
         const complete = chunks.takeComplete();
         if (complete) return { ran: this.#executions.startChunk(complete), nextDueInMs: undefined };
         const { job, nextDueInMs } = await this.#parts.source.claim(name);
-        if (!job && !isSwept && (await this.#parts.steps?.sweep())) {
+        if (!job && !isSwept && (await this.#parts.steps.sweep())) {
           isSwept = true;
           continue;
         }
@@ -455,7 +455,7 @@ export class RatchetTester {
     // the test is.
     const { results, steps } = this.#parts;
     const watched = async (): Promise<T> => {
-      await steps?.whenIdle();
+      await steps.whenIdle();
       await results.catchUp();
       return work().finally(() => results.catchUp());
     };

@@ -187,7 +187,7 @@ describe('explain and diagnose on MongoDB', () => {
     const [key, options] = JSON.parse(`[${given}]`) as [Record<string, 1>, object];
     expect(options).toMatchObject({ unique: true });
     await db.collection(name!).createIndexes([{ key, ...options }]);
-    expect(await connectionOf(app).reasons?.examination?.schema()).toEqual([]);
+    expect(await connectionOf(app).reasons.examination.schema()).toEqual([]);
   });
 
   it('reports a missing schema and a wrong clock', async () => {

@@ -167,7 +167,7 @@ describe('the success of a debounced job without history, while a transaction ho
         expect(await ending).toBe('committed');
       }
     });
-    expect(await jobs.countWorkflows!('redrive', { ids: [older.id] })).toMatchObject({ superseded: 1 });
+    expect(await jobs.countWorkflows('redrive', { ids: [older.id] })).toMatchObject({ superseded: 1 });
   });
 });
 
@@ -374,14 +374,14 @@ describe('a change between two commands of one call', () => {
       records: [step('large', 1, { value: JSON.stringify('x'.repeat(2_000)) })],
     });
     await scene.node.settle(job, { outcome: 'succeeded' });
-    interleave('after', 'findOne', 'job', () => scene.jobs.discard!({ ids: [job.id] }));
+    interleave('after', 'findOne', 'job', () => scene.jobs.discard({ ids: [job.id] }));
     expect(await scene.steps.steps(job.id)).toEqual([]);
   });
 
   it('does not report that a node lacks one of its features if that node starts meanwhile', async () => {
     const { connection, peer, node } = await begin();
     interleave('before', 'distinct', 'bucket', () => peer({ features: ['new'] }));
-    expect(await connection.nodes.activateFeatures!(['new'])).toEqual([
+    expect(await connection.nodes.activateFeatures(['new'])).toEqual([
       { name: 'new', isActive: false, lackedBy: [node.ref.id] },
     ]);
     expect(await connection.nodes.nodes()).toHaveLength(2);
@@ -399,7 +399,7 @@ describe('a change between two commands of one call', () => {
       // This document stands for those beyond the first chunk.
       await collection.insertOne({ tenant: 'acme' });
     });
-    expect([await scene[part].removeTenant!('acme'), await collection.countDocuments()]).toEqual([1, 0]);
+    expect([await scene[part].removeTenant('acme'), await collection.countDocuments()]).toEqual([1, 0]);
   });
 });
 
@@ -416,12 +416,12 @@ it.each([false, true])(
     await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded', drop });
     await scene.jobs.control({ kind: 'resume' }, {});
     await limited.admitOne();
-    expect((await scene.limits.successorsOf?.([id]))?.size).toBe(1);
+    expect((await scene.limits.successorsOf([id])).size).toBe(1);
     // A merge of 0.3.0 raises this number, and leaves no other trace.
     const jobs = client.db().collection<{ _id: string; debounceNo: number }>('ratchet.job');
     expect(await jobs.updateOne({ _id: id }, { $inc: { debounceNo: 1 } })).toMatchObject({
       modifiedCount: 1,
     });
-    expect((await scene.limits.successorsOf?.([id]))?.size).toBe(0);
+    expect((await scene.limits.successorsOf([id])).size).toBe(0);
   },
 );

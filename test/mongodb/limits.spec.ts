@@ -300,7 +300,7 @@ describe('a waiting job still starts', () => {
     const [first = '', second] = await limited.insert(2, 'a');
     await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
     expect(await limited.admitIds()).toEqual([]);
-    await scene.jobs.discard?.({ ids: [first] });
+    await scene.jobs.discard({ ids: [first] });
     expect(await limited.admitIds()).toEqual([second]);
   });
 });
@@ -359,7 +359,7 @@ it('a discard leaves a job whose handler still holds a permit', async () => {
   await limited.insert(2);
   const job = await limited.admitOne();
   await scene.node.settle(job, { outcome: 'failed', error: 'timeout', keepPermitsMs: HOUR_MS });
-  expect(await scene.jobs.discard?.({ ids: [job.id] })).toMatchObject({ deleted: 0, leftOut: 1 });
+  expect(await scene.jobs.discard({ ids: [job.id] })).toMatchObject({ deleted: 0, leftOut: 1 });
   expect(await limited.admitIds()).toEqual([]);
 });
 
@@ -402,9 +402,9 @@ it('the search for waiting jobs reads few documents beside delayed jobs and the 
   const { db } = database;
   await db.collection('system.profile').drop();
   await db.command({ profile: 2 });
-  const found = await scene.limits.hasWaitingJobs!([{ limit: LIMIT, key: 'idle' }]).finally(() =>
-    db.command({ profile: 0 }),
-  );
+  const found = await scene.limits
+    .hasWaitingJobs([{ limit: LIMIT, key: 'idle' }])
+    .finally(() => db.command({ profile: 0 }));
   const commands = await db.collection<{ keysExamined?: number }>('system.profile').find().toArray();
   const examined = commands.reduce((sum, { keysExamined = 0 }) => sum + keysExamined, 0);
   expect(found).toBe(false);

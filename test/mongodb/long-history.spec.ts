@@ -76,15 +76,15 @@ describe(`with ${HISTORY_JOBS} succeeded jobs`, () => {
     const { jobs, statistics } = connection;
     await expectFewReads(async () => {
       await Promise.all([jobs.find(query, PAGE), jobs.count(query), jobs.countControllable('cancel', query)]);
-      await Promise.all([statistics?.search(query, PAGE), statistics?.count(query)]);
+      await Promise.all([statistics.search(query, PAGE), statistics.count(query)]);
     });
   });
 
   it.each<[string, () => Promise<unknown> | undefined]>([
-    ['the backlog', () => connection.statistics?.backlog()],
-    ['the summary of the dead letter', () => connection.statistics?.deadLetter()],
-    ['explain', () => connection.reasons?.job(pending.id)],
-    ['diagnose', () => connection.reasons?.examination?.jobs()],
+    ['the backlog', () => connection.statistics.backlog()],
+    ['the summary of the dead letter', () => connection.statistics.deadLetter()],
+    ['explain', () => connection.reasons.job(pending.id)],
+    ['diagnose', () => connection.reasons.examination.jobs()],
     ['retention', () => connection.jobs.retain(RETENTION)],
   ])('%s reads few jobs', (_, work) => expectFewReads(work));
 });

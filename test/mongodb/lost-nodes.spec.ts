@@ -71,7 +71,7 @@ describe('the search for running jobs without a bucket', () => {
     });
     const claiming = claim();
     await arrived.promise;
-    expect([await store.jobs.get(id), await store.buckets!.buckets()]).toMatchObject([
+    expect([await store.jobs.get(id), await store.buckets.buckets()]).toMatchObject([
       { status: 'running' },
       [],
     ]);

@@ -34,12 +34,12 @@ describe.each(['$payload', '$$REMOVE', 'a.b'])('the string %s stays a string', (
     const bystanders = await limited.insert(1, 'other');
     expect(await limited.admitIds()).toEqual(bystanders);
     await scene.limits.change(text, { kind: 'resume', key: text });
-    await scene.limits.changeKey!(text, text, { rateLimit: { ...rateLimit, max: 5 } });
+    await scene.limits.changeKey(text, text, { rateLimit: { ...rateLimit, max: 5 } });
     expect(await limited.admitIds()).toEqual([second]);
   });
 
   it('as a lane', async () => {
-    const buckets = scene.connection.buckets!;
+    const buckets = scene.connection.buckets;
     const bucket = await scene.connection.nodes.openBucket(scene.node.ref, text);
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const plain = await scene.node.inserted();
@@ -58,7 +58,7 @@ describe.each(['$payload', '$$REMOVE', 'a.b'])('the string %s stays a string', (
   });
 
   it('as the id of a schedule', async () => {
-    const schedules = scene.connection.schedules!;
+    const schedules = scene.connection.schedules;
     const at = await schedules.now();
     const spec = specOf(text, LANE, { name: text, businessKey: text });
     await schedules.write([{ spec, revision: undefined, anchor: at, nextAt: at }]);

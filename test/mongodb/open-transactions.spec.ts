@@ -62,7 +62,7 @@ it('optional tags wait only briefly for a held job', async () => {
   const { id } = await scene.node.claimOne();
   await whileHeld(id, async () => {
     const startMs = performance.now();
-    await scene.jobs.addTags?.([{ id, tags: ['a'] }], 'optional').catch(() => undefined);
+    await scene.jobs.addTags([{ id, tags: ['a'] }], 'optional').catch(() => undefined);
     expect(performance.now() - startMs).toBeLessThan(LOCK_WAIT_MS);
   });
 });
@@ -72,7 +72,7 @@ it('optional tags are stored if the write ran out of time although no job is hel
   const timeLimit = Object.assign(new Error('operation exceeded time limit'), { code: 50 });
   const write = jest.spyOn(Collection.prototype, 'bulkWrite').mockRejectedValueOnce(timeLimit);
   try {
-    await scene.jobs.addTags?.([{ id: job.id, tags: ['a'] }], 'optional');
+    await scene.jobs.addTags([{ id: job.id, tags: ['a'] }], 'optional');
     expect(write).toHaveBeenCalledTimes(2);
   } finally {
     write.mockRestore();
@@ -181,7 +181,7 @@ describe('while an open transaction holds one job', () => {
   it('a discard deletes the other jobs', async () => {
     const { all, held } = await threeOf(() => scene.failOne());
     await whileHeld(held, async () => {
-      expect(await scene.jobs.discard!({ ids: idsOf(all) })).toMatchObject({ matched: 3, deleted: 2 });
+      expect(await scene.jobs.discard({ ids: idsOf(all) })).toMatchObject({ matched: 3, deleted: 2 });
     });
     expect(await statusesOf([{ id: held }])).toEqual(['failed']);
   });

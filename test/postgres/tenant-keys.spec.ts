@@ -29,7 +29,7 @@ async function bootProducer() {
   const { app, scheduler } = await apps.boot({}, { worker: false, context });
   const { jobs } = connectionOf(app);
   const declare = (isScoped: boolean) =>
-    jobs.declareScopes!([{ name: 'bill', hasTenantKeys: isScoped, needsTenant: isScoped }]);
+    jobs.declareScopes([{ name: 'bill', hasTenantKeys: isScoped, needsTenant: isScoped }]);
   return { scheduler, jobs, declare, client: await apps.database.connect() };
 }
 
@@ -128,7 +128,7 @@ describe('the option tenant of the SQL function enqueue', () => {
       `update ratchet.idempotency_key set expires_at = expires_at + '1 day' where key = 'k'`,
     );
     expect(await enqueue(client, { tenant: 'b', idempotencyKey: 'k' })).toBe(id);
-    await jobs.removeTenant!('acme');
+    await jobs.removeTenant('acme');
     expect(await apps.database.query('select key, tenant from ratchet.idempotency_key')).toEqual([
       { key: 'k', tenant: null },
     ]);

@@ -18,7 +18,7 @@ export async function endedJobs(
 ): Promise<string[]> {
   const { jobs, nodes, testing } = connection;
   jobs.travel(-daysAgo * DAY_MS);
-  await testing?.prepare?.();
+  await testing.prepare?.();
   const ref = await nodes.registerNode(registrationOf({ id: 'past' }));
   const node = new ContractNode(connection, ref, await nodes.openBucket(ref, 'past'));
   const made = Array.from({ length: count }, () => node.job(job));

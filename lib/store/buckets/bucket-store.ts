@@ -1,4 +1,4 @@
-/** Declares the optional part of a store behind `RatchetBuckets`, and the types that its methods use. */
+/** Declares the part of a store behind `RatchetBuckets`, and the types that its methods use. */
 import type { PriorityRank } from '../../jobs/priority.js';
 import type { BucketKind, BucketStatus, NodeRef } from '../nodes/membership.js';
 

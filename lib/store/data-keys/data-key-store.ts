@@ -1,5 +1,5 @@
 /**
- * Declares the optional part of a store that keeps the data keys for the module option `encryption`. `encryption/` calls
+ * Declares the part of a store that keeps the data keys for the module option `encryption`. `encryption/` calls
  * it. A store never sees a usable key, and treats encrypted values like any other string.
  */
 

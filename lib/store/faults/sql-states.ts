@@ -1,6 +1,6 @@
 /**
- * Translates a SQLSTATE code into the `reason` of a `StoreError`, for `store-fault.ts` and `fault-log.ts`. SQL stores, and
- * custom stores written before `reason` existed, only put a SQLSTATE into `sourceCode`. Any other store sets `reason` itself.
+ * Translates a SQLSTATE code into the `reason` of a `StoreError`, for `store-fault.ts` and `fault-log.ts`. A SQL store
+ * only puts a SQLSTATE into `sourceCode`. Any other store sets `reason` itself.
  */
 const MEANINGS = [
   { code: /^55P03$/, reason: 'locked', hint: ' (see pg_locks)' },

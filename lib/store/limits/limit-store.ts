@@ -1,5 +1,5 @@
 /**
- * Declares the optional part of a store for cluster-wide limits. The worker uses it for admissions, which are claims of
+ * Declares the part of a store for cluster-wide limits. The worker uses it for admissions, which are claims of
  * jobs that need a permit from a limit. `RatchetLimits` uses it to list and change limits.
  */
 import { ratchetError } from '../../errors/catalogue.js';

@@ -1,4 +1,4 @@
-/** Declares the optional part of a store that logs manual actions. `admin/operator/` writes and reads this log. */
+/** Declares the part of a store that logs manual actions. `admin/operator/` writes and reads this log. */
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 
 /** A manual action, with the time at which the store recorded it. */

@@ -1,5 +1,5 @@
 /**
- * Declares the optional parts of a store for statistics. `RatchetStatistics` and the dashboard read `StatisticsStore`,
+ * Declares the parts of a store for statistics. `RatchetStatistics` and the dashboard read `StatisticsStore`,
  * and workers write their counters to `TallyStore`.
  */
 import type { JobAction } from '../../jobs/job-status.js';

@@ -1,5 +1,5 @@
 /**
- * Declares the optional part of a store that keeps recurring schedules. `schedules/` uses it to create the jobs of due
+ * Declares the part of a store that keeps recurring schedules. `schedules/` uses it to create the jobs of due
  * schedules, and `client/schedules/` to change schedules. The store must guarantee that one due time of a schedule
  * never creates two jobs.
  */

@@ -1,11 +1,10 @@
-/** Declares the optional part of a store that `manualRatchet` uses to clean up after a test. No other code calls it. */
+/** Declares the part of a store that `manualRatchet` uses to clean up after a test. No other code calls it. */
 import type { ClaimedJob } from '../queue/exchange.js';
 import type { NodeRef } from '../nodes/membership.js';
 import type { NewSignal } from '../steps/step-store.js';
 
 /**
- * Lets the tester of `manualRatchet` clean up after a test. Every method is optional. Without them the tester still
- * runs jobs, but `clear()` can only cancel jobs, and data written during time travel remains for the next test.
+ * Lets the tester of `manualRatchet` clean up after a test.
  *
  * In these methods, "the future" means later than the store's time without the offset of `travel`. Only time travel can
  * write such times.

@@ -6,7 +6,7 @@ import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
 import type { MemorySession } from './memory-session.js';
 
-export class MemoryActionLog implements Required<ActionLog> {
+export class MemoryActionLog implements ActionLog {
   constructor(private readonly session: MemorySession) {}
 
   record(id: string, { via, kind, actor, sentence }: OperatorActedEvent, tenant?: string): Promise<void> {

@@ -17,7 +17,7 @@ import { expiredBeforeMs, sourceOf } from './retention.js';
 /** The maximum total length of the payloads and results in one page. A page always has at least one job. */
 const MAX_PAGE_LENGTH = 8_000_000;
 
-export class MemoryArchive implements Required<ArchiveStore> {
+export class MemoryArchive implements ArchiveStore {
   /** The ids of the span that is being read, and where its next page starts. This saves a scan of all jobs for each page. */
   #reading: { readonly key: string; readonly ids: readonly string[]; readonly next: number } | undefined;
 

@@ -22,7 +22,7 @@ import type { MemorySession } from './memory-session.js';
 
 const MAX_MOVED = 1_000;
 
-export class MemoryBuckets extends BucketStore implements Required<BucketStore> {
+export class MemoryBuckets extends BucketStore {
   readonly #cluster: ClusterTable;
   readonly #jobs: JobTable;
 

@@ -2,7 +2,7 @@
 import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key-store.js';
 import type { MemorySession } from './memory-session.js';
 
-export class MemoryDataKeys implements Required<DataKeyStore> {
+export class MemoryDataKeys implements DataKeyStore {
   readonly #keys: Map<string, StoredDataKey>;
 
   constructor(private readonly session: MemorySession) {

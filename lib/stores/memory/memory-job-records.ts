@@ -48,9 +48,7 @@ import { isProduction } from '../../support/input/environment.js';
  */
 const MAX_CHUNK_JOBS = 500;
 
-export class MemoryJobRecords implements Required<
-  Omit<JobRecords, 'holderOf' | 'cancelWithin' | 'holdersWithin'>
-> {
+export class MemoryJobRecords implements JobRecords {
   readonly #jobs: JobTable;
 
   constructor(private readonly session: MemorySession) {

@@ -7,7 +7,7 @@ import type { NodeRef } from '../../store/nodes/membership.js';
 import { ownerOf } from '../../store/rules/nodes.js';
 import type { MemorySession } from './memory-session.js';
 
-export class MemoryLocks extends LockStore implements Required<LockStore> {
+export class MemoryLocks extends LockStore {
   constructor(private readonly session: MemorySession) {
     super();
   }

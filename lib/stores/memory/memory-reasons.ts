@@ -44,7 +44,7 @@ import { isInTimeFor } from './steps/step-table.js';
 
 const MAX_EXACT_JOBS = 10_000;
 
-export class MemoryReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
+export class MemoryReasons extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
   readonly schema = () => Promise.resolve([]);
   readonly server = () => Promise.resolve([]);

@@ -34,10 +34,7 @@ import type { MemoryData, MemorySession, CounterInterval } from './memory-sessio
 
 const OMITTED_FIELDS = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };
 
-export class MemoryStatistics
-  extends StatisticsStore
-  implements Required<StatisticsStore>, Required<TallyStore>
-{
+export class MemoryStatistics extends StatisticsStore implements TallyStore {
   constructor(
     private readonly session: MemorySession,
     private readonly jobs: JobRecords,

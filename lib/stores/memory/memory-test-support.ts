@@ -10,7 +10,7 @@ import { limitKeyId } from './limits/key-queues.js';
 import type { MemoryData, MemorySession } from './memory-session.js';
 import { identityOf } from './steps/step-table.js';
 
-export function memoryTestSupport(session: MemorySession): Required<Omit<TestSupport, 'prepare'>> {
+export function memoryTestSupport(session: MemorySession): TestSupport {
   const { data } = session;
   const run = <Result>(work: (now: Date) => Result): Promise<Result> =>
     session.run((travelled) => work(new Date(travelled.getTime() - session.offsetMs)));

@@ -74,7 +74,7 @@ export const MIGRATIONS: readonly Migration[] = [
   },
 ];
 
-export class MongoMigrations implements Required<Migrations> {
+export class MongoMigrations implements Migrations {
   readonly all = MIGRATIONS.map(({ version, name }) => ({ version, name }));
 
   constructor(private readonly database: Database) {}

@@ -5,7 +5,7 @@ import { tolerate } from './commands.js';
 import type { Database } from './database.js';
 import { CODE } from './faults.js';
 
-export class MongoDataKeys implements Required<DataKeyStore> {
+export class MongoDataKeys implements DataKeyStore {
   readonly #keys: Collection<Omit<StoredDataKey, 'id'> & { readonly _id: string; readonly createdAt?: Date }>;
 
   constructor(private readonly database: Database) {

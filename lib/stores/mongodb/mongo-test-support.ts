@@ -35,7 +35,7 @@ const ERASED: readonly CollectionName[] = [
   'key_queue',
 ];
 
-export function mongoTestSupport(database: Database): Required<TestSupport> {
+export function mongoTestSupport(database: Database): TestSupport {
   const run = <Result>(work: (now: Date) => Promise<Result>): Promise<Result> =>
     database.request('app', async () => work(await realNow(database)));
   return {

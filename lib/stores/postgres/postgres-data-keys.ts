@@ -22,7 +22,7 @@ const updateWrapping: MakeStatement = (schema) => ({
   text: `update ${schema}.data_key set wrapped_by = $2, wrapped = $3 where id = $1`,
 });
 
-export class PostgresDataKeys implements Required<DataKeyStore> {
+export class PostgresDataKeys implements DataKeyStore {
   constructor(private readonly session: PostgresSession) {}
 
   async list(): Promise<readonly StoredDataKey[]> {

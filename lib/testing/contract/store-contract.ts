@@ -42,7 +42,7 @@ import { describeWaitGraph } from './store/wait-graph.js';
  * `create` is called for each test, and must return an empty store. Set the test timeout to 30 seconds, and do not run
  * the tests concurrently.
  *
- * @param options - `lacks` lists the optional parts and features that the store does not have. Their tests are left
+ * @param options - `lacks` lists the optional members that the store does not have. Their tests are left
  * out. One test fails if the list does not match the store exactly, so nothing is left out by accident.
  *
  * @example

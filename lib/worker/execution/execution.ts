@@ -37,7 +37,7 @@ export class Execution implements Stages, ContextOwner {
   readonly #parts: AssembledExecution;
 
   constructor(
-    private readonly node: ExecutionParts,
+    node: ExecutionParts,
     readonly job: ClaimedJob,
     readonly handler: RegisteredHandler,
     private readonly listener: ExecutionListener,

@@ -55,7 +55,7 @@ export class OrdinaryRunner implements Runner {
   }
 
   run(): void {
-    const { job, handler, stages, inJob, node } = this.parts;
+    const { job, handler, stages, inJob } = this.parts;
     const { unreadable } = job;
     if (unreadable) return void Promise.resolve().then(() => this.#end(endOfUnreadable(unreadable)));
     stages.startTimeout();

@@ -164,7 +164,7 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
         jobs.travel(0);
         const { options, leap } = scene.hastyNode();
         await scene.worker(undefined, { options: { ...options, heartbeat: { grace: '3s' } } });
-        const latest = async () => (await schedules!.occurrences({ scheduleId: SCHEDULE, limit: 1 }))[0];
+        const latest = async () => (await schedules.occurrences({ scheduleId: SCHEDULE, limit: 1 }))[0];
         await until(async () => (await latest())?.outcome === 'skipped');
         await recurring.trigger(SCHEDULE);
         await recurring.trigger(SCHEDULE);
@@ -181,7 +181,7 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
         const recurring = scene.client.get(RecurringScheduler);
         await recurring.create({ id: SCHEDULE, expression: '0 0 1 1 *', job: defineJob(JOB_NAME) });
         // A node marks the schedule like this if it lacks the schedule's time zone.
-        const store = connectionOf(scene.client).schedules!;
+        const store = connectionOf(scene.client).schedules;
         const [row] = (await store.byIds([SCHEDULE])).schedules;
         await store.mark(SCHEDULE, row!.revision, { kind: 'broken', fault: 'The time zone is unknown.' });
         return {
@@ -197,7 +197,7 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
       asksForYes: true,
       async arrange(scene) {
         const { app } = await scene.worker(undefined, { options: { retention: { archive: () => {} } } });
-        await until(() => connectionOf(app).archive!.state());
+        await until(() => connectionOf(app).archive.state());
         await app.close();
         await otherWorker(scene);
         return {};

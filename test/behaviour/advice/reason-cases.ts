@@ -207,7 +207,7 @@ const BATCH: AdviceCase[] = [
       });
       const id = await scene.reaches('batch', enqueue());
       const { steps, queue } = connectionOf(app);
-      jest.spyOn(steps!, 'checkBatches').mockRejectedValue(refusal());
+      jest.spyOn(steps, 'checkBatches').mockRejectedValue(refusal());
       childMayEnd.resolve();
       await until(() => scene.apps.lines(/WAITS_NOT_WOKEN/).length > 0);
       jest.spyOn(queue, 'exchange').mockRejectedValue(refusal());

@@ -202,7 +202,7 @@ describe('fallback buckets', () => {
 
   it('no bucket is opened for a paused lane', async () => {
     const one = await boot({ handlers: { work: () => {} } });
-    await fixture.other.connection.buckets!.pauseLane('mial');
+    await fixture.other.connection.buckets.pauseLane('mial');
     await one.jobs.insert([old()]);
     await looks(one, 4);
     expect(await fallbacks()).toEqual([]);
@@ -233,7 +233,7 @@ describe('fallback buckets', () => {
     const { bucket } = await opened;
     await ran;
     const removed = gone(one, bucket);
-    await fixture.other.connection.buckets!.drainBucket(bucket);
+    await fixture.other.connection.buckets.drainBucket(bucket);
     one.messages.newWork('mial', 2);
     await removed;
     await looks(one, 3);

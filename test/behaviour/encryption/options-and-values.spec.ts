@@ -172,7 +172,7 @@ describe('an app with encryption', () => {
         { echo: [Echo, handler] },
         { encryption, handlerTransactions },
       );
-      const loadResults = jest.spyOn(connectionOf(app).steps!, 'loadResults');
+      const loadResults = jest.spyOn(connectionOf(app).steps, 'loadResults');
       const job = await scheduler.enqueue(Echo, 'secret');
       expect(await job.result()).toBe('secret');
       expect(JSON.stringify(loadResults.mock.calls)).not.toContain('secret');
@@ -296,7 +296,7 @@ describe('an app with encryption', () => {
     });
     expect((await jobs.executions(job.id))[0]?.error).toMatch(/^Error: public/);
     expect(await jobs.logs(job.id)).toMatchObject([{ message: 'public' }]);
-    expect(await steps?.steps(job.id)).toMatchObject([{ value: 'public' }]);
+    expect(await steps.steps(job.id)).toMatchObject([{ value: 'public' }]);
   });
 
   it('groups the dead letter as for plain jobs, also across a rotation, and redrives one group', async () => {
@@ -423,7 +423,7 @@ describe('an app with encryption', () => {
       const rotations = await Promise.all(clients.map(({ keys }) => keys.rotateKey()));
       expect(new Set(rotations.map(({ dataKey }) => dataKey)).size).toBe(3);
       for (const { scheduler } of clients) await scheduler.enqueue(Echo, 'x');
-      const all = await connectionOf(clients[0]!.app).dataKeys!.list();
+      const all = await connectionOf(clients[0]!.app).dataKeys.list();
       expect(all.map(({ wrappedBy }) => wrappedBy)).toEqual(Array(4).fill('second'));
       expect(await payloadsWith({ keys: { second } })).toEqual(['x', 'x', 'x']);
     });

@@ -14,7 +14,7 @@ afterEach(() => void jest.restoreAllMocks());
 const ENVELOPE = expect.stringMatching(/^"ratchet\.enc1\./);
 
 async function stored(app: INestApplicationContext, id: string) {
-  return (await connectionOf(app).schedules!.byIds([id])).schedules[0];
+  return (await connectionOf(app).schedules.byIds([id])).schedules[0];
 }
 
 describe('@Recurring with encryption', () => {

@@ -275,7 +275,7 @@ describe('ctx.isLastAttempt on a node', () => {
   it('reads no occurrence for a scheduled job that does not ask', async () => {
     const { app } = await apps.boot({ report: [Report, () => seen.push('ran')] });
     await app.get(RecurringScheduler).create({ id: 'due', every: '1s', job: Report });
-    const read = jest.spyOn(connectionOf(app).schedules!, 'occurrences');
+    const read = jest.spyOn(connectionOf(app).schedules, 'occurrences');
     await until(async () => seen.length > 0);
     expect(read).not.toHaveBeenCalled();
   });

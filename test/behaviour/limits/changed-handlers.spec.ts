@@ -38,7 +38,7 @@ describe('a free permit, after the handlers of another bucket have changed,', ()
 
     const { connection, node } = other.scene;
     if (after.length > 0) await other.limited.admitAll(running(...after));
-    else await connection.nodes.updateNode!(node.ref, registrationOf({ id: 'other', handlers: [] }));
+    else await connection.nodes.updateNode(node.ref, registrationOf({ id: 'other', handlers: [] }));
     await own.scene.node.settle(holder, { outcome: 'succeeded' });
 
     expect(await own.limited.admitAll()).toHaveLength(taken);

@@ -24,7 +24,7 @@ describe('a rate limit counts a job from the call of its handler', () => {
       await ctx.sleep('nap', 200);
     };
     const { app, scheduler } = await apps.boot({ flow: [Flow, handler] });
-    const steps = connectionOf(app).steps!;
+    const steps = connectionOf(app).steps;
     const load = steps.load.bind(steps);
     jest.spyOn(steps, 'load').mockImplementationOnce((claims) => sleep(DELAY_MS).then(() => load(claims)));
     const jobs = await scheduler.enqueueMany(Flow, [{ payload: undefined }, { payload: undefined }]);
@@ -100,7 +100,7 @@ describe('a rate limit counts a job from the call of its handler', () => {
       }
     }
     const { app } = await apps.boot({}, {}, { providers: [Rows] });
-    const limits = connectionOf(app).limits!;
+    const limits = connectionOf(app).limits;
     const admit = limits.admit.bind(limits);
     let claimed = 0;
     jest.spyOn(limits, 'admit').mockImplementation(async (request) => {

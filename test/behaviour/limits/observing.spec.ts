@@ -129,7 +129,7 @@ describe('the metrics of limits', () => {
 
   it('are left out with one warning when limits cannot be read, while the backlog is still reported', async () => {
     const { app } = await apps.boot({}, { worker: false }, measured());
-    jest.spyOn(connectionOf(app).limits!, 'names').mockRejectedValue(new Error('The limits are gone.'));
+    jest.spyOn(connectionOf(app).limits, 'names').mockRejectedValue(new Error('The limits are gone.'));
     await reaches(app, 'backlog_reporter', 1);
     expect(apps.lines(/metrics do not include/)).toEqual([
       expect.stringMatching(/^The metrics do not include the limits,/),

@@ -510,7 +510,7 @@ describe('a breaker on a real node', () => {
         await until(async () => (await scheduler.get(id))?.endedAt);
         return [(await scheduler.get(id))?.status, calls];
       };
-      return { store: connectionOf(app).limits!, open, fail };
+      return { store: connectionOf(app).limits, open, fail };
     }
 
     describe.each([

@@ -62,7 +62,7 @@ describe.each([1, 2])('a steady stream of jobs with a limit of %i for each key',
 
   it('needs about one admission for each job, and wakes nobody for the freed permits', async () => {
     const { nodes, run } = await cluster();
-    const admits = nodes.map((node) => jest.spyOn(connectionOf(node).limits!, 'admit'));
+    const admits = nodes.map((node) => jest.spyOn(connectionOf(node).limits, 'admit'));
     const sends = nodes.map((node) => jest.spyOn(messagesOf(node), 'newWorkElsewhere'));
     for (let n = 0; n < JOBS; n += 1) await run();
     const offers = sends.flatMap(({ mock }) => mock.calls).filter(([lane]) => lane === LIMITS_LANE);
@@ -112,7 +112,7 @@ describe('a job in another lane, on another node, that needs the permit of a run
     const enqueueSecond = () => scheduler.enqueue(Second, { key: 'a', no: 1 });
     /** Resolves when the other node has tried to claim the second job. */
     const block = () => Promise.all([nextClaim(waiter), enqueueSecond()]);
-    return { seen, holder, store: connectionOf(holder).limits!, enqueueSecond, block };
+    return { seen, holder, store: connectionOf(holder).limits, enqueueSecond, block };
   }
 
   it('starts at once if it arrives while the outcome of the running job is on its way', async () => {
@@ -128,7 +128,7 @@ describe('a job in another lane, on another node, that needs the permit of a run
 
   it('starts at once if it arrives just after the store has found no waiting job', async () => {
     const { seen, store, enqueueSecond } = await twoNodes();
-    const hasWaitingJobs = store.hasWaitingJobs!.bind(store);
+    const hasWaitingJobs = store.hasWaitingJobs.bind(store);
     const reply = new Promise<boolean>((resolve) => {
       jest.spyOn(store, 'hasWaitingJobs').mockImplementationOnce(async (permits) => {
         const found = await hasWaitingJobs(permits);
@@ -192,7 +192,7 @@ describe('an admission after a wakeup for a few jobs', () => {
     const node = await listeningNode({ sync: [Sync, seen.handler()] });
     const { scheduler } = await apps.boot({}, { worker: false });
     await (await scheduler.enqueue(Sync, { key: 'warm', no: 0 })).result();
-    const store = connectionOf(node).limits!;
+    const store = connectionOf(node).limits;
     const admit = store.admit.bind(store);
     // A store may claim fewer jobs than it could.
     jest.spyOn(store, 'admit').mockImplementation((request) => admit({ ...request, want: 1, wantAhead: 0 }));

@@ -130,7 +130,7 @@ describe('the provider RatchetStore', () => {
 
     const recurring = app.get(RecurringScheduler);
     await recurring.create({ id: 'yearly', job: Limited, payload: 'Bo Secret', expression: '@yearly' });
-    const { schedules } = await connectionOf(app).schedules!.byIds(['yearly']);
+    const { schedules } = await connectionOf(app).schedules.byIds(['yearly']);
     expect(schedules).toHaveLength(1);
     expect(JSON.stringify(schedules)).not.toContain('Bo Secret');
     expect(await recurring.get('yearly')).toMatchObject({ payload: 'Bo Secret' });

@@ -37,11 +37,11 @@ describe('ctx.lastSucceeded', () => {
         if (action === 'fail' && !isRedriven) throw new Error('down');
       };
       const { app, scheduler } = await apps.boot({ digest: [job, digest] });
-      const [recurring, store] = [app.get(RecurringScheduler), connectionOf(app).schedules!];
+      const [recurring, store] = [app.get(RecurringScheduler), connectionOf(app).schedules];
       const create = () =>
         recurring.create({ id: 'digest', every: '30d', overlap: 'queue', job, payload: 'ok' });
       const ended = (count: number) =>
-        until(async () => runs.length === count && !(await store.liveJobId!('digest')));
+        until(async () => runs.length === count && !(await store.liveJobId('digest')));
       const run = async (...payloads: string[]): Promise<void> => {
         const count = runs.length + payloads.length;
         for (const payload of payloads) await recurring.trigger('digest', { payload });
@@ -79,7 +79,7 @@ describe('a schedule that another service has removed', () => {
     };
     await (await boot(0)).close();
     const { app: other } = await apps.boot({});
-    const store = connectionOf(other).schedules!;
+    const store = connectionOf(other).schedules;
     await until(async () => (await store.sweep(0)).length > 0);
     await other.close();
     await (await boot(3.5)).close();

@@ -11,7 +11,7 @@ describe('recurring schedules on several nodes', () => {
     await fixture.ran(3);
     await Promise.all(nodes.map(({ runtime }) => runtime.close()));
     expectEachOnce();
-    expect(await fixture.other.connection.schedules!.list({ limit: 10 })).toHaveLength(1);
+    expect(await fixture.other.connection.schedules.list({ limit: 10 })).toHaveLength(1);
   });
 
   it('a restart neither loses nor repeats an occurrence', async () => {

@@ -48,14 +48,14 @@ async function boot(
   return (await apps.boot({}, all, { providers: [jobs] })).app;
 }
 const stored = async (app: App, id = 'digest') =>
-  (await connectionOf(app).schedules!.byIds([id])).schedules[0]!;
+  (await connectionOf(app).schedules.byIds([id])).schedules[0]!;
 const disputes = async (app: App) =>
   (await app.get(JobScheduler).diagnose())
     .filter(({ code }) => code === 'schedule_disputed')
     .map(({ sentence }) => sentence);
 /** Makes the schedule overdue without waking a node, and returns the due time. */
 async function makeDue(app: App, agoMs: number): Promise<Date> {
-  const store = connectionOf(app).schedules!;
+  const store = connectionOf(app).schedules;
   const spec = await stored(app);
   const nextAt = new Date((await store.now()).getTime() - agoMs);
   const anchor = new Date(nextAt.getTime() - HOUR_MS);
@@ -243,7 +243,7 @@ describe('a schedule that no live node enables', () => {
   it('counts as left out neither a run that fired during the switch-off, nor a triggered run', async () => {
     const due = await outage();
     const client = await boot('other', {}, CatchingUp, { worker: false });
-    const store = connectionOf(client).schedules!;
+    const store = connectionOf(client).schedules;
     const row = await stored(client);
     const { id, revision, anchor } = row;
     const advanceTo = new Date(due.getTime() + HOUR_MS);
@@ -291,7 +291,7 @@ describe('nodes that disagree about a schedule', () => {
     expect(await disputes(off)).toEqual([]);
     await boot('c', YEARLY);
     expect((await stored(off)).nextAt!.getTime()).toBeGreaterThan(
-      (await connectionOf(off).schedules!.now()).getTime(),
+      (await connectionOf(off).schedules.now()).getTime(),
     );
   });
 
@@ -324,7 +324,7 @@ describe('nodes that disagree about a schedule', () => {
   it('are diagnosed while their heartbeats are overdue, as after an outage', async () => {
     await boot('a', YEARLY);
     const off = await boot('b', OFF);
-    const reasons = connectionOf(off).reasons!.examination!;
+    const reasons = connectionOf(off).reasons.examination;
     const read = reasons.nodes.bind(reasons);
     jest.spyOn(reasons, 'nodes').mockImplementation(async (...args) => {
       const facts = await read(...args);

@@ -145,7 +145,7 @@ describe.each([new ListKit(), new StoreKit()])('schedules in $name', (kit) => {
   });
 
   it('a decorator with a past `until` boots as ended, has the tags of its @Job, and can be triggered', async () => {
-    const row = (await connectionOf(world.app).schedules!.byIds(['past'])).schedules[0]!;
+    const row = (await connectionOf(world.app).schedules.byIds(['past'])).schedules[0]!;
     expect(await recurring.get('past')).toMatchObject({ ended: true, tags: ['tenant:own', 'given'] });
     await world.tester.register();
     expect((await recurring.get('past'))?.updatedAt).toEqual(row.updatedAt);

@@ -23,7 +23,7 @@ class Jobs {
 async function bootWithStored(nextAt: Date) {
   const { app: client } = await apps.boot({}, { worker: false }, { providers: [Jobs] });
   const spec = scheduleSpec({ id: 'digest', expression: MISTAKE, origin: 'api', owner: undefined });
-  await connectionOf(client).schedules!.write([{ spec, revision: undefined, anchor: nextAt, nextAt }]);
+  await connectionOf(client).schedules.write([{ spec, revision: undefined, anchor: nextAt, nextAt }]);
   const { app } = await apps.boot({}, {}, { providers: [Jobs] });
   return { jobs: app.get(Jobs), recurring: app.get(RecurringScheduler) };
 }

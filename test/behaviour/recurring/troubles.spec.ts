@@ -36,7 +36,7 @@ describe('recurring schedules under failures', () => {
 
   it('missed occurrences are caught up after a database outage, with at most one log line a second', async () => {
     let away: StoreError | undefined;
-    const schedules = new Proxy(fixture.other.connection.schedules!, {
+    const schedules = new Proxy(fixture.other.connection.schedules, {
       get(target, key) {
         const value: unknown = Reflect.get(target, key, target);
         if (typeof value !== 'function') return value;

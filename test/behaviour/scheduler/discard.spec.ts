@@ -123,7 +123,7 @@ describe.each([new ListKit(), new StoreKit()])('discard, with $name', (kit) => {
     const [watched, gate] = [jobs.watched.bind(jobs), deferred()];
     jobs.watched = (...args) => gate.promise.then(() => watched(...args));
     await jobs.cancel(id);
-    await jobs.discard?.({ ids: [id] });
+    await jobs.discard({ ids: [id] });
     gate.resolve();
     await expect(updates.next()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
   });

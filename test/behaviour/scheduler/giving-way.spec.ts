@@ -285,7 +285,7 @@ describe('an outdated debounced job', () => {
   it('waits without running or using a retry while the search for a successor fails', async () => {
     const { app, scheduler, started, enqueue, run, runNow, expectSuperseded } = await boot({ 1: fail });
     const search = jest
-      .spyOn(connectionOf(app).limits!, 'successorsOf')
+      .spyOn(connectionOf(app).limits, 'successorsOf')
       .mockRejectedValueOnce(new Error('timed out'));
     const old = await run(1);
     expect(search).not.toHaveBeenCalled();

@@ -32,7 +32,7 @@ describe('the entries in a spare instance', () => {
         { store, spool: { instance: 'spare' } },
         { imports: [RatchetModule.forRoot({ name: 'spare', store: apps.testStore.store })] },
       );
-      const restore = jobs.restore!.bind(jobs);
+      const restore = jobs.restore.bind(jobs);
       const spy = jest.spyOn(jobs, 'restore').mockRejectedValue(down());
       const now = jest.spyOn(jobs, 'now').mockRejectedValue(down());
       if (how === 'at once') await Promise.all(NUMBERS.map((no) => scheduler.enqueueNamed('book', no)));
@@ -57,7 +57,7 @@ describe('the entries in a spare instance', () => {
       { store: memoryStore(), spool: { instance: 'spare' } },
       { imports: [RatchetModule.forRoot({ name: 'spare', store: apps.testStore.store })] },
     );
-    const restore = jobs.restore!.bind(jobs);
+    const restore = jobs.restore.bind(jobs);
     jest
       .spyOn(jobs, 'restore')
       .mockImplementation((given) => (given[0]!.name === 'book' ? Promise.reject(down()) : restore(given)));

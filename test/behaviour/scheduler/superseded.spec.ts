@@ -166,7 +166,7 @@ describe('a redrive of failed debounced jobs', () => {
   it('leaves out a job that was paused before its first run, while the later job succeeded', async () => {
     const { app, scheduler, broken, enqueue, untilEnded } = await boot();
     // A node of 0.4.0 may run such a job, instead of letting it give way.
-    jest.spyOn(connectionOf(app).limits!, 'successorsOf').mockResolvedValue(new Map());
+    jest.spyOn(connectionOf(app).limits, 'successorsOf').mockResolvedValue(new Map());
     const producer = await apps.boot({}, { worker: false });
     await app.get(RatchetBuckets).pauseLane('default');
     const old = await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a' });
@@ -253,7 +253,7 @@ describe('a redrive of failed debounced jobs', () => {
     const [acceptedAt, runAt] = [new Date(nowMs()), new Date(nowMs() + 1_500)];
     jest
       .spyOn(jobs, 'insert')
-      .mockImplementationOnce((given) => jobs.restore!(given.map((job) => ({ ...job, acceptedAt, runAt }))));
+      .mockImplementationOnce((given) => jobs.restore(given.map((job) => ({ ...job, acceptedAt, runAt }))));
     await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a', runAt });
     await runFailing('a', 2);
     await scheduler.redrive(FAILED);

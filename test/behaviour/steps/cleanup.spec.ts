@@ -81,7 +81,7 @@ describe('handler cleanup on a real node', () => {
     const { start } = await bootOnce((ctx) =>
       ctx
         .step('call', async () => {
-          const [{ id, lane, node }] = (await other.buckets!.buckets()) as [BucketView];
+          const [{ id, lane, node }] = (await other.buckets.buckets()) as [BucketView];
           await other.queue.exchange({
             bucket: { id, lane, node, epoch: 1 },
             settle: [{ id: ctx.jobId, claimSeq: ctx.claimSeq, outcome: 'succeeded' }],

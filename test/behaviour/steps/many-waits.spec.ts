@@ -94,7 +94,7 @@ describe('a job with several waits on a real node', () => {
     ]);
     const earlier = await apps.testStore.open();
     earlier.jobs.travel(-60_000);
-    await earlier.steps!.signal({ name: 'tick', key: 'key', id: 'old', payload: '0' });
+    await earlier.steps.signal({ name: 'tick', key: 'key', id: 'old', payload: '0' });
     const job = await start();
     await scheduler.signal(Tick, 1, { key: 'key' });
     expect(await job.result()).toEqual([1, 0]);

@@ -33,7 +33,7 @@ export async function pages(ctx: JobContext, count: number, run: (name: string) 
 /** Starts a job that has `count` recorded pages and a sleep behind it, and goes on with `rest`. */
 export async function startAfterPages(kit: StoreKit, count: number, bytes: number, rest: FlowHandler) {
   const first: FlowHandler = async (ctx) => {
-    await addPages(connectionOf(flow.app).steps!, ctx, count, bytes);
+    await addPages(connectionOf(flow.app).steps, ctx, count, bytes);
     await ctx.sleep('pause', '1m');
   };
   const flow = await startInKit(kit, first, { policy: { maxRetries: 0 } });

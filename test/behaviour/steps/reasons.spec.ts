@@ -50,7 +50,7 @@ describe('a waiting workflow under an ordered limit', () => {
     const { jobs, reasons } = await apps.testStore.open();
     const blockedAfter = async (minutes: number) => {
       jobs.travel(minutes * 60_000);
-      return (await diagnose(reasons!, jobs)).filter(({ code }) => code === 'line_blocked');
+      return (await diagnose(reasons, jobs)).filter(({ code }) => code === 'line_blocked');
     };
     expect(await blockedAfter(59)).toEqual([]);
     expect(await blockedAfter(61)).toMatchObject([{ data: { jobId: first.id, step: 'answer' } }]);

@@ -10,7 +10,7 @@ import { Answered, bootFlow, hasLeft } from './support.js';
 const apps = new HandlerApps();
 
 async function stepNames(store: StoreConnection, jobs: readonly JobHandle[]): Promise<string[]> {
-  const steps = await Promise.all(jobs.map(({ id }) => store.steps!.steps(id)));
+  const steps = await Promise.all(jobs.map(({ id }) => store.steps.steps(id)));
   return steps
     .flat()
     .map(({ name }) => name)
@@ -22,7 +22,7 @@ describe('retention.keepNeeded', () => {
   const fail = () => Promise.reject(new UnrecoverableError('no'));
   const kept = async ({ jobs, reasons }: StoreConnection) => {
     const later = new Date(Number(await jobs.now()) + 2 * DAY_MS);
-    return reasons!.examination!.kept!({ history: later, deadLetter: later, signals: later });
+    return reasons.examination.kept({ history: later, deadLetter: later, signals: later });
   };
 
   it('keeps a failed job while it owes an undo or blocks its key', async () => {
@@ -97,7 +97,7 @@ describe('retention.keepNeeded', () => {
       },
     });
     store.jobs.travel(-31 * DAY_MS);
-    await store.steps!.signal({ name: 'answered', key: '', id: 'too old', payload: '{}' });
+    await store.steps.signal({ name: 'answered', key: '', id: 'too old', payload: '{}' });
     store.jobs.travel(0);
     const [parent, other] = [await scheduler.enqueueNamed('parent', null), await scheduler.enqueue(Child, 3)];
     await Promise.all([other.result(), hasRecord(scheduler, parent.id, 'wait')]);
@@ -141,7 +141,7 @@ describe('retention of steps, signals and batches', () => {
     expect(await stepNames(store, jobs)).toEqual(['failed', 'live', 'wait']);
     await retain(store, 31, { historyMs: 90 * DAY_MS });
     expect(await stepNames(store, jobs)).toEqual(['live', 'wait']);
-    expect(await store.steps!.isAwaited({ name: 'answered', key: '' })).toBe(true);
+    expect(await store.steps.isAwaited({ name: 'answered', key: '' })).toBe(true);
   });
 
   it("deletes the steps of a job with history: 'drop' only when the job succeeds", async () => {
@@ -167,7 +167,7 @@ describe('retention of steps, signals and batches', () => {
       ['young', 2],
     ] as const) {
       store.jobs.travel(-days * DAY_MS);
-      await store.steps!.signal({ name: 'answered', key: '', id: by, payload: JSON.stringify({ by }) });
+      await store.steps.signal({ name: 'answered', key: '', id: by, payload: JSON.stringify({ by }) });
     }
     const { start } = await bootFlow(apps, (ctx) => ctx.waitForSignal('oldest', Answered, { since: '7d' }));
     await retain(store, 25);
@@ -226,12 +226,12 @@ describe('retention of steps, signals and batches', () => {
 
     const store = await apps.testStore.open();
     const batchNames = async () => {
-      const batches = await Promise.all([...new Set(ids)].map((id) => store.steps!.batch(id)));
+      const batches = await Promise.all([...new Set(ids)].map((id) => store.steps.batch(id)));
       return batches.flatMap((batch) => batch?.name ?? []).toSorted();
     };
     await retain(store, 6);
     expect(await batchNames()).toHaveLength(6);
-    expect(await store.steps!.batchProgress(canceled.id)).toMatchObject({ canceled: 3 });
+    expect(await store.steps.batchProgress(canceled.id)).toMatchObject({ canceled: 3 });
     await retain(store, 9);
     expect(await batchNames()).toEqual(['bad', 'of-failed', 'of-live', 'open']);
     await retain(store, 31);

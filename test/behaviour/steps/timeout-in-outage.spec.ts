@@ -37,7 +37,7 @@ describe('a job that times out while the database cannot record its finished ste
       policy: { timeout: '3s', maxRetries: 0 },
       options: { drainTimeout: 100, concurrency: 1 },
     });
-    const steps = flow.app.get<StoreConnection>(OPEN_STORE).steps!;
+    const steps = flow.app.get<StoreConnection>(OPEN_STORE).steps;
     const realWrite = steps.write.bind(steps);
     const write = jest.spyOn(steps, 'write').mockImplementation(async (writes) => {
       if (flow.done.length === 0) return realWrite(writes);
@@ -127,7 +127,7 @@ describe('a job that times out while a slow database loads its steps', () => {
     const { app, start, scheduler, done } = await bootFlow(apps, handler, {
       policy: { timeout: '3s', maxRetries: 0 },
     });
-    const steps = app.get<StoreConnection>(OPEN_STORE).steps!;
+    const steps = app.get<StoreConnection>(OPEN_STORE).steps;
     const realLoad = steps.load.bind(steps);
     const job = await start();
     jest.spyOn(steps, 'load').mockImplementationOnce(async (claims) => {

@@ -106,7 +106,7 @@ describe('the undo of a job', () => {
       await ctx.commit('kept');
       await ctx.waitForSignal('long', Answered, { timeout: '1d' });
     });
-    const isAwaited = () => connectionOf(app).steps!.isAwaited({ name: 'answered', key: '' });
+    const isAwaited = () => connectionOf(app).steps.isAwaited({ name: 'answered', key: '' });
     const job = await start();
     await hasLeft(scheduler, job);
     expect(await isAwaited()).toBe(true);

@@ -121,7 +121,7 @@ describe('a signal', () => {
     const job = await start();
     await hasLeft(scheduler, job);
     const sender = await apps.testStore.open();
-    await sender.steps!.signal({ name: 'answered', key: '', id: 'x', payload: '{"by":"the dead"}' });
+    await sender.steps.signal({ name: 'answered', key: '', id: 'x', payload: '{"by":"the dead"}' });
     expect(await job.result()).toEqual({ by: 'the dead' });
   });
 
@@ -148,6 +148,6 @@ describe('a signal', () => {
     const jobs = await Promise.all(Array.from({ length: 30 }, start));
     await Promise.all(jobs.map((job) => job.result()));
     for (const { id } of jobs)
-      expect(await connectionOf(app).steps!.isAwaited({ name: 'answered', key: id })).toBe(false);
+      expect(await connectionOf(app).steps.isAwaited({ name: 'answered', key: id })).toBe(false);
   });
 });

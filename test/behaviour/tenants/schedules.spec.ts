@@ -209,7 +209,7 @@ describe('the schedule of a tenant', () => {
     expect((await recurring.list({ tenant, after: 'old' })).schedules).toMatchObject([{ id: 'saved' }]);
     expect((await old.recurring.list({ tenant })).schedules).toMatchObject([{ id: 'saved' }]);
 
-    const store = app.get<StoreConnection>(ENCRYPTED_STORE).schedules!;
+    const store = app.get<StoreConnection>(ENCRYPTED_STORE).schedules;
     expect(await removeTenantSchedules(store, tenant, 'org')).toBe(2);
     expect(await store.list({ limit: 9, removed: true })).toMatchObject([
       { id: 'digest' },

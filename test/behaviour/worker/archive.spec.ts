@@ -127,7 +127,7 @@ describe('the option retention.archive', () => {
     expect(signals[0]?.aborted).toBe(true);
     expect(await store.jobs.retain(AGES)).toMatchObject({ idempotencyKeysDeleted: 0 });
     expect(await store.jobs.get(id)).toBeDefined();
-    expect((await store.archive?.state())?.progress.failure).toBeUndefined();
+    expect((await store.archive.state())?.progress.failure).toBeUndefined();
   });
 
   it('keeps the expired jobs in the first round of retention, even if the node cannot start to archive yet', async () => {
@@ -136,7 +136,7 @@ describe('the option retention.archive', () => {
     const other = await store.nodes.registerNode(registrationOf({ id: 'other' }));
     await store.locks.tryLock('ratchet:archive', 60_000, other);
     const { scheduler } = await apps.boot({}, { retention: { archive: () => undefined } });
-    await until(async () => (await store.archive?.state()) !== undefined);
+    await until(async () => (await store.archive.state()) !== undefined);
     await store.jobs.retain(AGES);
     expect(await scheduler.count({ id: ids })).toBe(1);
   });
@@ -147,7 +147,7 @@ describe('the option retention.archive', () => {
     let calls = 0;
     const archive = async (): Promise<void> => {
       calls += 1;
-      await store.archive?.takeOver('another run');
+      await store.archive.takeOver('another run');
     };
     const { scheduler } = await apps.boot({}, { retention: { archive } });
     await until(() => apps.lines(/Archived \d+ jobs/).length > 0);
@@ -186,7 +186,7 @@ describe('the option retention.archive', () => {
     const { id } = await writer.scheduler.enqueueNamed('secret', LARGE, { metadata: { user: 'ann' } });
     const { jobs, testing } = connectionOf(writer.app);
     jobs.travel(-9 * DAY_MS);
-    await testing?.prepare?.();
+    await testing.prepare?.();
     await writer.scheduler.cancel(id);
     jobs.travel(0);
     // A ciphertext of this size often contains a shorter text by chance.
@@ -199,7 +199,7 @@ describe('the option retention.archive', () => {
       words: string,
     ): Promise<string> => {
       const { app } = await apps.boot({}, { encryption: keys, retention: { archive } });
-      const stored = async () => (await connectionOf(app).archive?.state())?.progress.failure?.error ?? '';
+      const stored = async () => (await connectionOf(app).archive.state())?.progress.failure?.error ?? '';
       await until(async () => (await stored()).includes(words));
       const error = await stored();
       await app.close();

@@ -94,7 +94,7 @@ describe('a handler that is registered on a running node', () => {
   it('declares only its own limits, and warns after a drain', async () => {
     const { app, handlers, runtime } = await boot();
     await handlers.register('first', () => 1, { concurrency: 2 });
-    const declare = jest.spyOn(connectionOf(app).limits!, 'declare');
+    const declare = jest.spyOn(connectionOf(app).limits, 'declare');
     await handlers.register('second', () => 1, { concurrency: 2 });
     expect(declare.mock.calls).toMatchObject([[[{ name: 'second' }]]]);
     await runtime.drain();
@@ -159,7 +159,7 @@ describe('a node with many handlers', () => {
   ])('sends the store none of its other names while a loop changes handlers with %s', async (_, policy) => {
     const { app, scheduler, handlers, register, listed } = await bootWith(COUNT, policy);
     const { nodes, limits } = connectionOf(app);
-    const spies = [jest.spyOn(nodes, 'updateNode'), jest.spyOn(limits!, 'declare')];
+    const spies = [jest.spyOn(nodes, 'updateNode'), jest.spyOn(limits, 'declare')];
     const passes = jest.spyOn(app.get(HandlerRegistry), 'all');
     for (const { payload } of numbers(20)) {
       await register(`late-${payload}`);

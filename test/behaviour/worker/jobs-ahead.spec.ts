@@ -33,7 +33,7 @@ it.each(['15m', 0] as const)(
       }
     }
     const predicted = ['blocker'];
-    for (const [label, id] of ids) predicted[(await connectionOf(app).reasons!.job(id))!.ahead! + 1] = label;
+    for (const [label, id] of ids) predicted[(await connectionOf(app).reasons.job(id))!.ahead! + 1] = label;
 
     blocker.resolve();
     await until(() => started.length === ids.size + 1);

@@ -27,7 +27,7 @@ describe('the buckets of a node', () => {
   const activeBuckets = async (): Promise<unknown[]> =>
     (await buckets()).filter(({ status }) => status === 'active');
 
-  const operator = (): BucketStore => fixture.other.connection.buckets!;
+  const operator = (): BucketStore => fixture.other.connection.buckets;
   const drainBuckets = (): Promise<unknown> => operator().drainLane('default');
 
   it('are opened as configured, and the disabled priorities are recorded', async () => {

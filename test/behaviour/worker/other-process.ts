@@ -38,7 +38,7 @@ export class OtherProcess {
   }
 
   buckets(): Promise<readonly BucketView[]> {
-    return this.connection.buckets!.buckets();
+    return this.connection.buckets.buckets();
   }
 
   /** Returns the notices that wait for a node, and removes them. */

@@ -76,7 +76,7 @@ async function checkSchedule(
   { schedules }: StoreConnection,
   scheduleId: string,
 ): Promise<string[]> {
-  const occurrences = (await schedules!.occurrences({ scheduleId, limit: 2_000 })).toReversed();
+  const occurrences = (await schedules.occurrences({ scheduleId, limit: 2_000 })).toReversed();
   // A busy machine can miss occurrences, but each of them must then be recorded as missed.
   const times = occurrences.flatMap(({ scheduledFor, count }) =>
     Array.from({ length: count }, (_, index) => scheduledFor.getTime() + index * SECOND_MS),

@@ -183,7 +183,7 @@ describe('behind an old snapshot', () => {
     for (let no = 0; no < 60; no += 1) await startAndQueue(limited, `after ${no}`);
 
     await succeed(running);
-    expect(await scene.limits.hasWaitingJobs!([{ limit: LIMIT, key: 'before' }])).toBe(true);
+    expect(await scene.limits.hasWaitingJobs([{ limit: LIMIT, key: 'before' }])).toBe(true);
     expect(await limited.admitAll()).toHaveLength(running.length);
   });
 
@@ -210,7 +210,7 @@ describe('behind an old snapshot', () => {
       }
 
       await client.query('commit');
-      expect(await scene.limits.hasWaitingJobs!([{ limit: LIMIT, key: 'late' }])).toBe(true);
+      expect(await scene.limits.hasWaitingJobs([{ limit: LIMIT, key: 'late' }])).toBe(true);
       expect(idsOf((await limited.admit()).claimed)).toEqual([late]);
     },
   );

@@ -184,7 +184,7 @@ describe('the command line and limits', () => {
 
   it('changes one tenant of a perTenant limit, and rejects --tenant for a global limit', async () => {
     const keyed = { concurrency: false, rateLimit: false };
-    await connectionOf(app).limits?.declare([
+    await connectionOf(app).limits.declare([
       {
         name: 'plan',
         concurrency: 2,

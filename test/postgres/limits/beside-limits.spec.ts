@@ -25,7 +25,7 @@ describe('jobs without limits on a node that also has a handler with limits', ()
     const { app, scheduler } = await boot(seen, 2);
     await scheduler.enqueueMany(Limited, work('l', 1 + backlog));
     await seen.starts('l0');
-    const admit = jest.spyOn(connectionOf(app).limits!, 'admit');
+    const admit = jest.spyOn(connectionOf(app).limits, 'admit');
     await allEnded(await scheduler.enqueueMany(Plain, work('p', 30)));
     expect(admit.mock.calls.length).toBeLessThan(10);
     seen.letGo();

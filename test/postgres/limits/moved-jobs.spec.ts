@@ -47,7 +47,7 @@ it('an admission that began before a move does not follow the moved jobs and loc
   const rateLimit = { max: 10, durationMs: 60_000 };
   const jobs = [{ name, shared: { key: true, rateKey: true } }];
   const declared = [{ name, rateLimit, keyed: { concurrency: false, rateLimit: false }, jobs }];
-  await store.limits!.declare(declared);
+  await store.limits.declare(declared);
   const bucket = await store.nodes.openBucket(await registerTestNode(store.nodes), name);
   const limits = { turns: [{ limit: name, key: '', rateKey: '' }], order: 'none' } as const;
   await store.jobs.insert(Array.from({ length: 50 }, () => newJob({ name, lane: name, limits })));
@@ -64,7 +64,7 @@ it('an admission that began before a move does not follow the moved jobs and loc
   const gate = await database.connect();
   await gate.query('select pg_advisory_lock(1)');
   const request = { bucket, want: 5, wantAhead: 0, floors: {}, suspect: true, priorityBoostMs: 0 };
-  const admission = store.limits!.admit({ ...request, handlers: [{ name, version: 1 }], limits: declared });
+  const admission = store.limits.admit({ ...request, handlers: [{ name, version: 1 }], limits: declared });
   await until(
     async () =>
       (await database.query("select from pg_locks where locktype = 'advisory' and objid = 1 and not granted"))

@@ -57,7 +57,7 @@ async function openNode(id: string) {
     return ref!;
   };
   const admitThroughStore = (limit: DeclaredLimit) =>
-    store.limits!.admit({ ...play.request({ want: 9 }), wantAhead: 0, limits: [limit] });
+    store.limits.admit({ ...play.request({ want: 9 }), wantAhead: 0, limits: [limit] });
   return { play, client, admit, admitThroughStore, claim, settle };
 }
 
@@ -102,7 +102,7 @@ async function patchKeyLocking(from: string, to: string): Promise<void> {
 beforeEach(async () => {
   testStore = withConnections(await createPostgresStore());
   store = await testStore.open();
-  await store.limits!.declare([DECLARED]);
+  await store.limits.declare([DECLARED]);
   [first, second] = [await openNode('first'), await openNode('second')];
   // The first admission of a bucket needs the exclusive lock. The job z2 waits for its key throughout the test.
   await enqueue('y1 z1 z2');
@@ -197,9 +197,9 @@ it('an admission of ordered keys claims nothing while another admission has the 
 
 it('a raised concurrency applies at once, and after its removal a key waits for all of its running jobs', async () => {
   await enqueueListed('a1 a2 a3');
-  await store.limits!.change('account', { kind: 'set', numbers: { concurrency: 2 } });
+  await store.limits.change('account', { kind: 'set', numbers: { concurrency: 2 } });
   expect(await claimExclusively()).toEqual(['a1', 'a2', 'z2']);
-  await store.limits!.change('account', { kind: 'clear' });
+  await store.limits.change('account', { kind: 'clear' });
   expect(await claimExclusively()).toEqual([]);
   await second.settle('a1');
   expect(await first.admit(9)).toMatchObject({ jobs: [], isBusy: false });
@@ -209,7 +209,7 @@ it('a raised concurrency applies at once, and after its removal a key waits for 
 
 it('a rate that is set at run time keeps applying after an admission has consumed the change', async () => {
   await enqueueListed('a1 a2');
-  await store.limits!.change('account', {
+  await store.limits.change('account', {
     kind: 'set',
     numbers: { rateLimit: { max: 1, durationMs: MINUTE_MS } },
   });
@@ -220,7 +220,7 @@ it('a rate that is set at run time keeps applying after an admission has consume
 
 it('a key with a concurrency of its own starts a second job while its first job runs', async () => {
   await enqueueListed('a1');
-  await withoutBystander(() => store.limits!.changeKey!('account', 'a', { concurrency: 2 }));
+  await withoutBystander(() => store.limits.changeKey('account', 'a', { concurrency: 2 }));
   expect(await claimExclusively()).toEqual(['a1']);
   await enqueue('a2 a3');
   expect(await claimExclusively()).toEqual(['a2']);
@@ -228,7 +228,7 @@ it('a key with a concurrency of its own starts a second job while its first job 
 
 it('a parallel admission claims nothing of a paused limit', async () => {
   await enqueueListed('a1');
-  await store.limits!.change('account', { kind: 'pause' });
+  await store.limits.change('account', { kind: 'pause' });
   expect(await withoutBystander(() => second.claim(9))).toEqual([]);
   expect(await first.admit(9)).toMatchObject({ jobs: [], isBusy: false });
 });
@@ -240,7 +240,7 @@ it('a handler that runs on after its timeout keeps its key until it ends, or unt
   const claim = await first.settle('a1', timeout);
   await first.settle('b1', timeout);
   expect(await second.admit(9)).toMatchObject({ jobs: [], isBusy: false });
-  await store.limits!.releasePermits([claim]);
+  await store.limits.releasePermits([claim]);
   expect(await second.claim(9)).toEqual(['a2']);
   expect(await second.admit(9, 2 * MINUTE_MS)).toMatchObject({ jobs: ['b2'] });
 });
@@ -252,7 +252,7 @@ it.each([
   '$held on hold starts no job, and is admitted in parallel after the hold',
   async ({ key, during, after }) => {
     await enqueueListed('a1 b1');
-    await store.limits!.hold('account', key, MINUTE_MS);
+    await store.limits.hold('account', key, MINUTE_MS);
     expect(await claimExclusively()).toEqual(during);
     expect(await first.admit(9, 2 * MINUTE_MS)).toMatchObject({ jobs: after });
   },
@@ -263,7 +263,7 @@ it('a half-open breaker lets one trial start, although several keys are free', a
   const claim = await first.settle('x1', { outcome: 'failed', error: 'down' });
   const breaker = { failures: 1, windowMs: MINUTE_MS, holdMs: MINUTE_MS };
   expect(
-    await store.limits!.reportToBreakers!([
+    await store.limits.reportToBreakers([
       { limit: 'account', key: '', breaker, claim, claimedAt: new Date(), verdict: 'failed' },
     ]),
   ).toMatchObject([{ change: 'opened' }]);

@@ -135,7 +135,7 @@ describe('the parts of a store', () => {
   it('can be spied on in the test kit', async () => {
     const app = await Test.createTestingModule({ imports: [RatchetTestingModule.forRoot()] }).compile();
     const spies = (['byIds', 'write'] as const).map((method) =>
-      jest.spyOn(connectionOf(app).schedules!, method),
+      jest.spyOn(connectionOf(app).schedules, method),
     );
     await app.get(RecurringScheduler).create({ id: 'daily', job: Double, payload: 1, expression: '@daily' });
     for (const spy of spies) expect(spy).toHaveBeenCalled();

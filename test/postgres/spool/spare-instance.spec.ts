@@ -153,7 +153,7 @@ it('keeps slots free for the own jobs of the spare while entries wait for the da
   const { jobs } = connectionOf(app);
   jest.spyOn(jobs, 'insert').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
   const { promise: isBack, resolve: comeBack } = deferred();
-  const restoreNow = jobs.restore!.bind(jobs);
+  const restoreNow = jobs.restore.bind(jobs);
   const restore = jest
     .spyOn(jobs, 'restore')
     .mockImplementation((given) => isBack.then(() => restoreNow(given)));

@@ -88,7 +88,7 @@ export function remoteStore(
         const forHandlers = remote('transactions', transactions.forHandlers);
         changed['transactions'] = withMembers(transactions, { forHandlers });
       }
-      changed['coordinator'] = () => remoteCoordinator(connection.coordinator!(), process);
+      changed['coordinator'] = () => remoteCoordinator(connection.coordinator(), process);
       return withMembers(connection, changed);
     },
   };

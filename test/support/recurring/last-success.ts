@@ -21,10 +21,10 @@ export function itFindsSuccessesAfterUpgrade(
         },
       ],
     });
-    const [recurring, store] = [app.get(RecurringScheduler), connectionOf(app).schedules!];
+    const [recurring, store] = [app.get(RecurringScheduler), connectionOf(app).schedules];
     const run = async (payload: boolean): Promise<Recurrence> => {
       await recurring.trigger('digest', { payload });
-      await until(async () => !(await store.liveJobId!('digest')));
+      await until(async () => !(await store.liveJobId('digest')));
       return runs.at(-1)!;
     };
     await recurring.create({ id: 'digest', every: '30d', job, payload: true });

@@ -54,7 +54,7 @@ export function annotated(
 /** Nodes with recurring schedules, on the store that `RATCHET_TEST_STORE` names. */
 export function recurringOnAnyStore(): WorkerFixture & ScheduleTools {
   const fixture = new WorkerFixture();
-  const tools = scheduleTools(() => fixture.other.connection.schedules!);
+  const tools = scheduleTools(() => fixture.other.connection.schedules);
   beforeEach(() => void (tools.runs.length = 0));
   return Object.assign(fixture, tools);
 }

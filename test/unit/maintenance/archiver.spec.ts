@@ -28,7 +28,7 @@ async function archiverWith(archive: ArchiveJobs) {
   const archiver = new Archiver({
     ...resolveOptions({ database: 'embedded', retention: { archive } }).archive!,
     nodeId: 'n',
-    store: connection.archive!,
+    store: connection.archive,
     jobs: connection.jobs,
     retention: { historyMs: DAY_MS, executionMs: DAY_MS, deadLetterMs: DAY_MS },
     isEncrypted: false,
@@ -36,7 +36,7 @@ async function archiverWith(archive: ArchiveJobs) {
     events,
     logger: testLogger(logger),
   });
-  return { archiver, events, jobs: connection.jobs, state: () => connection.archive!.state() };
+  return { archiver, events, jobs: connection.jobs, state: () => connection.archive.state() };
 }
 
 describe('the archiver', () => {

@@ -130,7 +130,7 @@ describe("the module's retries of scheduled jobs", () => {
   ])('a job is retried if the read of its schedule %s', async (_, read) => {
     const { app, attempts } = await boot();
     await sleep(1_000);
-    const spy = jest.spyOn(connectionOf(app).schedules!, 'occurrences').mockImplementation(read);
+    const spy = jest.spyOn(connectionOf(app).schedules, 'occurrences').mockImplementation(read);
     await sleep(125_000);
     spy.mockRestore();
     expect(attempts()).toEqual([true, true, true]);

@@ -105,7 +105,7 @@ it('writes a receipt for a job that the database takes after a failed put', asyn
   await scheduler.enqueue(Echo, 'starts the outage');
   insert.mockRestore();
   const { id, spooled } = await scheduler.enqueue(Echo, 'a');
-  expect([spooled, await jobs.restoredIds?.([id])]).toEqual([undefined, new Map([[id, id]])]);
+  expect([spooled, await jobs.restoredIds([id])]).toEqual([undefined, new Map([[id, id]])]);
   expect(await scheduler.count()).toBe(1);
 });
 

@@ -96,8 +96,8 @@ describe('an encrypted store', () => {
       steps: {},
       testing: {},
     });
-    const ofClients = [typeof jobs.restore, typeof statistics?.payloads, typeof limits];
-    const ofWorkers = [typeof queue.insertClaimed, typeof steps?.noteCommitted, typeof testing?.keepPermits];
+    const ofClients = [typeof jobs.restore, typeof statistics.payloads, typeof limits];
+    const ofWorkers = [typeof queue.insertClaimed, typeof steps.noteCommitted, typeof testing.keepPermits];
     expect([...ofClients, ...ofWorkers]).toEqual(Array(6).fill('undefined'));
   });
 
@@ -109,14 +109,14 @@ describe('an encrypted store', () => {
       testing: { keepPermits: note },
     });
     const [id, secret] = ['1', 'secret'];
-    steps?.noteCommitted?.({ id, records: [{ name: 'a', value: secret, error: secret }] } as never);
+    steps.noteCommitted?.({ id, records: [{ name: 'a', value: secret, error: secret }] } as never);
     transactions?.forHandlers?.noteCommitted?.({
       id,
       result: secret,
       error: secret,
       progress: secret,
     } as never);
-    await testing?.keepPermits?.(
+    await testing.keepPermits(
       { id, payload: secret, metadata: secret, lastError: secret, trace: secret } as never,
       'b',
       5,

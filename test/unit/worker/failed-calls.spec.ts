@@ -28,7 +28,7 @@ describe.each<[string, (ctx: JobContext, scheduler: JobScheduler) => Promise<unk
       jest.restoreAllMocks();
       if (ctx.execution <= count) {
         jest.spyOn(jobs, 'insert').mockRejectedValue(error);
-        jest.spyOn(steps!, 'signal').mockRejectedValue(error);
+        jest.spyOn(steps, 'signal').mockRejectedValue(error);
       }
       await call(ctx, scheduler);
     };
@@ -100,7 +100,7 @@ describe('with maxCrashRedeliveries: 0', () => {
     const flow = async (_: unknown, ctx: JobContext): Promise<void> => {
       await ctx.step('charge', () => (charges += 1), { compensate: () => (charges -= 1) });
       jest.restoreAllMocks();
-      if (ctx.execution === 1) jest.spyOn(connectionOf(app).steps!, 'openBatch').mockRejectedValue(lostReply);
+      if (ctx.execution === 1) jest.spyOn(connectionOf(app).steps, 'openBatch').mockRejectedValue(lostReply);
       await ctx.all('mails', Mail, [undefined]);
     };
     const { app, scheduler } = await apps.boot(

@@ -98,7 +98,7 @@ describe('the finding job_stuck', () => {
     await app.get(RecurringScheduler).create({ job, id: 'report', every: '2m' });
     await passMinutes(7.9);
     expect(await found(scheduler, 'job_stuck')).toEqual([]);
-    await connectionOf(app).schedules!.forget(0);
+    await connectionOf(app).schedules.forget(0);
     await passMinutes(1.5);
     expect(await found(scheduler, 'job_stuck')).toMatchObject([
       { data: { schedule: 'report', status: 'waiting' } },

@@ -39,7 +39,7 @@ import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 
-export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore, 'within'>> {
+export class MemoryLimits extends LimitStore {
   readonly #table: LimitTable;
 
   constructor(private readonly session: MemorySession) {

@@ -38,7 +38,7 @@ import { isInTimeFor, topicOf } from './step-table.js';
 const refuseTransaction = (): Promise<never> =>
   Promise.reject(new TypeError('The memory store has no transactions.'));
 
-export class MemorySteps extends StepStore implements Required<Omit<StepStore, 'noteCommitted'>> {
+export class MemorySteps extends StepStore {
   override readonly writeWithin = refuseTransaction;
   override readonly isWritable = refuseTransaction;
   override readonly noteWithin = refuseTransaction;

@@ -15,7 +15,7 @@ import type { MemoryJob } from '../memory-job.js';
 import type { MemorySession } from '../memory-session.js';
 import { recordsOf } from './workflows.js';
 
-export class MemoryWaitGraph implements Required<WaitGraph> {
+export class MemoryWaitGraph implements WaitGraph {
   constructor(private readonly session: MemorySession) {}
 
   queuesOfAncestors(jobId: string): Promise<HeldQueue[]> {

@@ -32,7 +32,7 @@ interface BucketLoad {
   readonly oldest: Date | null;
 }
 
-export class MongoBuckets extends BucketStore implements Required<BucketStore> {
+export class MongoBuckets extends BucketStore {
   constructor(private readonly database: Database) {
     super();
   }

@@ -27,7 +27,7 @@ export interface LeaseDocument {
   readonly expiresAt: Date;
 }
 
-export class MongoLocks extends LockStore implements Required<LockStore> {
+export class MongoLocks extends LockStore {
   readonly #sweeps = new Throttle({ clock: realTime, gapMs: SWEEP_EVERY_MS });
 
   constructor(private readonly database: Database) {

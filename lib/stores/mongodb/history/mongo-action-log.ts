@@ -4,7 +4,7 @@ import type { OperatorActedEvent } from '../../../events/ratchet-event-map.js';
 import type { ActionLog, LoggedAction } from '../../../store/operations/action-log.js';
 import type { Database } from '../database.js';
 
-export class MongoActionLog implements Required<ActionLog> {
+export class MongoActionLog implements ActionLog {
   readonly #actions: Collection<LoggedAction & { readonly _id: string; readonly tenant?: string }>;
 
   constructor(private readonly database: Database) {

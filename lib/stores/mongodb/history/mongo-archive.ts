@@ -29,7 +29,7 @@ interface ArchiveDocument {
   readonly runId?: string;
 }
 
-export class MongoArchive implements Required<ArchiveStore> {
+export class MongoArchive implements ArchiveStore {
   readonly #states: Collection<ArchiveDocument>;
 
   constructor(private readonly database: Database) {

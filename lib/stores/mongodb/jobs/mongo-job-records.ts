@@ -25,9 +25,7 @@ import { findIds, inSnapshot } from './scan-jobs.js';
 import { declareScopes, withScopes } from '../insert/job-scopes.js';
 import { isProduction } from '../../../support/input/environment.js';
 
-export function mongoJobRecords(
-  database: Database,
-): Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
+export function mongoJobRecords(database: Database): JobRecords<MongoTransaction> {
   const app = <T>(work: () => Promise<T>): Promise<T> => database.request('app', work);
   const service = <T>(work: () => Promise<T>): Promise<T> => database.request('service', work);
   const count = (filter: JobFilter): Promise<number> =>

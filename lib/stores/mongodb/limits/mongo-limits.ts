@@ -57,7 +57,7 @@ import type { JobHead } from '../documents.js';
 /** `waitingNames` reads at most this many flagged jobs and stale hints. */
 const MAX_UNLISTED = 1_000;
 
-export class MongoLimits extends LimitStore implements Required<LimitStore> {
+export class MongoLimits extends LimitStore {
   readonly #admitters = new Map<string, Admitter>();
   readonly #overriding = new WeakSet<MongoTransaction>();
   readonly #wokenInARow = new Map<string, number>();

@@ -42,7 +42,7 @@ import { countPlainJobs, readBlockingParents, readJobsFacts } from './jobs-facts
 import { readKept } from '../history/needed.js';
 import { readWithoutResults } from './owed-undos.js';
 
-export class MongoReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
+export class MongoReasons extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
 
   constructor(

@@ -47,10 +47,7 @@ import {
 const MAX_PAYLOAD_LENGTH = 8_000_000;
 const FORGET_CHUNK = 2_000;
 
-export class MongoSchedules
-  extends ScheduleStore<MongoTransaction>
-  implements Required<ScheduleStore<MongoTransaction>>
-{
+export class MongoSchedules extends ScheduleStore<MongoTransaction> {
   /** @param appSession - Has the app's transaction. It is only set in the object that `within` returns. */
   constructor(
     private readonly database: Database,

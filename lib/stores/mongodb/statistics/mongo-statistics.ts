@@ -30,10 +30,7 @@ import { addTallies, forgetTallies, isRecentlySampled, readSeries, saveBacklog }
 /** How far the clock of the process that created a job id may be ahead of the server's clock. */
 const CLOCK_SKEW_MS = 60_000;
 
-export class MongoStatistics
-  extends StatisticsStore
-  implements Required<StatisticsStore>, Required<TallyStore>
-{
+export class MongoStatistics extends StatisticsStore implements TallyStore {
   constructor(private readonly database: Database) {
     super();
   }

@@ -17,7 +17,7 @@ import { batchesOf, stepId, stepsOf } from './step-documents.js';
 import { checkWaits, endWaits } from './waits.js';
 import { writeSteps } from './write-steps.js';
 
-export function mongoSteps(database: Database): Required<Omit<StepStore<MongoTransaction>, 'noteCommitted'>> {
+export function mongoSteps(database: Database): StepStore<MongoTransaction> {
   /** The names of the steps that have run in each transaction of the app, by their claim. */
   const notedSteps = new WeakMap<MongoTransaction, Map<string, Set<string>>>();
   const noteCounts = new WeakMap<MongoTransaction, number>();

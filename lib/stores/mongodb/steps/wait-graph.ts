@@ -23,7 +23,7 @@ import { recordsOf } from './step-log.js';
 const MAX_CHILDREN = 2_000;
 const IS_QUEUED = { status: 'pending', 'limits.order': { $exists: true, $ne: 'none' } } as const;
 
-export class MongoWaitGraph implements Required<WaitGraph> {
+export class MongoWaitGraph implements WaitGraph {
   constructor(private readonly database: Database) {}
 
   queuesOfAncestors(jobId: string): Promise<HeldQueue[]> {

@@ -60,7 +60,7 @@ delete from ${schema}.lease
  * Implements the app's locks on Ratchet's own connection for background work (`service`), because a renewal must not
  * wait for a free connection in the app's pool.
  */
-export class PostgresFencedLeases implements Required<FencedLeases> {
+export class PostgresFencedLeases implements FencedLeases {
   readonly #sweeps = new Throttle({ clock: realTime, gapMs: SWEEP_EVERY_MS });
 
   constructor(private readonly session: PostgresSession) {}

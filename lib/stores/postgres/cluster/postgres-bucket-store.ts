@@ -38,7 +38,7 @@ import { ALL_RANKS, type MakeStatement, parseRows, reviveView } from '../sql.js'
  * runs in its own transaction, which forces index scans and waits at most two seconds for a lock. The connections
  * belong to the job store, which opens and closes them.
  */
-export class PostgresBucketStore extends BucketStore implements Required<BucketStore> {
+export class PostgresBucketStore extends BucketStore {
   constructor(private readonly session: PostgresSession) {
     super();
   }

@@ -11,7 +11,7 @@ import type { MakeStatement } from '../sql.js';
  * Stores leases (locks that expire) in the table `lease`. This class uses the job store's clock, and its connection for
  * background work. The job store opens and closes that connection.
  */
-export class PostgresLockStore extends LockStore implements Required<LockStore> {
+export class PostgresLockStore extends LockStore {
   readonly #session: PostgresSession;
 
   constructor(session: PostgresSession) {

@@ -24,7 +24,7 @@ const selectLatest: MakeStatement = (schema) => ({
            from ${schema}.operator_action order by at desc, id desc limit $1`,
 });
 
-export class PostgresActionLog implements Required<ActionLog> {
+export class PostgresActionLog implements ActionLog {
   constructor(private readonly session: PostgresSession) {}
 
   async record(

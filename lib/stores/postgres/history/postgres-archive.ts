@@ -29,7 +29,7 @@ const DAY_MARGIN_MS = 10 * 60_000;
 /** The approximate maximum size of the values in one page. A page always has at least one job. */
 const MAX_PAGE_BYTES = 8_000_000;
 
-export class PostgresArchive implements Required<ArchiveStore> {
+export class PostgresArchive implements ArchiveStore {
   constructor(private readonly session: PostgresSession) {}
 
   state(): Promise<ArchiveState | undefined> {

@@ -61,7 +61,7 @@ const MAX_NAMES = 200;
  */
 const MAX_GROUPS = 200;
 
-export class PostgresReasonStore extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
+export class PostgresReasonStore extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
 
   /**

@@ -61,10 +61,7 @@ const selectMayWrite: MakeStatement = (schema) => ({
 
 const requireTalliesUnlocked = requireUnlocked('tally');
 
-export class PostgresStatisticsStore
-  extends StatisticsStore
-  implements Required<StatisticsStore>, Required<TallyStore>
-{
+export class PostgresStatisticsStore extends StatisticsStore implements TallyStore {
   /** @param declared - Returns the limits that the handlers of this process declare, if there are any. */
   constructor(
     private readonly session: PostgresSession,

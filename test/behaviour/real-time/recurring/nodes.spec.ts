@@ -110,7 +110,7 @@ describe('how soon a node fires a recurring schedule', () => {
   describe('a schedule that another process creates', () => {
     /** In a process without an engine. */
     async function create(dueInMs: number): Promise<Date> {
-      const store = fixture.other.connection.schedules!;
+      const store = fixture.other.connection.schedules;
       const now = await store.now();
       const nextAt = new Date(now.getTime() + dueInMs);
       const spec = scheduleSpec({ id: 'made', origin: 'api', owner: undefined, expression: '@every 1h' });

@@ -31,7 +31,7 @@ describe('archiving on PostgreSQL', () => {
     const ratchet = (line: string) => cli(apps.database.url, line);
     const archive = () => Promise.reject(new Error('the bucket is full'));
     const { app } = await apps.boot({}, { nodeId: 'web-1', retention: { archive } });
-    await until(async () => (await store.archive?.state())?.progress.failure !== undefined);
+    await until(async () => (await store.archive.state())?.progress.failure !== undefined);
     expect((await ratchet('diagnose')).out).toMatch(
       /WARNING archive_failing:\n.*"web-1" \(the bucket is full\)/,
     );
@@ -58,13 +58,13 @@ describe('archiving on PostgreSQL', () => {
     const fromMs = Math.floor(Date.now() / DAY_MS - 9) * DAY_MS;
     await inSession(async (client) => {
       await client.query(`begin; ${multiply('job_history', 1)}`);
-      await expect(store.archive?.nextSpan('history', fromMs, AGES)).rejects.toThrow(
+      await expect(store.archive.nextSpan('history', fromMs, AGES)).rejects.toThrow(
         /open transaction \(session \d+\)/,
       );
       await client.query('commit');
     });
-    const span = await store.archive?.nextSpan('history', fromMs, AGES);
-    expect((await store.archive?.page('history', span!, 10))?.jobs).toHaveLength(2);
+    const span = await store.archive.nextSpan('history', fromMs, AGES);
+    expect((await store.archive.page('history', span!, 10)).jobs).toHaveLength(2);
   });
 
   it('ends a page early when its payloads are large, and loses no job by that', async () => {
@@ -73,8 +73,8 @@ describe('archiving on PostgreSQL', () => {
     await apps.database.query(`alter table ratchet.job_payload alter payload set storage external;
       update ratchet.job_payload set payload = to_jsonb(repeat('y', 3000000))`);
     const span = { fromMs: 0, untilMs: Date.now() };
-    const first = await store.archive?.page('history', span, 500);
-    const second = await store.archive?.page('history', span, 500, first?.cursor);
+    const first = await store.archive.page('history', span, 500);
+    const second = await store.archive.page('history', span, 500, first?.cursor);
     expect([first, second].map((page) => page?.jobs.map(({ id }) => id))).toEqual([
       ids.slice(0, 2),
       ids.slice(2),

@@ -92,7 +92,7 @@ describe('RecurringScheduler with several processes', () => {
   it('throws RECURRING_SCHEDULE_CONTENDED when every write conflicts with another change', async () => {
     const { app, recurring } = await boot();
     await recurring.create(SCHEDULE);
-    const store = connectionOf(app).schedules!;
+    const store = connectionOf(app).schedules;
     const write = store.write.bind(store);
     store.write = async (writes) => {
       await database.query("update ratchet.schedule set revision = nextval('ratchet.schedule_revision')");

@@ -24,11 +24,11 @@ it.each(['postgres', 'memory'] as const)(
     const store = await testStore.open();
     const node = await store.nodes.registerNode(registrationOf({ lanes: ['lane'] }));
     const play = new Play(store, await store.nodes.openBucket(node, 'lane'));
-    await store.limits!.declare(limits);
+    await store.limits.declare(limits);
     const jobOf = (key: string) =>
       play.newJob({ limits: { turns: [{ limit: 'rate', key, rateKey: key }], order: 'none' } });
     const admit = (want: number, wantAhead: number) =>
-      store.limits!.admit({ ...play.request({ want }), wantAhead, limits });
+      store.limits.admit({ ...play.request({ want }), wantAhead, limits });
     const first = jobOf('a');
     await store.jobs.insert([first, jobOf('a'), play.newJob(), play.newJob(), jobOf('b')]);
     expect((await admit(1, 0)).claimed).toMatchObject([{ id: first.id }]);

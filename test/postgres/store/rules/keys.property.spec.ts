@@ -88,7 +88,7 @@ async function bySql(play: Play, step: Step, given: NewJob): Promise<string> {
   const { name, lane, payload, priority, metadata, businessKey, onConflict, idempotencyKey } = given;
   if (!play.client) return asInSql((await play.store.jobs.insert([given]))[0]!);
   const scope = (isOn: boolean) =>
-    play.store.jobs.declareScopes!([{ name, hasTenantKeys: isOn, needsTenant: isOn }]);
+    play.store.jobs.declareScopes([{ name, hasTenantKeys: isOn, needsTenant: isOn }]);
   const options = {
     lane,
     priority: priority === 0 ? 'lowest' : 'normal',

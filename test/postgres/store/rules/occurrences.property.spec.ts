@@ -22,7 +22,7 @@ itAgreesWithPostgres(
   'the rules for occurrences enqueue, queue and skip the same occurrences as PostgreSQL',
   history,
   async (play, { overlap, steps }) => {
-    const schedules = play.store.schedules!;
+    const schedules = play.store.schedules;
     const [id, businessKey] = [play.name('schedule'), play.name('key')];
     const { name, version, lane, priority, payload, tags } = play.newJob();
     const spec: ScheduleSpec = {

@@ -109,7 +109,7 @@ async function playHistory(play: Play, { setup, rounds }: History): Promise<void
   }
   // PostgreSQL takes a slower path while any limit is on hold, which would hide the usual path from the next history.
   for (const limit of ['shared', 'extra'])
-    await play.store.limits!.change(play.name(limit), { kind: 'resume' });
+    await play.store.limits.change(play.name(limit), { kind: 'resume' });
 }
 
 describe.each(SHARED_LIMITS)('when two buckets compete for %s', (_, policies) => {

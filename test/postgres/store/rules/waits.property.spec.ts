@@ -17,7 +17,7 @@ itAgreesWithPostgres(
   'the rules for waits end the same waits with the same signals as PostgreSQL',
   fc.array(waitStep, { minLength: 40, maxLength: 50 }),
   async (play, history) => {
-    const steps = play.store.steps!;
+    const steps = play.store.steps;
     const signal = play.name('signal');
     const claims: ClaimRef[] = [];
 
@@ -90,7 +90,7 @@ itAgreesWithPostgres(
   batchHistory,
   async (play, { maxFailures, failsFast, history }) => {
     const { jobs } = play.store;
-    const steps = play.store.steps!;
+    const steps = play.store.steps;
     const id = newBatchId();
     await steps.openBatch({ id, name: 'job', parentId: undefined, maxFailures, failsFast });
     const [running, failed]: [ClaimRef[], ClaimRef[]] = [[], []];

@@ -17,7 +17,7 @@ function debouncing(scene: Scene): { limited: Limited; call: (key: string, no: n
 }
 
 async function successorOf({ limits }: Scene, { id }: { id: string }): Promise<string | undefined> {
-  return (await limits.successorsOf?.([id]))?.get(id);
+  return (await limits.successorsOf([id])).get(id);
 }
 
 export function describeDebounce({ it, expect }: Cases): void {

@@ -18,7 +18,7 @@ async function addSchedule(
   spec: ScheduleSpec = specOf(ID, LANE),
   ifBusy: 'skip' | 'run' = 'skip',
 ): Promise<() => Promise<FiringOutcome | undefined>> {
-  const schedules = required(scene.connection.schedules, 'schedules');
+  const schedules = scene.connection.schedules;
   const anchor = await schedules.now();
   await schedules.write([{ spec, revision: undefined, anchor, nextAt: anchor }]);
   return async () => {
@@ -78,13 +78,13 @@ export function describeScheduleRuns({ it, expect }: Cases): void {
     await scene.peer({ id: 'picky', lanes: ['other'], disabled: { other: [0] } });
     const fire = await addSchedule(scene, specOf(ID, 'other', { template: { priority: 0 } }));
     expect(await fire()).toMatchObject({ jobs: [], refused: { length: 1 } });
-    expect(await schedules?.trigger({ id: ID, jobId: uuidv7(), ifBusy: 'run' })).toEqual({
+    expect(await schedules.trigger({ id: ID, jobId: uuidv7(), ifBusy: 'run' })).toEqual({
       outcome: 'disabled',
       lane: 'other',
       priority: 0,
       nodes: ['picky'],
     });
-    expect((await schedules?.byIds([ID]))?.schedules).toMatchObject([{ switchedOff: true, liveJobs: 0 }]);
+    expect((await schedules.byIds([ID])).schedules).toMatchObject([{ switchedOff: true, liveJobs: 0 }]);
   });
 
   it('the schedule of a tenant is skipped while a job holds the perTenant form of its business key', async (scene) => {
@@ -102,7 +102,7 @@ export function describeScheduleRuns({ it, expect }: Cases): void {
   it('deleting a schedule does not cancel the jobs that the caller spares', async (scene) => {
     const fire = await addSchedule(scene, specOf(ID, LANE, { overlap: 'allow' }), 'run');
     const [spared, other] = [jobIdOf(await fire()), jobIdOf(await fire())];
-    const deleted = await scene.connection.schedules?.delete([ID], [spared]);
+    const deleted = await scene.connection.schedules.delete([ID], [spared]);
     expect(deleted).toEqual([{ id: ID, canceled: [other] }]);
     expect((await scene.jobs.get(spared))?.status).toBe('pending');
   });
