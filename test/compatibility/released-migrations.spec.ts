@@ -23,7 +23,7 @@ import {
   UNCHECKED_GENERATION,
 } from '../../lib/stores/postgres/failover/generation.js';
 import { STATUS } from '../../lib/stores/postgres/job-codes.js';
-import { holdsLine, positionOf, standsInLine } from '../../lib/stores/postgres/limits/permit-sql.js';
+import { blocksKeyQueue, positionOf, isInKeyQueue } from '../../lib/stores/postgres/limits/permit-sql.js';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
 import { hasMark, withoutMark } from '../../lib/stores/postgres/version-marks.js';
 import { generateFiles } from '../../tools/write-migration.mjs';
@@ -225,8 +225,8 @@ describe('the engine agrees with the schemas', () => {
         'the version without its mark': withoutMark('"ratchet"', 'j'),
         'whether a job has a mark': hasMark('ratchet', 'old').replace('ratchet.', ''),
         'the position in a key queue': positionOf('j').slice(1, -1),
-        'the jobs of a key queue': standsInLine('j'),
-        'the failed jobs that block a key queue': holdsLine('d'),
+        'the jobs of a key queue': isInKeyQueue('j'),
+        'the failed jobs that block a key queue': blocksKeyQueue('d'),
       }),
     )('%s', (_, text) => {
       expect({ text, isFound: sql.includes(oneLine(text)) }).toEqual({ text, isFound: true });

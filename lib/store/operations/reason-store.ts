@@ -292,8 +292,8 @@ export interface JobsFacts {
    */
   readonly owedUndos?: readonly { readonly id: string; readonly name: string }[];
   /**
-   * The pending jobs that are in an outage, and whose error starts with `StepsChangedError: STEPS_CHANGED: `. Such a job is
-   * due within an hour. A store may stop after 1,000 of them, or after it has read 5,000 due jobs and 20,000 others.
+   * The pending jobs that are in an outage, and whose error starts with ``STEPS_CHANGED`: STEPS_CHANGED: `. Such a job
+   * is due within an hour. A store may stop after 1,000 of them, or after it has read 5,000 due jobs and 20,000 others.
    */
   readonly heldJobs?: readonly (Pick<JobView, 'id' | 'name' | 'undoing'> & { readonly error: string })[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
