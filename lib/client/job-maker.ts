@@ -38,7 +38,6 @@ import { transactionRule } from './transaction-option.js';
 export interface JobMakerOptions extends OriginOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
-  readonly strictIdempotencyKeys?: boolean;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
   readonly handlers?: Pick<HandlerRegistry, 'find' | 'findRemoved'> &
     Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
@@ -324,7 +323,7 @@ export class JobMaker {
       if (idempotencyKey) {
         const { key, expiresIn: expiresInMs = this.options.idempotencyExpiryMs } = idempotencyKey;
         settings.idempotencyKey = { key, expiresInMs };
-        settings.keyCheck = this.options.strictIdempotencyKeys ? 'strict' : 'report';
+        settings.keyCheck = 'strict';
       }
       if (
         (idempotencyKey ?? given.businessKey) &&

@@ -36,8 +36,6 @@ export interface JobSchedulerParts {
   readonly scope?: JobScope;
   readonly remover: Pick<TenantRemover, 'remove'>;
   readonly reasons: ReasonSource;
-  /** The module option `cancelSuperseded`. */
-  readonly cancelsSuperseded?: boolean | undefined;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
   readonly spooledResults: Pick<Results, 'result'>;
   readonly restorer: Pick<Restorer, 'restore'>;

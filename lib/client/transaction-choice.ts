@@ -9,12 +9,6 @@ import { OwnTransaction } from '../jobs/own-transaction.js';
 import { at } from '../support/input/shapes.js';
 import type { EngineEvents } from '../events/engine-events.js';
 
-/** The module option `joinTransactions`. */
-export interface JoinSettings {
-  readonly handlers: boolean;
-  readonly actions: boolean;
-}
-
 export interface JoiningCall {
   /** The method as the app knows it, such as `scheduler.enqueue`. */
   readonly name: string;
@@ -29,6 +23,8 @@ export interface JoiningCall {
 export type JoiningWrite<T> = (transaction: unknown) => Promise<T>;
 
 const OPT_OUT = 'To commit separately on purpose, pass transaction: false.';
+const OTHER_INSTANCE =
+  'The job belongs to another instance of Ratchet. Make the call from a child job, which runs after the commit.';
 const CANNOT_JOIN = 'This call cannot join a transaction, so make the call after the commit.';
 
 export class TransactionChoice {
@@ -36,7 +32,6 @@ export class TransactionChoice {
   constructor(
     private readonly ambient: () => unknown,
     private readonly events: EngineEvents,
-    private readonly joins: JoinSettings = { handlers: false, actions: false },
   ) {}
 
   /** True if an enqueue without the option `transaction` would join a transaction. */
@@ -53,17 +48,12 @@ export class TransactionChoice {
       if (call.isChild && own?.isLeft && !own.isOpen) throw tooLateForChild(own);
       return await (own?.isOpen && this.#mayJoin(own) ? joinOwn(own, call, write) : write(given));
     }
-    const isEnabled = !call.isAction || this.joins.actions;
-    const ambient = call.isAction ? this.#ambientOfAction(isEnabled) : this.ambient();
+    const ambient = call.isAction ? this.#ambientOfAction(true) : this.ambient();
     const own = ownUnlessNested(ambient);
-    if (isEnabled && own && (this.#mayJoin(own) || (ambient !== undefined && own.isCommitting)))
+    if (own && (this.#mayJoin(own) || (ambient !== undefined && own.isCommitting)))
       return await joinOwn(own, call, write);
-    if (isEnabled && ambient !== undefined) return await write(ambient);
-    this.#warn(
-      call.name,
-      ambient,
-      `${this.#fixFor(call, ambient === undefined ? own : undefined)} ${OPT_OUT}`,
-    );
+    if (ambient !== undefined) return await write(ambient);
+    this.#warn(call.name, ambient, `${OTHER_INSTANCE} ${OPT_OUT}`);
     return await write(false);
   }
 
@@ -73,7 +63,7 @@ export class TransactionChoice {
   }
 
   #mayJoin(own: OwnTransaction): boolean {
-    return this.joins.handlers && own.instance === this.events;
+    return own.instance === this.events;
   }
 
   /** Apps also take actions at boot, and their option `transaction` may throw outside a request. */
@@ -84,13 +74,6 @@ export class TransactionChoice {
       if (wouldJoin && error instanceof RatchetError) throw error;
       return undefined;
     }
-  }
-
-  #fixFor({ isAction }: JoiningCall, own: OwnTransaction | undefined): string {
-    if (own && own.instance !== this.events)
-      return 'The job belongs to another instance of Ratchet. Make the call from a child job, which runs after the commit.';
-    const options = [own && 'handlers: true', isAction && 'actions: true'].filter(Boolean).join(', ');
-    return `To join, pass the transaction, or set the module option defaults: '0.3' or joinTransactions: { ${options} }.`;
   }
 
   #warn(name: string, ambient: unknown, fix: string): void {

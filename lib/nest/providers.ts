@@ -234,7 +234,6 @@ export function handlersProvider(): FactoryProvider {
       const defaults = {
         timeZone,
         payloadBytes: engine.limits.payloadBytes,
-        hasRetries: engine.retriesScheduledJobs,
         overrides: options.overrides,
       };
       // If guards and interceptors are both off, handlers are called directly, without Nest's context creator.
@@ -290,7 +289,6 @@ function enqueueProviders(): Provider[] {
           route,
           payloadBytes: options.engine.limits.payloadBytes,
           idempotencyExpiryMs: options.idempotencyExpiryMs,
-          strictIdempotencyKeys: options.strictIdempotencyKeys,
           handlers,
           overrides: options.overrides.jobs,
           context: options.engine.context,
@@ -342,7 +340,6 @@ function enqueueProviders(): Provider[] {
         new JobScheduler({
           ...rest,
           buckets: store.buckets,
-          cancelsSuperseded: options.engine.cancelSuperseded,
           store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
           keyFilter: mayHaveTenants(options)
             ? new KeyFilter(
@@ -422,7 +419,6 @@ export function intakeOptions({
     messages,
     events,
     ambient: isSuspended ? store.transactions && withContext : transaction,
-    joins: options.joinTransactions,
     buffer,
   };
 }
@@ -466,7 +462,6 @@ export function recurringScheduler(
     store,
     jobs: rest.store.jobs,
     timeZone: options.recurringTimeZone,
-    hasRetries: options.engine.retriesScheduledJobs,
     transactions,
   });
 }

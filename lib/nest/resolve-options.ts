@@ -49,8 +49,6 @@ export interface ResolvedOptions {
   readonly schema: string;
   readonly migrations: 'auto' | 'check' | 'off';
   readonly idempotencyExpiryMs: number;
-  readonly strictIdempotencyKeys: boolean;
-  readonly joinTransactions: { readonly handlers: boolean; readonly actions: boolean };
   /** The limits of the in-memory buffer for jobs that are enqueued with `durability: 'buffered'`. */
   readonly intake: { readonly jobs: number; readonly bytes: number };
   readonly pool: { readonly exchange: number; readonly client: number };
@@ -198,7 +196,6 @@ function read(reader: OptionSection, providesStore: boolean, instance: string): 
       ...(archive && { archives: true }),
       ...instanceField(instance),
       ...(encryption && { encryption: true }),
-      retriesScheduledJobs: true,
       recurring: { convergenceMs: recurring.convergenceMs },
     },
     ...(encryption && { encryption }),
@@ -219,8 +216,6 @@ function read(reader: OptionSection, providesStore: boolean, instance: string): 
       ) ?? DEFAULTS.schema,
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
-    strictIdempotencyKeys: true,
-    joinTransactions: { handlers: true, actions: true },
     intake: reader.section('intake', readIntake),
     ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
@@ -302,7 +297,6 @@ function readEngine(
     maxCrashRedeliveries,
     drainTimeoutMs: reader.duration('drainTimeout', DEFAULTS.drainTimeout, 0, '1d'),
     permitGraceMs: reader.duration('permitGrace', DEFAULTS.permitGrace, 0, '1d'),
-    cancelSuperseded: true,
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
     keepLogs: reader.flag('keepLogs', DEFAULTS.keepLogs),
     context: readContext(reader),

@@ -246,21 +246,15 @@ export type ScheduleIdentity = Pick<ScheduleSpec, 'id' | 'origin' | 'owner' | 's
  * Builds the template for a schedule's jobs from the job definition, before the schedule's options are applied.
  *
  * @param payload - The payload as a JSON string.
- * @param hasRetries - The module option `recurring.retries`. Without it, a definition that does not set `maxRetries` gets
- * no retries.
  */
-export function templateOf(
-  definition: JobDefinition,
-  payload: string,
-  hasRetries: boolean | undefined,
-): JobTemplate {
+export function templateOf(definition: JobDefinition, payload: string): JobTemplate {
   return {
     name: definition.name,
     version: definition.version,
     lane: definition.lane,
     priority: rankOf(definition.priority),
     payload,
-    maxRetries: definition.maxRetries === undefined && !hasRetries ? 0 : undefined,
+    maxRetries: undefined,
     backoff: undefined,
     timeoutMs: undefined,
     tags: [],

@@ -22,8 +22,6 @@ export interface WorkerSettings {
   /** The number of slots of the node, shared by all lanes. */
   readonly concurrency: number;
   readonly maxRetries: number;
-  /** The module option `recurring.retries`. */
-  readonly retriesScheduledJobs?: boolean | undefined;
   readonly backoff: ResolvedBackoff;
   /** The timeout for jobs that do not set their own. */
   readonly timeoutMs?: number | undefined;
@@ -51,8 +49,6 @@ export interface WorkerSettings {
    * cancel.
    */
   readonly permitGraceMs: number;
-  /** The module option `cancelSuperseded`. */
-  readonly cancelSuperseded?: boolean | undefined;
   /** The names of the limits that have numbers in the module option `overrides`. */
   readonly overriddenLimits?: readonly string[];
   /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */

@@ -28,12 +28,7 @@ import {
 import { realTime, wallClockMs, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import {
-  type JoiningCall,
-  type JoiningWrite,
-  type JoinSettings,
-  TransactionChoice,
-} from '../transaction-choice.js';
+import { type JoiningCall, type JoiningWrite, TransactionChoice } from '../transaction-choice.js';
 import { explainNotSpooled, type Spool } from '../spool/spool.js';
 import {
   requireAccepted,
@@ -75,7 +70,6 @@ export interface IntakeOptions {
   readonly transactions: Transactions;
   /** The module option `transaction`, or the store's default for it. Returns the transaction of the calling code, if any. */
   readonly ambient?: (() => unknown) | undefined;
-  readonly joins?: JoinSettings;
   /** Limits the backlog of jobs that have a business key or idempotency key and are waiting to be inserted. */
   readonly limits?: BacklogLimits;
   /**
@@ -139,7 +133,7 @@ export class Intake {
     this.#spool = options.spool ?? undefined;
     this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report, this.#spool);
     this.#ambient = ambient;
-    this.#choice = new TransactionChoice(() => this.ambientTransaction(), events, options.joins);
+    this.#choice = new TransactionChoice(() => this.ambientTransaction(), events);
     this.transactions = transactions;
   }
 

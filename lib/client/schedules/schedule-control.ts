@@ -76,8 +76,6 @@ export interface ScheduleControlParts {
   readonly handlers: HandlerRegistry;
   /** The default time zone, for schedules that do not set one. */
   readonly timeZone: string;
-  /** The module option `recurring.retries`. */
-  readonly hasRetries?: boolean | undefined;
   /**
    * Absent if there is no database. A transaction that the caller passes is then only a placeholder, and is ignored.
    */
@@ -407,7 +405,7 @@ export class ScheduleControl {
     this.#parts.maker.requireOwn(job);
     const payload = await this.#parts.maker.payload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;
-    return scheduleSpecOf(identity, rule, templateOf(job, payload, this.#parts.hasRetries), options, label);
+    return scheduleSpecOf(identity, rule, templateOf(job, payload), options, label);
   }
 
   async #patched(row: ScheduleRow, patch: ReadPatch): Promise<ScheduleSpec> {
@@ -433,7 +431,7 @@ export class ScheduleControl {
     }
     const checkedBy = definition ?? placeholderFor(row.template);
     const text = payload && (await maker.payload(checkedBy, payload.value));
-    const spec = patchedSpec(row, patch, text, checkedBy.version, this.#parts.hasRetries);
+    const spec = patchedSpec(row, patch, text, checkedBy.version);
     const template = { ...spec.template, tags: patch.options.tags ?? givenTags(row.template) };
     // Only a new job or payload brings a context. Other changes often come from an operator who is not the tenant.
     const { tenant, context } = this.#caller;
@@ -618,7 +616,6 @@ function patchedSpec(
   patch: ReadPatch,
   payload: string | undefined,
   version: number,
-  hasRetries: boolean | undefined,
 ): ScheduleSpec {
   const { source, options, businessKey, clears } = patch;
   const isTimed = source !== undefined || options.timeZone !== undefined;
@@ -634,7 +631,7 @@ function patchedSpec(
   if (parsed) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, parsed);
   const rule = (isTimed && parsed) || spec;
   const changed = withOptions(
-    { ...spec, template: withJob(spec.template, patch, payload, version, hasRetries) },
+    { ...spec, template: withJob(spec.template, patch, payload, version) },
     options,
   );
   const { template } = changed;
@@ -661,10 +658,9 @@ function withJob(
   { job }: ReadPatch,
   payload: string | undefined,
   version: number,
-  hasRetries: boolean | undefined,
 ): JobTemplate {
   if (payload === undefined) return template;
   if (!job || job.name === template.name)
     return { ...template, payload, version, ...(job?.encrypted === false && { isPlain: true }) };
-  return { ...templateOf(job, payload, hasRetries), tags: template.tags };
+  return { ...templateOf(job, payload), tags: template.tags };
 }

@@ -23,8 +23,6 @@ import { instanceField } from '../../jobs/instance-route.js';
 export interface ScheduleDefaults {
   readonly timeZone: string;
   readonly payloadBytes: number;
-  /** The module option `recurring.retries`. */
-  readonly hasRetries?: boolean | undefined;
   readonly overrides?: ResolvedOptions['overrides'];
 }
 
@@ -99,7 +97,7 @@ export function buildSchedule(
   const rule = resolveRule({ id, owner, source }, { ...options, timeZone }, override);
   const withOverrides = (given: JobDefinition): JobDefinition =>
     defaults.overrides?.jobs.apply(given) ?? given;
-  const definition = withOverrides(job ?? definitionOf(id, declaration, defaults));
+  const definition = withOverrides(job ?? definitionOf(id, declaration));
   // The decorator's options replace those of the definition, and `overrides.jobs` replaces both.
   const keys = POLICY_KEYS.filter((key) => options[key] !== undefined);
   const policy = pick(withOverrides({ ...definition, ...pick(options, keys) } as JobDefinition), keys);
@@ -114,7 +112,7 @@ export function buildSchedule(
   const spec = scheduleSpecOf(
     { id, origin: 'annotation', owner, scope, businessKey: undefined },
     rule,
-    templateOf(definition, text, defaults.hasRetries),
+    templateOf(definition, text),
     { ...options, ...jobOptions, enabled: override?.enabled ?? options.enabled },
   );
   const takesPayload = job !== undefined || payload !== undefined;
@@ -149,7 +147,6 @@ export function buildSchedule(
 function definitionOf(
   id: string,
   { options, keepLogs, encrypted, instance, limits }: RecurringDeclaration,
-  { hasRetries }: ScheduleDefaults,
 ): JobDefinition {
   return Object.freeze({
     name: id + RECURRING_SUFFIX,
@@ -157,7 +154,7 @@ function definitionOf(
     ...instanceField(instance),
     lane: options.lane ?? 'default',
     priority: options.priority ?? 'normal',
-    maxRetries: options.maxRetries ?? (hasRetries ? undefined : 0),
+    maxRetries: options.maxRetries,
     backoff: options.backoff,
     timeoutMs: options.timeoutMs,
     history: 'keep',

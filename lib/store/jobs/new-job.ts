@@ -35,7 +35,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
   /**
    * Set with an idempotency key. Asks the store for the `status` and `otherName` of a result. With `strict`, a key that
-   * was taken under another job name gives the outcome `held`. A store may ignore this field.
+   * was taken under another job name gives the outcome `held`. Only spool entries of 0.4.0 and earlier have `report`.
+   * A store may ignore this field.
    */
   readonly keyCheck?: 'report' | 'strict' | undefined;
   /**

@@ -3,7 +3,6 @@
  * request that can return a claimed job.
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
 import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { withMembers } from '../../support/with-members.js';
@@ -26,10 +25,7 @@ export class ClaimedJobs {
     store: JobRecords,
     private readonly handlers: Pick<HandlerRegistry, 'find' | 'all'>,
     private readonly logger: EngineLogger,
-    private readonly settings: {
-      readonly context?: JobContextOptions | undefined;
-      readonly cancelSuperseded?: boolean | undefined;
-    },
+    settings: { readonly context?: JobContextOptions | undefined },
   ) {
     this.#field = settings.context?.tenant;
     this.#tags = new DefinitionTags(store, handlers, logger, this.#field);
@@ -39,7 +35,9 @@ export class ClaimedJobs {
     return (
       this.#field !== undefined ||
       this.#tags.areUsed ||
-      this.handlers.all().some(({ definition }) => needsTenant(definition) || this.#givesWay(definition))
+      this.handlers
+        .all()
+        .some(({ definition }) => needsTenant(definition) || definition.debounce !== undefined)
     );
   }
 
@@ -70,10 +68,6 @@ export class ClaimedJobs {
     });
   }
 
-  #givesWay(definition: JobDefinition | undefined): boolean {
-    return this.settings.cancelSuperseded === true && definition?.debounce !== undefined;
-  }
-
   /**
    * Looks for the successors of the debounced jobs that return after a failure, a crash or a pause. A redrive resets these facts, so a
    * redriven job runs. No later job can start or succeed meanwhile, because the claimed job holds the only permit of its key.
@@ -82,7 +76,7 @@ export class ClaimedJobs {
     const ids = jobs.flatMap(({ id, name, version, failures, crashes, outageMs, wasPaused }) => {
       const isBack = failures + crashes > 0 || outageMs !== undefined || wasPaused;
       const hasSteps = version > HASHED_KEYS_MARK;
-      return isBack && !hasSteps && this.#givesWay(this.handlers.find(name)?.definition) ? id : [];
+      return isBack && !hasSteps && this.handlers.find(name)?.definition.debounce ? id : [];
     });
     if (ids.length === 0) return jobs;
     try {

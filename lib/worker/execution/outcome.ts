@@ -68,7 +68,6 @@ export type ExecutionSettings = Pick<
   | 'permitGraceMs'
   | 'context'
   | 'onError'
-  | 'retriesScheduledJobs'
 >;
 
 /**

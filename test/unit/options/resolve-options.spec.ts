@@ -96,8 +96,6 @@ describe('resolveOptions', () => {
         concurrency: 10,
         lanes: new Map(),
         maxRetries: 12,
-        retriesScheduledJobs: true,
-        cancelSuperseded: true,
         backoff: { type: 'exponential', delayMs: 1_000, maxDelayMs: 3_600_000, jitter: 0.2 },
         priorityBoostMs: 900_000,
         poll: {
@@ -143,8 +141,6 @@ describe('resolveOptions', () => {
       redact: redactSecrets,
       silenceWarnings: [],
       adoptCron: false,
-      strictIdempotencyKeys: true,
-      joinTransactions: { handlers: true, actions: true },
       readiness: { requireDatabase: false },
       transaction: undefined,
     });
