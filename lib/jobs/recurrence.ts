@@ -64,7 +64,7 @@ export const RECURRENCE_KEYS = {
 
 /**
  * The metadata key for `lastSucceeded`, with null if no run has succeeded. Without the key, `previous` applies. That is
- * the usual case, and also the best guess for a job that an older release or a custom store has created.
+ * the usual case, and also the best guess for a job that an older release has created.
  */
 export const LAST_SUCCEEDED_KEY = 'ratchet:lastSucceeded';
 

@@ -71,8 +71,8 @@ export interface OperatorParts extends Services {
   readonly examination: Pick<Examination, 'nodes'> | undefined;
   /** The parts of the store that show whether archiving is on, and turn it off. */
   readonly archiving: {
-    readonly archive: ArchiveStore | undefined;
-    readonly examination: Pick<Examination, 'nodes'> | undefined;
+    readonly archive: ArchiveStore;
+    readonly examination: Pick<Examination, 'nodes'>;
   };
 }
 
@@ -213,8 +213,8 @@ export class Operator {
   }
 
   async liveNodes(): Promise<NodeFacts[]> {
-    const facts = await this.#parts.archiving.examination?.nodes();
-    return facts?.cluster.nodes.filter(({ silent }) => !silent) ?? [];
+    const { cluster } = await this.#parts.archiving.examination.nodes();
+    return cluster.nodes.filter(({ silent }) => !silent);
   }
 
   /** Rotates the encryption key, and records who did so. */
@@ -229,14 +229,14 @@ export class Operator {
   async archiving(): Promise<{ isOn: boolean; nodes: string[] }> {
     const nodes = await this.liveNodes();
     return {
-      isOn: (await this.#parts.archiving.archive?.state()) !== undefined,
+      isOn: (await this.#parts.archiving.archive.state()) !== undefined,
       nodes: nodes.flatMap(({ id, features }) => (features?.includes(ARCHIVE_OPTION) ? id : [])),
     };
   }
 
   /** Turns archiving off, records who did that, and returns the recorded sentence. */
   async stopArchiving(by: Actor): Promise<string> {
-    await this.#parts.archiving.archive?.turnOff();
+    await this.#parts.archiving.archive.turnOff();
     const sentence = 'Turned archiving off. Retention now deletes expired jobs without archiving them.';
     await this.#record(newId(), eventOf('stop_archiving', by, sentence));
     return sentence;
@@ -340,7 +340,7 @@ export class Operator {
     const endMs = realTime.monotonicMs() + HINT_SEARCH_MS;
     for (let request: PageRequest = { limit: 1 }; ;) {
       const page = await this.#parts.searcher
-        ?.search({ ...query, tags: [], untagged: {} }, request)
+        .search({ ...query, tags: [], untagged: {} }, request)
         .catch(() => undefined);
       if (!page?.before || page.jobs.length > 0 || realTime.monotonicMs() > endMs) return page?.jobs[0];
       request = { limit: 1, before: page.before };

@@ -1,5 +1,5 @@
 /**
- * Declares the optional part of a store that saves step results, signals, batches of child jobs, and what each job is
+ * Declares the part of a store that saves step results, signals, batches of child jobs, and what each job is
  * waiting for. The code in `worker/steps/` saves the steps, and `client/` sends signals and batches. A worker's write
  * takes effect only while the worker still holds its claim on the job.
  */

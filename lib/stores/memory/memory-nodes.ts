@@ -40,7 +40,7 @@ import { ageMs, type ClusterTable, type MemoryBucket, type MemoryNode } from './
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemorySession } from './memory-session.js';
 
-export class MemoryNodes implements Required<NodeRegistry> {
+export class MemoryNodes implements NodeRegistry {
   readonly #cluster: ClusterTable;
   readonly #jobs: JobTable;
 

@@ -21,7 +21,7 @@ import {
 } from './node-documents.js';
 import { Rescue } from './rescue.js';
 
-export function mongoNodes(database: Database, heartbeats: Heartbeats): Required<NodeRegistry> {
+export function mongoNodes(database: Database, heartbeats: Heartbeats): NodeRegistry {
   const rescue = new Rescue(database);
   const service = <T>(work: () => Promise<T>): Promise<T> => database.request('service', work);
   return {

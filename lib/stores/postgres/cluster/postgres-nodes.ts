@@ -11,7 +11,7 @@ import { listNodes, registerNode, removeNode, returnNode, setNodeState, updateNo
 import { Rescue } from './rescue.js';
 import { forgetFailureHandlers } from './failure-handlers.js';
 
-export type PostgresNodes = Required<NodeRegistry>;
+export type PostgresNodes = NodeRegistry;
 
 export function postgresNodes(session: PostgresSession, failovers: FailoverCheck): PostgresNodes {
   const moves = new BucketMoves(session);

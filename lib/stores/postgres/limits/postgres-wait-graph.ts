@@ -104,7 +104,7 @@ select j.id::text as id
  where (select count(*) from (${frontOf(schema, 'j.line', 2)}) f) > 1
  limit ${MAX_STARTS}`;
 
-export class PostgresWaitGraph implements Required<WaitGraph> {
+export class PostgresWaitGraph implements WaitGraph {
   /**
    * @param ask - Sends a query inside an existing `ownTransaction`. By default, each query starts its own transaction.
    */
