@@ -275,3 +275,10 @@ export interface EndedTransaction {
   readonly id: string;
   readonly committed: boolean;
 }
+
+/**
+ * How long a handler's transaction may be idle after locking the job's row. Normally the COMMIT follows immediately. If
+ * the process freezes or the connection is silently cut, the server ends the transaction after this time, which unlocks
+ * the row.
+ */
+export const IDLE_TRANSACTION_TIMEOUT_MS = 5_000;

@@ -11,7 +11,7 @@ import { type PostgresNodes, postgresNodes } from './cluster/postgres-nodes.js';
 import { type PostgresQueue, postgresQueue } from './exchange/postgres-queue.js';
 import { fateOf, isClaimHeld, settleWithin } from './exchange/settle-within.js';
 import { FailoverCheck } from './failover/failover-check.js';
-import { ensurePartitions } from './history/partitions.js';
+import { ensurePartitions } from './sql/partitions.js';
 import { Retention } from './history/retention.js';
 import { insertFirst } from './insert/insert-one.js';
 import { type MigrationMode, Migrator } from './migrations/migrator.js';

@@ -20,7 +20,7 @@ import { EngineConnections } from './connections/engine-connections.js';
 import { forGeneration } from './failover/generation.js';
 import { type AcknowledgedBeat, RecentWrites } from './recent-writes.js';
 import { HandlerRoles } from './handler-role.js';
-import { ensurePartitions } from './history/partitions.js';
+import { ensurePartitions } from './sql/partitions.js';
 import {
   KEY_LOCK_TIMEOUT,
   type MakeStatement,

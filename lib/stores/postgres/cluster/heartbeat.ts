@@ -10,7 +10,7 @@ import type { BeatAnswer, BeatRequest, Notice } from '../../../store/nodes/membe
 import { realTime } from '../../../support/timing/clock.js';
 import { type DriverError, toConnectError, toStoreError } from '../connections/classify-fault.js';
 import { PINNED, pinnedOptions } from '../connections/driver.js';
-import { nextDueInMs, promotableSchedules } from '../schedules/next-due.js';
+import { nextDueInMs, promotableSchedules } from '../sql/next-due.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 

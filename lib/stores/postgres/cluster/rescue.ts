@@ -16,8 +16,8 @@ import type {
 import { withTenant } from '../../../jobs/job-extras.js';
 import { faultKindOf, inHalves, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { withoutEmpty } from '../../../store/rules/crashes.js';
-import { failureJobs } from '../exchange/failure-jobs.js';
-import { ensurePartitions } from '../history/partitions.js';
+import { failureJobs } from '../sql/failure-jobs.js';
+import { ensurePartitions } from '../sql/partitions.js';
 import { KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';

@@ -5,20 +5,13 @@
  */
 import type { ClaimRef, Settlement } from '../../../store/queue/exchange.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import { isInside } from '../callers-transaction.js';
+import { IDLE_TRANSACTION_TIMEOUT_MS, isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { selectParentClaimsHeld } from '../insert/insert-jobs.js';
 import { KEPT } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
-
-/**
- * How long a handler's transaction may be idle after locking the job's row. Normally the COMMIT follows immediately. If
- * the process freezes or the connection is silently cut, the server ends the transaction after this time, which unlocks
- * the row.
- */
-export const IDLE_TRANSACTION_TIMEOUT_MS = 5_000;
 
 /**
  * Records an outcome inside a transaction of the app. The statement writes the same rows as the statements in

@@ -18,7 +18,7 @@ import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
-import { failureJobs } from './failure-jobs.js';
+import { failureJobs } from '../sql/failure-jobs.js';
 import { NEVER_DUE, STATUS, UNDO } from '../job-codes.js';
 
 /** The numbers that represent outcomes in the parameter `@kinds`. */

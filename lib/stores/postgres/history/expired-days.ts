@@ -5,7 +5,7 @@
 import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { selectPartitions } from './partitions.js';
+import { selectPartitions } from '../sql/partitions.js';
 
 const DAY_MS = 86_400_000;
 

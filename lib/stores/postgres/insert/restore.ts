@@ -8,7 +8,7 @@ import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
-import { failureJobs } from '../exchange/failure-jobs.js';
+import { failureJobs } from '../sql/failure-jobs.js';
 import { bareKeyIn, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { discardedKey } from '../derived-ids.js';
 import { ownTransaction, type PostgresSession } from '../session.js';

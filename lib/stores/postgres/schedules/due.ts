@@ -13,7 +13,7 @@ import {
 import { onLeaseConflict } from '../cluster/leases.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
-import { nextDueInMs, promotableSchedules } from './next-due.js';
+import { nextDueInMs, promotableSchedules } from '../sql/next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
 
 /**

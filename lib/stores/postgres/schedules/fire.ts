@@ -9,7 +9,7 @@ import { groupBy } from '../../../support/collections/group-by.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
-import { hasLiveJob, isSwitchedOff, MAKES_JOBS } from './next-due.js';
+import { hasLiveJob, isSwitchedOff, MAKES_JOBS } from '../sql/next-due.js';
 import {
   dateOf,
   decodeFiredJob,

@@ -10,7 +10,7 @@ import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { promotableSchedules } from './next-due.js';
+import { promotableSchedules } from '../sql/next-due.js';
 import {
   decodeFiredJob,
   decodeHeld,

@@ -20,7 +20,7 @@ import { andColumns, FROM_SCHEDULE } from '../job-columns.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
-import { isSwitchedOff } from './next-due.js';
+import { isSwitchedOff } from '../sql/next-due.js';
 
 /**
  * SQL that converts a time to milliseconds since the Unix epoch, without rounding. The result becomes a number in JSON.

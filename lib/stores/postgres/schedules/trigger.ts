@@ -14,7 +14,7 @@ import { writeInside } from '../callers-transaction.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
-import { hasLiveJob, isSwitchedOff } from './next-due.js';
+import { hasLiveJob, isSwitchedOff } from '../sql/next-due.js';
 import {
   dateOf,
   decodeFiredJob,
