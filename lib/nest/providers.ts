@@ -25,7 +25,7 @@ import { textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { Intake, type IntakeOptions } from '../client/intake/intake.js';
 import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
-import { DefinitionTags } from '../store/jobs/definition-tags.js';
+import { DefinitionTags } from '../store/wrappers/definition-tags.js';
 import { optionalTransactions } from '../jobs/job-hooks.js';
 import { DefaultRetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';

@@ -7,7 +7,7 @@ import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { withMembers } from '../../support/with-members.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import { DefinitionTags } from '../jobs/definition-tags.js';
+import { DefinitionTags } from '../wrappers/definition-tags.js';
 import type { JobRecords } from '../jobs/job-records.js';
 import type { LimitStore } from '../limits/limit-store.js';
 import type { ClaimedJob } from './exchange.js';

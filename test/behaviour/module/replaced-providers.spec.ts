@@ -45,7 +45,7 @@ async function boot(module: Type, override: (builder: TestingModuleBuilder) => T
 const Greet = defineJob<string>('greet');
 const greet = { greet: [Greet, (name: string) => `Hello, ${name}`] } as const;
 
-/** Wraps a store, and keeps the payloads that reach it. A business key keeps a job from being inserted as claimed. */
+/** Wraps a store, and keeps the payloads that reach it. */
 class WatchedStore extends RatchetStore {
   readonly payloads: unknown[] = [];
 
@@ -133,7 +133,7 @@ describe('the provider RatchetStore', () => {
     const { schedules } = await connectionOf(app).schedules.byIds(['yearly']);
     expect(schedules).toHaveLength(1);
     expect(JSON.stringify(schedules)).not.toContain('Bo Secret');
-    expect(await recurring.get('yearly')).toMatchObject({ payload: 'Bo Secret' });
+    expect(await recurring.get('yearly')).toMatchObject({ job: { payload: 'Bo Secret' } });
   });
 
   it('takes the place of the option connection, whose database is never contacted', async () => {
@@ -221,7 +221,7 @@ describe.each(['overrideProvider', 'its option'])('a provider that is replaced w
     });
     const job = await scheduler.enqueue(Greet, 'Ana');
     await job.result();
-    expect(await scheduler.executions(job.id)).toMatchObject([{ nodeId: 'pod-7' }]);
+    expect(await scheduler.executions(job.id)).toMatchObject([{ node: 'pod-7' }]);
     expect(await app.get(RatchetMonitor).nodes()).toMatchObject([{ id: 'pod-7' }]);
   });
 

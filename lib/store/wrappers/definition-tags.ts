@@ -23,8 +23,8 @@ import { inTime, realTime } from '../../support/timing/clock.js';
 import { withMembers } from '../../support/with-members.js';
 import type { SearchedJobs, StatisticsStore } from '../operations/statistics-store.js';
 import type { ClaimedJob } from '../queue/exchange.js';
-import { type JobQuery, type JobView, narrowedTo, type PageRequest } from './job-control.js';
-import type { AddedTags, JobRecords, TagsPurpose } from './job-records.js';
+import { type JobQuery, type JobView, narrowedTo, type PageRequest } from '../jobs/job-control.js';
+import type { AddedTags, JobRecords, TagsPurpose } from '../jobs/job-records.js';
 
 /** Pages are small, because every job is loaded with its payload. */
 const PAGE_SIZE = 200;
