@@ -1,6 +1,6 @@
 /** The commits of the releases, and how tests get their code from git. */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, rmSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { compileFolder } from './compile.mjs';
@@ -53,6 +53,19 @@ export function compileRelease(commit, name) {
     maxBuffer: 2 ** 28,
   });
   execFileSync('tar', ['-x', '-C', folder], { input: archive });
+  linkCronParser(commit, folder);
   compileFolder(join(folder, 'lib'), join(folder, 'compiled'));
   return { library: pathToFileURL(join(folder, 'compiled', 'index.js')).href, worker: join(folder, worker) };
+}
+
+/** Releases up to 0.4.0 need the version of cron-parser that they name, because later versions read some expressions differently. */
+function linkCronParser(commit, folder) {
+  const { dependencies } = JSON.parse(
+    execFileSync('git', ['show', `${commit}:package.json`], { cwd: ROOT, encoding: 'utf8' }),
+  );
+  const oldParser = join(ROOT, 'node_modules', 'cron-parser-old');
+  const { version } = JSON.parse(readFileSync(join(oldParser, 'package.json'), 'utf8'));
+  if (dependencies['cron-parser'] !== version) return;
+  mkdirSync(join(folder, 'node_modules'));
+  symlinkSync(oldParser, join(folder, 'node_modules', 'cron-parser'));
 }
