@@ -72,7 +72,9 @@ export function readPayload(input: Input): unknown {
     // A payload can hold secrets, so the error has neither the text nor the parser's message, which quotes the text.
     return input
       .with(undefined)
-      .refuse('must be valid JSON, such as {"by":"ann"}. Put strings and keys in double quotes.');
+      .refuse(
+        'must be valid JSON, such as {"by":"ann"}. Put strings and keys in double quotes, and leave out comments and trailing commas.',
+      );
   }
   const inexact = findInexactNumber(input.value);
   return inexact === undefined
