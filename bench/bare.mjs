@@ -30,7 +30,7 @@ export async function drainBare({ url, name, slots }) {
     settle: [],
     progress: [],
     want: 0,
-    floors: {},
+    cursors: {},
     readAll: true,
     suspect: true,
     priorityBoostMs: 900_000,

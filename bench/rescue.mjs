@@ -29,7 +29,7 @@ async function victim(url) {
     wantAhead: JOBS - BEGUN,
     settle: [],
     progress: [],
-    floors: {},
+    cursors: {},
     suspect: false,
     wait: false,
     priorityBoostMs: 0,

@@ -45,7 +45,7 @@ export async function medianRoundTripMs(url, { roundTrips, want }) {
       progress: [],
       want,
       handlers: [{ name: 'bench.noop', version: 1 }],
-      floors: {},
+      cursors: {},
       suspect: false,
       wait: false,
       priorityBoostMs: 900_000,

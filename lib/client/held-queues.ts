@@ -34,7 +34,7 @@ export async function refuseHeldQueues(
       'Change the key, or set ordered: false on the limit.';
     throw ratchetError('INVALID_STEP', call, 'limit key of a child', shownKey(held.key).key ?? '', allowed);
   };
-  const [own] = parent.turns ?? [];
+  const [own] = parent.permits ?? [];
   if (own) refuse(own, 'its parent');
   if (batchIdOf(parent.id) === undefined) return;
   for (const held of await graph.queuesOfAncestors(parent.id)) refuse(held, `its ancestor ${held.jobId}`);

@@ -144,7 +144,7 @@ export class RatchetLimits {
     const [info] = await store.list(name);
     if (!info) throw ratchetError('LIMIT_NOT_FOUND', name, []);
     const key = storedKeyOf('get', info, target);
-    const [ofKey] = key === undefined ? [] : await store.keys(name, { most: 1, key });
+    const [ofKey] = key === undefined ? [] : await store.keys(name, { maxKeys: 1, key });
     if (!ofKey) return info;
     const { running, waiting, approximate, heldUntil, nextFreeAt, changed } = ofKey;
     return {
@@ -171,13 +171,13 @@ export class RatchetLimits {
     limit: LimitName,
     options?: LimitKeyOption & { limit?: number | undefined },
   ): Promise<readonly LimitKeyInfo[]> {
-    const { limit: most = DEFAULT_KEY_COUNT, ...target } = read('keys', 'options', options, (input) =>
+    const { limit: maxKeys = DEFAULT_KEY_COUNT, ...target } = read('keys', 'options', options, (input) =>
       refuseUnsetTenant(input)
         .orEmpty()
         .fields({ ...TARGET_RULES, limit: accept.integer(1, MAX_KEY_COUNT) }),
     );
     const { name, shape } = await this.#find('keys', limit);
-    const keys = await this.#parts.store.keys(name, { most, key: storedKeyOf('keys', shape, target) });
+    const keys = await this.#parts.store.keys(name, { maxKeys, key: storedKeyOf('keys', shape, target) });
     return keys.map((info) => ({ ...info, key: '', ...shownUnder(shape, info.key) }));
   }
 

@@ -200,7 +200,7 @@ export class TenantRemover {
   async #limitsWithKey(candidates: readonly string[], key: string): Promise<string[]> {
     const names: string[] = [];
     for (const name of candidates) {
-      const [state] = await this.parts.store.limits.keys(name, { most: 1, key });
+      const [state] = await this.parts.store.limits.keys(name, { maxKeys: 1, key });
       if (state?.changed ?? state?.heldUntil ?? state?.breaker) names.push(name);
     }
     return names;

@@ -184,7 +184,7 @@ export abstract class ChildIntake {
   abstract isCommitted(child: SavedChild): Promise<boolean>;
 }
 
-export type BatchParent = ParentClaim & { readonly turns?: readonly Permit[] | undefined };
+export type BatchParent = ParentClaim & { readonly permits?: readonly Permit[] | undefined };
 
 /** Creates and tracks the batches of `ctx.all`. */
 export interface ChildBatches {

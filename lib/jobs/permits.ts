@@ -153,17 +153,17 @@ export async function permitsOfStored(
   const needsPayload = needsPayloadForPermits(definition, job.limitKey);
   const payload = needsPayload ? await decodePayload(definition, job.payload, job.version) : undefined;
   const permits = permitsOf(definition, payload, job.limitKey, extrasOf(job.metadata));
-  const wasDebounced = job.turns?.[0]?.limit.endsWith(DEBOUNCE_SUFFIX);
+  const wasDebounced = job.permits?.[0]?.limit.endsWith(DEBOUNCE_SUFFIX);
   return permits && debounce && !wasDebounced ? { ...permits, delayMs: debounce.periodMs } : permits;
 }
 
 /**
  * True if the permits that a job was stored with still cover all limits of its definition. Extra permits do no harm.
  */
-function coversLimits(definition: JobDefinition, { turns = [], limitKey, metadata }: StoredJob): boolean {
+function coversLimits(definition: JobDefinition, { permits = [], limitKey, metadata }: StoredJob): boolean {
   const tenant = tenantOf(metadata);
   return (definition.limits ?? []).every((limit) => {
-    const permit = turns.find((candidate) => candidate.limit === limit.name);
+    const permit = permits.find((candidate) => candidate.limit === limit.name);
     if (!permit) return false;
     const hasOwnKey = mayHaveOwnKey(definition, limit);
     const covers = (keyOf: LimitKey<unknown> | undefined, key: string): boolean => {
@@ -182,7 +182,7 @@ function coversLimits(definition: JobDefinition, { turns = [], limitKey, metadat
 interface StoredJob {
   readonly metadata?: unknown;
   readonly limitKey?: string | undefined;
-  readonly turns?: readonly Permit[] | undefined;
+  readonly permits?: readonly Permit[] | undefined;
 }
 
 /**
@@ -208,7 +208,7 @@ export function statedKeyOf(id: string, permits: readonly Permit[] | undefined):
 export function lacksPermits(definition: JobDefinition, job: StoredJob & { id: string }): boolean {
   return (
     definition.limits !== undefined &&
-    (statedKeyOf(job.id, job.turns) !== undefined || !coversLimits(definition, job))
+    (statedKeyOf(job.id, job.permits) !== undefined || !coversLimits(definition, job))
   );
 }
 
@@ -271,10 +271,10 @@ export function placedPermits(
 
 /** Describes the mistake if the job's enqueue has stated another key than the one in its computed permits. */
 export function wrongStatedKey(
-  { id, turns }: { id: string; turns?: readonly Permit[] | undefined },
+  { id, permits }: { id: string; permits?: readonly Permit[] | undefined },
   computed: JobPermits | undefined,
 ): { stated: string; problem: string } | undefined {
-  const stored = [statedKeyOf(id, turns), computed?.order === 'none' ? undefined : computed?.turns[0]?.key];
+  const stored = [statedKeyOf(id, permits), computed?.order === 'none' ? undefined : computed?.turns[0]?.key];
   const [stated, key] = stored.map((one) => one && (shownKey(one).key ?? ''));
   if (stated === undefined || stated === key) return undefined;
   const problem =

@@ -48,7 +48,7 @@ export type {
   ReconcileAnswer,
   ReconcileRequest,
   Settlement,
-  StreamPlace,
+  StreamCursor,
 } from './queue/exchange.js';
 export { type Finding, FINDING_CODES, type FindingCode, type FindingDraft } from './findings/finding.js';
 export type { HeartbeatThread, NoHeartbeatThread } from './nodes/heartbeat-thread.js';
@@ -56,7 +56,7 @@ export type {
   Canceled,
   ControlAction,
   ControlledJob,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   DiscardStep,
   EndedAnswer,

@@ -276,7 +276,7 @@ export class JobSource {
     // loop does not spin.
     while (answer.busy) answer = await limits.admit(request);
     if (!answer.counted) return answer;
-    for (const { turns: permits = [] } of answer.claimed)
+    for (const { permits = [] } of answer.claimed)
       for (const { limit, rateKey } of permits) this.shared?.traces.noteLimitKey(limit, rateKey);
     // A second `admit` call, which claims nothing, confirms that the job has started. Without it, the job would count
     // against the rate limit for a few extra seconds.
@@ -361,7 +361,7 @@ export class JobSource {
       progress: [],
       want: 0,
       handlers: [],
-      floors: {},
+      cursors: {},
       wait: false,
       suspect: true,
       priorityBoostMs: this.parts.settings.priorityBoostMs,

@@ -131,7 +131,9 @@ function limitsInMock(limits: LimitStore, mock: MockTransaction | undefined): Li
           ? await limits.change(limit, numbers ? { kind: 'set', numbers } : { kind: 'clear' })
           : await limits.changeKey(limit, key, numbers);
       if (!mock) return await change();
-      const [stored] = await (key === undefined ? limits.list(limit) : limits.keys(limit, { most: 1, key }));
+      const [stored] = await (key === undefined
+        ? limits.list(limit)
+        : limits.keys(limit, { maxKeys: 1, key }));
       const earlier = mock.overrides.filter((other) => other.limit === limit && other.key === key);
       mock.atCommit(change);
       mock.overrides.push({ limit, key, numbers });

@@ -355,7 +355,7 @@ export class TestExecutions {
   /** Keeps the job's permits while its handler is still running. Does nothing if the handler has ended. */
   async #keepPermits(job: ClaimedJob): Promise<void> {
     const { source, settings } = this.parts;
-    if (!job.turns || !this.#running.has(keyOf(job.id, job.claimSeq))) return;
+    if (!job.permits || !this.#running.has(keyOf(job.id, job.claimSeq))) return;
     this.#keeping.add(job);
     await source.keepPermits(job, settings.permitGraceMs);
   }

@@ -25,9 +25,9 @@ describe.each(['$payload', '$$REMOVE', 'a.b'])('the string %s stays a string', (
     const limited = await Limited.declare(scene, shape);
     const [first, second] = await limited.insert(3, text);
     const job = await limited.admitOne();
-    expect(job).toMatchObject({ id: first, turns: [{ limit: text, key: text, rateKey: text }] });
+    expect(job).toMatchObject({ id: first, permits: [{ limit: text, key: text, rateKey: text }] });
     expect(await scene.limits.list(text)).toMatchObject([{ name: text }]);
-    expect(await scene.limits.keys(text, { most: 10 })).toMatchObject([{ key: text, running: 1 }]);
+    expect(await scene.limits.keys(text, { maxKeys: 10 })).toMatchObject([{ key: text, running: 1 }]);
     await scene.node.settle(job, { outcome: 'succeeded' });
 
     await scene.limits.hold(text, text, HOUR_MS);

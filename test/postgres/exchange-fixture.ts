@@ -58,7 +58,7 @@ export function wholeRequest(bucket: BucketRef, request: Partial<ExchangeRequest
     progress: [],
     want: 0,
     handlers: [{ name: 'job', version: 1 }],
-    floors: {},
+    cursors: {},
     wait: false,
     suspect: true,
     priorityBoostMs: 900_000,

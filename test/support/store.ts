@@ -60,7 +60,7 @@ export function turn(bucket: BucketRef, overrides: Partial<ExchangeRequest> = {}
     progress: [],
     want: 10,
     handlers: [{ name: 'test.job', version: 1 }],
-    floors: {},
+    cursors: {},
     suspect: true,
     wait: false,
     priorityBoostMs: 0,

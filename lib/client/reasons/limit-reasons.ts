@@ -130,7 +130,7 @@ export function* limitFindings({
   now,
   pausedLimits = [],
   openBreakers = [],
-  blockedLines = [],
+  blockedQueues = [],
 }: JobsFacts): Iterable<FindingDraft> {
   for (const { limit, pausedAt, count, approximate } of pausedLimits) {
     yield {
@@ -142,13 +142,13 @@ export function* limitFindings({
     };
   }
   for (const breaker of openBreakers.map(withShownKey)) yield breakerFinding(breaker, now);
-  for (const line of blockedLines.map(withShownKey)) {
+  for (const queue of blockedQueues.map(withShownKey)) {
     yield {
       code: 'line_blocked',
       severity: 'warning',
-      sentence: `The queue for ${limitNamed(line)} is blocked by job ${line.jobId}, which failed ${roundedDuration(msBetween(line.failedAt, now))} ago. Later jobs in this queue cannot start.`,
-      fix: `To unblock the queue, ${unblockAdvice(line, line.jobId)}`,
-      data: { ...line },
+      sentence: `The queue for ${limitNamed(queue)} is blocked by job ${queue.jobId}, which failed ${roundedDuration(msBetween(queue.failedAt, now))} ago. Later jobs in this queue cannot start.`,
+      fix: `To unblock the queue, ${unblockAdvice(queue, queue.jobId)}`,
+      data: { ...queue },
     };
   }
 }
@@ -178,9 +178,9 @@ function breakerFinding({ approximate, ...breaker }: OpenBreaker, now: Date): Fi
   };
 }
 
-export function limitNamed(line: LimitAndKey): string {
-  const name = line.key ?? line.tenant;
-  return `${name === undefined ? '' : `${unitOf(line)} ${quoted(name)} of `}limit ${quoted(line.limit)}`;
+export function limitNamed(queue: LimitAndKey): string {
+  const name = queue.key ?? queue.tenant;
+  return `${name === undefined ? '' : `${unitOf(queue)} ${quoted(name)} of `}limit ${quoted(queue.limit)}`;
 }
 
 const unitOf = ({ key }: LimitAndKey): string => (key === undefined ? 'tenant' : 'key');
@@ -190,10 +190,10 @@ const keyFlag = ({ key, tenant }: LimitAndKey): string[] =>
     value === undefined ? [] : `--${flag}=${value}`,
   );
 
-const ownNumbersAdvice = (line: LimitAndKey, ...setting: string[]): string =>
-  keyFlag(line).length === 0
+const ownNumbersAdvice = (queue: LimitAndKey, ...setting: string[]): string =>
+  keyFlag(queue).length === 0
     ? ''
-    : ` To change only this ${unitOf(line)}, or if the ${unitOf(line)} has its own values, run ${commandOn('set-limit', line.limit, ...keyFlag(line), ...setting)}.`;
+    : ` To change only this ${unitOf(queue)}, or if the ${unitOf(queue)} has its own values, run ${commandOn('set-limit', queue.limit, ...keyFlag(queue), ...setting)}.`;
 
 const resumeAdvice = (limit: string): string =>
   `To resume the limit, run ${commandOn('resume-limit', limit)}.`;
@@ -202,6 +202,6 @@ const resumeAdvice = (limit: string): string =>
  * Returns the advice for a queue that a failed job is blocking. The text starts in lower case, because the caller
  * supplies the start of the sentence.
  */
-const unblockAdvice = (line: LimitAndKey, failedId: string): string =>
+const unblockAdvice = (queue: LimitAndKey, failedId: string): string =>
   `fix the cause and run ${command('redrive', failedId)}. ` +
-  `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', line.limit, ...keyFlag(line))}.`;
+  `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', queue.limit, ...keyFlag(queue))}.`;

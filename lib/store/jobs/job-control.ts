@@ -279,7 +279,7 @@ export function isMoved(job: Pick<JobView, 'lane' | 'priority'>, { lane, priorit
 }
 
 /** The cursor of a bulk action. The engine passes it from one call of `JobRecords.control` to the next. */
-export interface ControlPlace {
+export interface ControlCursor {
   /** The id of the last job that was scanned. */
   readonly after: string;
   /**
@@ -296,9 +296,6 @@ export interface ControlPlace {
   /** True if the scan is complete, and only the `deferred` jobs are left. */
   readonly isScanned?: boolean;
 }
-
-/** The engine's name for the published type `ControlPlace`. */
-export type ControlCursor = ControlPlace;
 
 /** A job that a bulk action has changed, with the lane and the priority that it has afterwards. */
 export interface ControlledJob {
@@ -334,7 +331,7 @@ export interface ControlStep {
   /** How many of the jobs in `leftOut` are debounced, owe no undo, and have a later job of their key that is live or has succeeded. */
   readonly superseded?: number;
   /** The cursor for the next call, or `undefined` if the bulk action is complete. */
-  readonly next: ControlPlace | undefined;
+  readonly next: ControlCursor | undefined;
   /**
    * Set if the call failed after it may have changed some jobs. `changed` then lists the jobs that certainly changed. A
    * call that fails before it changes anything rejects instead.

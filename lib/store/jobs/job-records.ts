@@ -8,7 +8,7 @@ import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import type {
   Canceled,
   ControlAction,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   DiscardStep,
   EndedAnswer,
@@ -99,7 +99,7 @@ export interface JobRecords<Tx = unknown> {
   control(
     action: ControlAction,
     query: JobQuery,
-    cursor?: ControlPlace,
+    cursor?: ControlCursor,
     signal?: AbortSignal,
   ): Promise<ControlStep>;
   /** Counts the jobs that {@link JobRecords.control} would change now. */
@@ -118,7 +118,7 @@ export interface JobRecords<Tx = unknown> {
    * If the query has tags, the last call also erases the errors, logs and steps of all jobs that no longer exist. If
    * `signal` stops that work, the signal's reason is the `failure`.
    */
-  discard(query: JobQuery, cursor?: ControlPlace, signal?: AbortSignal): Promise<DiscardStep>;
+  discard(query: JobQuery, cursor?: ControlCursor, signal?: AbortSignal): Promise<DiscardStep>;
   /**
    * Puts tags in front of the tags of live or ended jobs, and changes their metadata as `withInheritedTags` does. A job that was enqueued without its definition is then found by the tags of that definition.
    *

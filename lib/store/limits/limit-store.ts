@@ -8,7 +8,7 @@ import type { JobDefinition } from '../../jobs/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import { type QueueRule, queueRuleOf, sharedKeysOf, type Turn } from '../../jobs/permits.js';
-import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from '../queue/exchange.js';
+import type { ClaimedJob, ClaimRef, HandlerFilter, StreamCursor } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 
 /** The concurrency and the rate of a limit. */
@@ -115,7 +115,7 @@ export interface AdmissionRequest {
    */
   readonly uncalledIds?: readonly string[];
   /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
-  readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
+  readonly cursors: Partial<Record<PriorityRank, StreamCursor>>;
   readonly suspect: boolean;
   readonly priorityBoostMs: number;
   readonly only?: readonly string[];
@@ -280,7 +280,7 @@ export abstract class LimitStore {
   /** Lists up to `most` of the busiest keys of a limit. With `key`, returns only that key, even if it has no jobs. */
   abstract keys(
     name: string,
-    which: { readonly most: number; readonly key?: string },
+    which: { readonly maxKeys: number; readonly key?: string },
   ): Promise<readonly LimitKeyInfo[]>;
   /**
    * Returns the names of the jobs in a lane that are only waiting for a free slot, because their limits would let them

@@ -14,7 +14,7 @@ export async function readStoppedLimits(
     const { name: limit, jobs: names, breaker } = info;
     if (!breaker || (breaker.state === 'closed' && breaker.openKeys === 0)) continue;
     const openKeys = breaker.state === 'closed' ? breaker.openKeys : 0;
-    const keys = openKeys > 0 ? await store.keys(limit, { most: MAX_KEYS }) : undefined;
+    const keys = openKeys > 0 ? await store.keys(limit, { maxKeys: MAX_KEYS }) : undefined;
     const open = keys?.filter((each) => each.breaker) ?? [{ ...info, key: undefined }];
     const [first] = open;
     openBreakers.push({

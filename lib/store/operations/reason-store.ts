@@ -273,7 +273,7 @@ export interface JobsFacts {
   /** The limits that have an open or half-open circuit breaker. */
   readonly openBreakers?: readonly OpenBreaker[];
   /** The keys of limits whose jobs are blocked by a failed job, because of `onFailure: 'hold'`. */
-  readonly blockedLines?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
+  readonly blockedQueues?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
     readonly jobId: string;
     readonly failedAt: Date;
   })[];

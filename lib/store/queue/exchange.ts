@@ -102,12 +102,7 @@ export interface ProgressReport {
  * A position among the pending jobs of one lane and priority. It is a due time in the database's own text format,
  * because a JavaScript `Date` would lose the microseconds.
  */
-export type StreamPlace = string;
-
-/**
- * `StreamPlace`, and the fields `cursor` and `floors`, are published, so they keep their names. The engine says cursor.
- */
-export type StreamCursor = StreamPlace;
+export type StreamCursor = string;
 
 /** One request of a worker for one bucket. It records outcomes and progress, claims jobs, or does both. */
 export interface ExchangeRequest {
@@ -134,19 +129,19 @@ export interface ExchangeRequest {
   /** Restricts the claim and `nextDueInMs` to these jobs and their children. Only `manualRatchet` sets it. */
   readonly only?: readonly string[];
   /** The scan cursor for each priority: the position at which the claim starts to search for pending jobs. */
-  readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
+  readonly cursors: Partial<Record<PriorityRank, StreamCursor>>;
   /**
-   * Many jobs can have the same due time as the cursor in `floors`. Among those, the claim may skip the jobs with an id
-   * smaller than the id given here for their priority. A store may ignore this field.
+   * Many jobs can have the same due time as the cursor in `cursors`. Among those, the claim may skip the jobs with an
+   * id smaller than the id given here for their priority. A store may ignore this field.
    */
-  readonly floorIds?: Partial<Record<PriorityRank, string>>;
+  readonly cursorIds?: Partial<Record<PriorityRank, string>>;
   /**
    * True if the node can take one job that was running during two or more node crashes. Such a job may have caused the
    * crashes, so a node runs at most one at a time.
    */
   readonly suspect: boolean;
   /**
-   * The number of extra rows that the claim should read. Where the claim starts to search (`floors`), this many jobs
+   * The number of extra rows that the claim should read. Where the claim starts to search (`cursors`), this many jobs
    * have no handler on this node, so the claim must read past them.
    */
   readonly readPast?: number;
@@ -248,9 +243,9 @@ export interface ClaimedJob extends JobAttributes {
   readonly firstDueAt?: Date | undefined;
   /**
    * `scheduledAt` in the database's own text format. The worker uses it to decide where later claims start to search
-   * (`floors`).
+   * (`cursors`).
    */
-  readonly cursor: StreamPlace;
+  readonly cursor: StreamCursor;
   readonly createdAt: Date;
   /**
    * True if the job counts as started by this claim. False if the job was claimed for the node's buffer, in which case
@@ -272,7 +267,7 @@ export interface ClaimedJob extends JobAttributes {
    */
   readonly outageMs?: number | undefined;
   /** The permits of concurrency and rate limits that the job was given. The job keeps them until this claim ends. */
-  readonly turns?: readonly Turn[] | undefined;
+  readonly permits?: readonly Turn[] | undefined;
   /** True if the job is the trial of an open circuit breaker. */
   readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;
@@ -291,12 +286,12 @@ export interface ProbeRequest {
   readonly lane: string;
   readonly handlers: readonly HandlerFilter[];
   /** The priorities to search. Each is searched up to the position `upTo`. */
-  readonly streams: readonly { readonly priority: PriorityRank; readonly upTo: StreamPlace }[];
+  readonly streams: readonly { readonly priority: PriorityRank; readonly upTo: StreamCursor }[];
 }
 
 export interface ProbeAnswer {
   /** For each requested priority, the position of the oldest pending job that the node can run, at or before `upTo`. */
-  readonly oldest: Partial<Record<PriorityRank, StreamPlace>>;
+  readonly oldest: Partial<Record<PriorityRank, StreamCursor>>;
   /** How long the query took by the database's own clock. Network time and waiting in the client are not included. */
   readonly tookMs: number;
 }
@@ -311,9 +306,9 @@ export interface ForeignRequest {
   readonly priority?: PriorityRank;
   readonly handlers: readonly HandlerFilter[];
   /**
-   * For each priority, the position at which to start searching for pending jobs, as in {@link ExchangeRequest.floors}.
+   * For each priority, the position at which to start searching for pending jobs, as in {@link ExchangeRequest.cursors}.
    */
-  readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
+  readonly cursors: Partial<Record<PriorityRank, StreamCursor>>;
 }
 
 /** Describes a lane and priority in which this node has no handler for the oldest due jobs. */
@@ -331,7 +326,7 @@ export interface ForeignStream {
    * The position of the first job that the node can run, or of the last row read if there is no such job. For a while,
    * the node's claims may start to search here, and so skip the jobs that it cannot run.
    */
-  readonly resumeAt: StreamPlace;
+  readonly resumeAt: StreamCursor;
   /**
    * The number of jobs that are due exactly at `resumeAt`, and that come before the first job that the node can run. A
    * claim that starts at `resumeAt` must skip these jobs first.

@@ -108,7 +108,7 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     trace: job.trace,
     lastError: state.error,
     outageMs: state.outageSince && now.getTime() - state.outageSince.getTime(),
-    turns: state.limits?.turns.map((permit) => ({ ...permit })),
+    permits: state.limits?.turns.map((permit) => ({ ...permit })),
     limitKey: job.limitKey,
     ...(state.pausedAt && state.limits && { wasPaused: true }),
   };

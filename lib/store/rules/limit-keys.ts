@@ -31,7 +31,7 @@ export function rankLimitKeys<Counts extends Pick<LimitUse, 'running' | 'waiting
         (a.running + a.waiting === 0 ? rankOf(b.key) - rankOf(a.key) : 0) ||
         (a.key < b.key ? -1 : 1),
     )
-    .slice(0, which.most);
+    .slice(0, which.maxKeys);
 }
 
 /** Counts the jobs that hold a permit or wait for one. `groupsOf` returns the limit names or keys under which a job counts. */

@@ -1,7 +1,7 @@
 /**
  * Implements `JobQueue` for the memory store. A worker calls `exchange`, which records the outcomes of finished jobs
  * and claims new jobs in one request. Pending jobs are grouped by name and version, and a claim reads only the groups
- * that the node has handlers for. So this store does not need the request's scan cursors (`floors`), and ignores them.
+ * that the node has handlers for. So this store does not need the request's scan cursors, and ignores them.
  */
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import type {

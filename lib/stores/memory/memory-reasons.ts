@@ -158,7 +158,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
         backlog: waiting.some(({ limited, dueAt }) => limited && dueAt <= now)
           ? countBacklog(this.#data, now)
           : undefined,
-        blockedLines: queues.flatMap(({ failed: [job], jobs: { size } }) => {
+        blockedQueues: queues.flatMap(({ failed: [job], jobs: { size } }) => {
           const [permit] = job?.state.limits?.turns ?? [];
           if (!job || !permit || size === 0) return [];
           return {

@@ -22,7 +22,7 @@ export function memoryTestSupport(session: MemorySession): TestSupport {
     );
   return {
     erase: (traces) => run(() => erase(data, traces)),
-    keepPermits: ({ id, claimSeq, turns: permits = [] }, bucketId, forMs) =>
+    keepPermits: ({ id, claimSeq, permits = [] }, bucketId, forMs) =>
       session.run((now) => {
         const kept = data.limits.stillKept(now);
         if (kept.some((one) => one.id === id && one.claimSeq === claimSeq)) return;

@@ -42,7 +42,7 @@ export function mongoTestSupport(database: Database): TestSupport {
     // MongoDB needs no partitions for future days.
     prepare: () => Promise.resolve(),
     erase: (traces) => database.request('app', () => erase(database, traces)),
-    keepPermits: ({ id, claimSeq, turns: permits = [] }, bucketId, forMs) =>
+    keepPermits: ({ id, claimSeq, permits = [] }, bucketId, forMs) =>
       database.request('app', async () => {
         const keptUntil = new Date(database.now.getTime() + forMs);
         const claim = { no: `${id} ${claimSeq} kept`, claimSeq: Number(claimSeq), bucketId, keptUntil };

@@ -24,7 +24,7 @@ export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number)
       if (all || signals.length + batchIds.length > 0)
         await session.app(eraseSent, [all, jsonText(signals), batchIds]);
     },
-    async keepPermits({ id, claimSeq, turns: permits = [] }, bucketId, forMs) {
+    async keepPermits({ id, claimSeq, permits = [] }, bucketId, forMs) {
       const keys = permits.map(({ limit, key }) => permitText(limit, key));
       const rates = permits.map(({ limit, rateKey }) => permitText(limit, rateKey));
       await session.app(keepPermits, [session.offsetMs, id, claimSeq, bucketId, keys, rates, forMs]);

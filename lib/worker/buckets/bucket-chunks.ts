@@ -143,7 +143,7 @@ export class BucketChunks {
   gather(job: ClaimedJob, sinceMs: number): boolean {
     const handler = this.parts.served.chunkHandlers.get(job.name);
     if (!handler || this.mustRunAlone(job)) return false;
-    const hasPermits = job.turns !== undefined;
+    const hasPermits = job.permits !== undefined;
     const countsAgainstRate = this.bucket.admissions.isUnconfirmed(job.id);
     const add = (keyed: Keyed | undefined): void => {
       const chunk = this.#gathering.add(handler, job, keyed, sinceMs);
@@ -280,7 +280,7 @@ export class BucketChunks {
   }
 
   #rateCountsSinceMs({ jobs }: Chunk): number {
-    return Math.min(...jobs.map(({ job, sinceMs }) => (job.turns ? sinceMs : Infinity)));
+    return Math.min(...jobs.map(({ job, sinceMs }) => (job.permits ? sinceMs : Infinity)));
   }
 
   /** Fills a due chunk from the buffer. Returns true if more jobs are on their way, so the chunk should not start yet. */
@@ -327,5 +327,5 @@ export class BucketChunks {
 }
 
 function hasPermits({ jobs }: Chunk): boolean {
-  return jobs.at(-1)?.job.turns !== undefined;
+  return jobs.at(-1)?.job.permits !== undefined;
 }

@@ -261,7 +261,7 @@ export class WorkerBucket {
       settle: [],
       progress: [],
       want: 0,
-      floors: {},
+      cursors: {},
       suspect: false,
       wait: false,
       ...fields,
@@ -547,7 +547,7 @@ export class WorkerBucket {
    * when it canceled the job, because it cannot know that the handler was never called.
    */
   #dropCanceled(job: ClaimedJob): void {
-    if (job.turns) this.parts.limits.releaseKept(job);
+    if (job.permits) this.parts.limits.releaseKept(job);
     this.parts.limits.notStarted(job);
   }
 

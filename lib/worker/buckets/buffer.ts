@@ -212,7 +212,7 @@ export class JobBuffer {
     this.#roundTripMs += (tookMs - this.#roundTripMs) / 4;
     // A job with limits may have waited for a permit while other nodes had free slots, so its wait says nothing about a
     // backlog.
-    if (this.#lastClaim !== 'short' && !last.turns && last.waitedMs >= BACKLOG_AFTER_MS)
+    if (this.#lastClaim !== 'short' && !last.permits && last.waitedMs >= BACKLOG_AFTER_MS)
       this.#hasBacklog = true;
   }
 

@@ -64,7 +64,7 @@ export type JobFacts = Pick<
   | 'crashes'
   | 'started'
   | 'metadata'
-  | 'turns'
+  | 'permits'
   | 'parentId'
   | 'businessKey'
 >;
@@ -80,7 +80,7 @@ function factsOf(job: JobFacts): JobFacts {
     crashes: job.crashes,
     started: job.started,
     metadata: job.metadata,
-    turns: job.turns,
+    permits: job.permits,
     parentId: job.parentId,
     businessKey: job.businessKey,
   };

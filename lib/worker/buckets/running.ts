@@ -108,7 +108,7 @@ export class RunningJobs implements ExecutionListener {
   /** True if some job with limits still waits for a transaction, so the handler has not been called yet. */
   get awaitsStart(): boolean {
     for (const { job, awaitsTransaction } of this.#claims.keys())
-      if (job.turns && awaitsTransaction) return true;
+      if (job.permits && awaitsTransaction) return true;
     return false;
   }
 
@@ -190,7 +190,7 @@ export class RunningJobs implements ExecutionListener {
     let isLate = false;
     this.#uncalledChunks.add(members);
     call.start(hooks, () => {
-      const hasLimits = members.some(({ job }) => job.turns);
+      const hasLimits = members.some(({ job }) => job.permits);
       if (this.#uncalledChunks.delete(members) && isLate && hasLimits) this.listener.onLateStart();
     });
     isLate = true;
@@ -221,7 +221,7 @@ export class RunningJobs implements ExecutionListener {
   }
 
   began({ job }: Execution): void {
-    if (job.turns) this.listener.onLateStart();
+    if (job.permits) this.listener.onLateStart();
   }
 
   progressed(report: ProgressReport): void {
@@ -237,7 +237,7 @@ export class RunningJobs implements ExecutionListener {
       this.parts.tally.settled(job.lane, settlement.outcome, tookMs);
       emitSettled(this.parts.events, { job, beganMs, tookMs }, settlement, this.bucket);
       if (job.parentId) this.parts.waker.childEnded(job.id);
-      if (job.turns) this.parts.limits.freed(job.turns);
+      if (job.permits) this.parts.limits.freed(job.permits);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
     } else if (this.#isHeld(execution)) {
       const outcome = this.outbox.add(job, settlement, beganMs, tookMs);
@@ -277,7 +277,7 @@ export class RunningJobs implements ExecutionListener {
     const state = this.#claims.get(execution);
     if (typeof state === 'object') state.isHandlerRunning = false;
     const mayHaveKept = typeof state === 'object' ? state.commit === 'answered' : state !== 'committed';
-    if (mayHaveKept && execution.job.turns) this.parts.limits.releaseKept(execution.job);
+    if (mayHaveKept && execution.job.permits) this.parts.limits.releaseKept(execution.job);
   }
 
   #isHeld(execution: Execution): boolean {

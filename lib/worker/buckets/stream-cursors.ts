@@ -49,12 +49,12 @@ const INTERVAL_BY_DURATION = 20;
 export type Positions = Partial<Record<PriorityRank, StreamCursor>>;
 
 /**
- * `floors` holds the index positions at which a claim starts to look for jobs. `generation` is a counter that rises
+ * `cursors` holds the index positions at which a claim starts to look for jobs. `generation` is a counter that rises
  * whenever a position is moved back because a job was skipped. The counter keeps the reply to an older claim from
  * moving the position forward again.
  */
 export interface CursorsInUse {
-  readonly floors: Positions;
+  readonly cursors: Positions;
   readonly generation: number;
 }
 
@@ -109,7 +109,7 @@ export class ScanCursors {
     const cursors: Positions = {};
     for (const [priority, stream] of this.#streams)
       if (stream.cursor !== undefined) cursors[priority] = stream.cursor;
-    return { floors: cursors, generation: this.#generation };
+    return { cursors, generation: this.#generation };
   }
 
   /** Notes the reply to a claim. `last` has the position of the last claimed job of each priority. */
@@ -384,8 +384,8 @@ export class StreamCursors {
   }
 
   /** Returns where the next claim starts, and how many jobs it may have to read past. */
-  inUse(): CursorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
-    const { floors: own, generation } = this.#cursors.inUse();
+  inUse(): CursorsInUse & Pick<ExchangeRequest, 'cursorIds' | 'readPast' | 'readAll'> {
+    const { cursors: own, generation } = this.#cursors.inUse();
     const cursors = { ...own, ...this.#passOver.positions(this.#nowMs()) };
     const cursorIds: Partial<Record<PriorityRank, string>> = {};
     for (const [priority, last] of this.#lastClaimed) {
@@ -395,8 +395,8 @@ export class StreamCursors {
         cursorIds[priority] = last.id;
     }
     return {
-      floors: cursors,
-      floorIds: cursorIds,
+      cursors,
+      cursorIds,
       generation,
       readPast: this.#passOver.hidden,
       readAll: this.#isClear,
@@ -465,7 +465,7 @@ export class StreamCursors {
       for (const change of changes) events.emit('cursor_moved', { bucket, lane, ...change });
       // Claim again even if no start position has moved. The job that was found can have the same due time as the start
       // position but a lower id, and so may have been skipped.
-      const behind = Object.keys(answer.oldest).some((priority) => priority in this.#cursors.inUse().floors);
+      const behind = Object.keys(answer.oldest).some((priority) => priority in this.#cursors.inUse().cursors);
       if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();
     } catch (error) {
       this.#cursors.probeFailed(this.#nowMs());
@@ -491,11 +491,11 @@ export class StreamCursors {
       const beganMs = this.#nowMs();
       const from = this.#passOver.beginScan(beganMs);
       const fromHeads = Object.keys(from).length === 0;
-      const cursors = { ...this.#cursors.inUse().floors, ...from };
+      const cursors = { ...this.#cursors.inUse().cursors, ...from };
       const streams = await queue.foreign({
         lane,
         handlers: served.runnable,
-        floors: cursors,
+        cursors,
         ...(priority === undefined ? {} : { priority }),
       });
       if (this.#stopped) return;

@@ -16,7 +16,7 @@ export async function endWaitsAtFullLimits(
 ): Promise<boolean> {
   const held = new Map<string, HeldPermit & { readonly chunks: Set<Chunk> }>();
   for (const chunk of gathering.waiting) {
-    for (const permit of chunk.jobs.flatMap(({ job }) => job.turns ?? [])) {
+    for (const permit of chunk.jobs.flatMap(({ job }) => job.permits ?? [])) {
       const limit = chunk.handler.definition.limits?.find(({ name }) => name === permit.limit);
       if (!limit || isInternalLimit(limit.name)) continue;
       const entry = held.get(idOf(permit)) ?? {

@@ -293,10 +293,10 @@ function idOf({ key, tenant = '', size }: Pick<Chunk, 'key' | 'tenant' | 'size'>
  * True if the job keeps further jobs from being claimed, as the trial of a breaker does. A debounced job only keeps out
  * the jobs of its own debounce key, which matters if all jobs of the chunk have that key.
  */
-function keepsOthersOut({ isTrial, turns = [] }: ClaimedJob, chunk: Chunk): boolean {
+function keepsOthersOut({ isTrial, permits = [] }: ClaimedJob, chunk: Chunk): boolean {
   if (isTrial) return true;
   const ownKeys = ['', keyText(chunk.key), chunk.handler.definition.perTenant && chunk.tenant];
-  return turns.some(
+  return permits.some(
     ({ limit, key }) => limit.endsWith(DEBOUNCE_SUFFIX) && ownKeys.includes(unscoped(key).key),
   );
 }

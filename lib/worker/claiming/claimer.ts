@@ -63,7 +63,7 @@ type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: 
 /** One claim of a bucket, which consists of an admission, an exchange, or both. */
 interface Claim {
   readonly bucket: WorkerBucket;
-  readonly asked: Wanted & Pick<ExchangeRequest, 'expectsFew' | 'floors'>;
+  readonly asked: Wanted & Pick<ExchangeRequest, 'expectsFew' | 'cursors'>;
   /** The generation of the cursors from which the claim reads. */
   readonly generation: number;
   /** True if another node was expected to claim first, and this bucket has waited for it. */
@@ -180,8 +180,7 @@ export class Claimer extends Loop {
     if (hasChanged) this.#limitChanges += 1;
     for (const bucket of this.buckets) {
       // The permits of buffered jobs were granted before the limit changed, so release these jobs and their permits.
-      if (hasChanged)
-        bucket.releaseUnstarted(bucket.takeUnstarted(({ turns: permits }) => permits !== undefined));
+      if (hasChanged) bucket.releaseUnstarted(bucket.takeUnstarted(({ permits }) => permits !== undefined));
       bucket.wake();
     }
   }
@@ -327,7 +326,7 @@ export class Claimer extends Loop {
     bucket.accept(claimed);
     // `cursors.claimed` schedules queries that cost more than a small claim, so only a full claim calls it.
     if (owned && !paused && !asked.expectsFew)
-      bucket.cursors.claimed({ floors: asked.floors, generation }, claimed, isShort);
+      bucket.cursors.claimed({ cursors: asked.cursors, generation }, claimed, isShort);
   }
 
   /** Notes the result of a claim that sends no exchange. `#admit` has already passed the jobs to the bucket. */
@@ -366,10 +365,10 @@ export class Claimer extends Loop {
    * of other handlers, so it must move neither the bucket's cursors nor its next poll.
    */
   async #fill(bucket: WorkerBucket, fill: FillRequest): Promise<void> {
-    const { floors: cursors, floorIds: cursorIds, readPast = 0 } = bucket.cursors.inUse();
+    const { cursors, cursorIds, readPast = 0 } = bucket.cursors.inUse();
     const { name, version } = fill.handler.definition;
     const want = Math.min(fill.want, MAX_JOBS_PER_CLAIM);
-    const from = { floors: cursors, floorIds: cursorIds, readPast: readPast + FILL_READS_PAST };
+    const from = { cursors, cursorIds, readPast: readPast + FILL_READS_PAST };
     const asked = { want, handlers: [{ name, version }], ...from };
     const accept = (jobs: readonly ClaimedJob[]): void => {
       // A job that must run alone needs a slot of its own, so it is left to an ordinary claim.

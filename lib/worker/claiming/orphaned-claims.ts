@@ -56,7 +56,7 @@ export class OrphanedClaims {
       for (const job of jobs) {
         // The claim was made a while ago. By now another job may have its slot, the job may no longer count against a
         // rate limit, or a limit may have been paused.
-        if (job.turns || (job.started && bucket.slots.free === 0)) bucket.releaseUnstarted([job]);
+        if (job.permits || (job.started && bucket.slots.free === 0)) bucket.releaseUnstarted([job]);
         else bucket.accept([job]);
       }
       // The adopted jobs may have been paused while the node did not know about them.

@@ -81,7 +81,7 @@ export function assembleExecution(
   const replay = hasRecords(job, handler)
     ? { hasCalledStep: () => owner.steps?.hasCalledStep === true }
     : undefined;
-  const breakers = job.turns && node.breakers?.watch(job, definition, replay);
+  const breakers = job.permits && node.breakers?.watch(job, definition, replay);
   const retryDeadline =
     (job.maxRetries ?? definition.maxRetries) === undefined
       ? RetryDeadline.of(job, node, log, () => owner.steps?.isUndoing === true)

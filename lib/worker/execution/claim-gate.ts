@@ -76,7 +76,7 @@ export class ClaimGate {
     detour?: JobPermits,
   ): Refusal | Promise<Refusal> | undefined {
     if (detour) return releasedWith(job, detour);
-    if (job.turns && !definition.limits) this.#checkStatedKey(job, undefined);
+    if (job.permits && !definition.limits) this.#checkStatedKey(job, undefined);
     const extras = extrasOf(job.metadata);
     const hooks = this.parts.settings.context;
     // The tenant comes before the permits, because only a node with the option can build the key functions' context.
@@ -106,7 +106,7 @@ export class ClaimGate {
    * The job fails if its payload cannot be decoded or a key function throws.
    */
   async #sendToWait(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
-    const { id, claimSeq, turns } = job;
+    const { id, claimSeq } = job;
     try {
       const version = payloadVersion(job.version, definition.version);
       const permits = await permitsOfStored(definition, { ...job, version });
@@ -114,11 +114,11 @@ export class ClaimGate {
       // The jobs of a schedule are not calls, and are not meant to be merged.
       if (
         permits?.delayMs !== undefined &&
-        statedKeyOf(id, turns) === undefined &&
+        statedKeyOf(id, job.permits) === undefined &&
         !recurrenceOf(job.metadata)
       )
         this.parts.logger.warn('DEBOUNCE_SKIPPED', { jobName: job.name });
-      return releasedWith(job, reserveFor(reservedFor(turns), permits));
+      return releasedWith(job, reserveFor(reservedFor(job.permits), permits));
     } catch (error) {
       const text = cleanText(errorText(error), this.parts.settings.limits.errorBytes);
       return { settlement: { id, claimSeq, outcome: 'failed', error: text }, error };
@@ -129,16 +129,16 @@ export class ClaimGate {
   #leave(job: ClaimedJob, definition: JobDefinition, feature: keyof typeof LACKS): Refusal {
     const { events, messages } = this.parts;
     const { problem, wayOut } = LACKS[feature];
-    const { id, claimSeq, turns = [] } = job;
+    const { id, claimSeq, permits = [] } = job;
     new ExecutionLog(job, events.logger).warn('CONTEXT_OPTION_MISSING', { problem, wayOut });
     const order = orderOf(job, definition);
     // A store that gives a reserved job to this node would do so again at once.
-    if (!order || reservedFor(turns).includes(feature))
+    if (!order || reservedFor(permits).includes(feature))
       return {
         settlement: { id, claimSeq, outcome: 'snoozed', delayMs: SNOOZE_MS, error: problem, outage: true },
       };
     if (this.#reservationNews.allows()) messages.newWork(FEATURE_LIMIT, rankOf('normal'));
-    return releasedWith(job, reserveFor([feature], { turns, order }));
+    return releasedWith(job, reserveFor([feature], { turns: permits, order }));
   }
 
   #checkStatedKey(job: ClaimedJob, computed: JobPermits | undefined): void {
@@ -154,7 +154,7 @@ function releasedWith(job: ClaimedJob, permits: JobPermits): Refusal {
 }
 
 /** Returns the order of the job's key queue, or undefined if this node does not know the limit that sets that order. */
-function orderOf({ turns: permits }: ClaimedJob, definition: JobDefinition): LimitOrder | undefined {
+function orderOf({ permits }: ClaimedJob, definition: JobDefinition): LimitOrder | undefined {
   if (!hasRealLimit(permits)) return 'none';
   const first = definition.limits?.find(({ name }) => name === permits?.[0]?.limit);
   return first && (first.concurrency?.order ?? 'none');

@@ -301,7 +301,7 @@ export class ExecutionContext
   }
 
   override limit(limit: string | LimitDefinition): JobLimit {
-    const permits = (this.#job.turns ?? []).filter((each) => !isInternalLimit(each.limit));
+    const permits = (this.#job.permits ?? []).filter((each) => !isInternalLimit(each.limit));
     const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
     const permit = permits.find((each) => each.limit === name);
     if (!permit)

@@ -153,7 +153,7 @@ export class Interruptions {
 
   #warnWhenPermitsExpire(): void {
     const { job, handler, clock, log, permitGraceMs: graceMs } = this.parts;
-    if (!hasRealLimit(job.turns) || graceMs === 0 || this.#permitAlarm) return;
+    if (!hasRealLimit(job.permits) || graceMs === 0 || this.#permitAlarm) return;
     this.#permitAlarm = new Alarm(clock, { background: true });
     this.#permitAlarm.set(graceMs, () => log.warn('PERMITS_EXPIRED', { handler: handler.owner, graceMs }));
   }

@@ -89,7 +89,7 @@ export class Breakers {
     const targets = (definition.limits ?? []).flatMap((limit) => {
       if (limit.perTenant) this.#perTenantLimits.add(limit.name);
       const breaker = declaredBreaker(definition, limit);
-      const permit = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
+      const permit = breaker && job.permits?.find((candidate) => candidate.limit === limit.name);
       return breaker && permit ? [{ limit: limit.name, key: breakerKeyOf(breaker, permit), breaker }] : [];
     });
     if (targets.length === 0) return undefined;

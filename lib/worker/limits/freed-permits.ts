@@ -62,7 +62,7 @@ export class FreedPermits {
     // If the admission is slow or fails, the other nodes step in.
     if (mayReuse) this.#alarm.set(STEP_IN_MS, this.#offer);
     const answer = await admit();
-    if (this.#unused.size > 0) for (const { turns: permits } of answer.claimed) this.#take(permits);
+    if (this.#unused.size > 0) for (const { permits } of answer.claimed) this.#take(permits);
     if (mayReuse) this.#offer();
     return answer;
   }

@@ -64,7 +64,7 @@ export class TwinQueues {
   #queuesOf(job: ClaimedJob) {
     const definition = this.definitions.get(job.name);
     const rule = definition && queueRuleOf(definition);
-    const [own, ...others] = job.turns ?? [];
+    const [own, ...others] = job.permits ?? [];
     if (!rule || own?.limit !== rule.limit || job.unreadable || lacksPermits(definition, job))
       return undefined;
     const tenant = tenantOf(job.metadata);

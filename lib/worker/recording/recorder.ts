@@ -172,7 +172,7 @@ export class Recorder extends Loop {
    */
   #withKeptPermits(outcome: Outcome, settlement: Settlement): Settlement {
     const keepPermitsMs = this.parts.settings.permitGraceMs;
-    if (!outcome.isHandlerRunning || !outcome.job.turns || keepPermitsMs === 0) return settlement;
+    if (!outcome.isHandlerRunning || !outcome.job.permits || keepPermitsMs === 0) return settlement;
     outcome.mayKeepPermits = true;
     return { ...settlement, keepPermitsMs };
   }
@@ -244,7 +244,7 @@ export class Recorder extends Loop {
     const { settlement, late } = outcome;
     bucket.outbox.remove(outcome);
     if (outcome.mayKeepPermits) this.#releaseKept(outcome);
-    if (outcome.job.turns) this.parts.limits.freed(outcome.job.turns);
+    if (outcome.job.permits) this.parts.limits.freed(outcome.job.permits);
     // The job was only released to wait for its limits and has not run, so there is nothing to count or emit.
     if (settlement.limits) return;
     if (outcome.job.parentId) this.parts.waker.childEnded(outcome.job.id);
@@ -278,7 +278,7 @@ export class Recorder extends Loop {
   }
 
   #releaseKept({ job, isHandlerRunning }: Outcome): void {
-    if (job.turns && !isHandlerRunning) this.parts.limits.releaseKept(job);
+    if (job.permits && !isHandlerRunning) this.parts.limits.releaseKept(job);
   }
 
   /**
@@ -420,7 +420,7 @@ export class OutcomeDelay {
  */
 function allowedDelayMs({ job, settlement, tookMs = 0, commit, skips }: Outcome): number {
   const isPlainSuccess = settlement.outcome === 'succeeded' && settlement.result === undefined;
-  const isAwaited = (job.parentId ?? job.turns ?? job.businessKey) !== undefined || Suspects.is(job);
+  const isAwaited = (job.parentId ?? job.permits ?? job.businessKey) !== undefined || Suspects.is(job);
   if (!isPlainSuccess || isAwaited || commit !== 'none' || skips > 0) return 0;
   // Whole milliseconds keep the number of Node's timer lists small.
   return Math.min(MAX_DELAY_MS, Math.floor(DELAY_BY_DURATION * tookMs));

@@ -89,7 +89,7 @@ describe('handler cleanup on a real node', () => {
               progress: [],
               want: 0,
               handlers: [],
-              floors: {},
+              cursors: {},
               suspect: false,
               wait: true,
               priorityBoostMs: 1_000,

@@ -55,7 +55,7 @@ describe('the delay of outcomes', () => {
     ['a job that will be retried', 100, {}, { outcome: 'retried' }],
     ['a child job', 100, { parentId: 'parent' }, {}],
     ['a job with a business key', 100, { businessKey: 'order-1' }, {}],
-    ['a job with limits', 100, { turns: [] }, {}],
+    ['a job with limits', 100, { permits: [] }, {}],
     ['a job that was running in repeated crashes', 100, { crashes: 2 }, {}],
   ])('sends the held successes as soon as %s ends', (_, tookMs, job, settlement) => {
     const { end } = busyBucket();

@@ -1,5 +1,5 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { type ProbeAnswer, type StreamPlace } from '../../../lib/store/queue/exchange.js';
+import { type ProbeAnswer, type StreamCursor } from '../../../lib/store/queue/exchange.js';
 import { pollEvery } from '../../support/poll.js';
 import { newJob, registerTestNode, turn } from '../../support/store.js';
 import { STORE_ENTRY } from '../../support/test-store.js';
@@ -54,10 +54,10 @@ describe('scanning a lane for due jobs', () => {
       const probe = one.queue.probe!.bind(one.queue);
       // As if a pinned snapshot kept a million dead entries before the floor.
       one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
-      const floorsSent: (StreamPlace | undefined)[] = [];
+      const floorsSent: (StreamCursor | undefined)[] = [];
       const exchange = one.queue.exchange.bind(one.queue);
       one.queue.exchange = (request) => {
-        if (request.want > 0) floorsSent.push(request.floors[2]);
+        if (request.want > 0) floorsSent.push(request.cursors[2]);
         return exchange(request);
       };
       await one.runtime.start();
@@ -101,7 +101,7 @@ describe('scanning a lane for due jobs', () => {
         await Promise.all([one.events.next(event), one.events.next('settled'), one.enqueue({ runAt })]);
       const [[last]] = await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
       await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
-      expect(requests).toHaveBeenCalledWith(expect.objectContaining({ floorIds: { 2: last } }));
+      expect(requests).toHaveBeenCalledWith(expect.objectContaining({ cursorIds: { 2: last } }));
       const settled = one.events.next('settled');
       await one.queue.exchange(
         turn(elsewhere, { want: 0, settle: [{ id: released!, claimSeq: '1', outcome: 'released' }] }),

@@ -290,8 +290,8 @@ describe("the worker's statements keep cheap query plans", () => {
     await database.query('vacuum analyze ratchet.job');
     // A claim is kept from the dead entries by its floors.
     const floor = (await database.query<{ now: string }>('select now()::text'))[0]!.now;
-    const floors = { 0: floor, 1: floor, 2: floor, 3: floor, 4: floor };
-    await expectCheapWhenPreparedNow([...claims({ floors }), ...aboutClaims(LOST)]);
+    const cursors = { 0: floor, 1: floor, 2: floor, 3: floor, 4: floor };
+    await expectCheapWhenPreparedNow([...claims({ cursors }), ...aboutClaims(LOST)]);
     await pin.query('rollback');
   }, 120_000);
 });

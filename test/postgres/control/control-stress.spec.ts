@@ -1,6 +1,10 @@
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type ControlAction, type ControlPlace, type JobQuery } from '../../../lib/store/jobs/job-control.js';
+import {
+  type ControlAction,
+  type ControlCursor,
+  type JobQuery,
+} from '../../../lib/store/jobs/job-control.js';
 import { type Settlement } from '../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
@@ -26,7 +30,7 @@ afterAll(async () => {
 });
 
 async function all(action: ControlAction, query: JobQuery): Promise<void> {
-  let cursor: ControlPlace | undefined;
+  let cursor: ControlCursor | undefined;
   do ({ next: cursor } = await store.control(action, query, cursor));
   while (cursor);
 }

@@ -124,7 +124,7 @@ describe('paused jobs', () => {
     const handlers = [{ name: 'test.job', version: 1 }];
     const streams = [{ priority: 2 as const, upTo: 'infinity' }];
     expect((await store.probe({ lane, handlers, streams })).oldest).toEqual({});
-    expect(await store.foreign({ lane, handlers, floors: {} })).toEqual([]);
+    expect(await store.foreign({ lane, handlers, cursors: {} })).toEqual([]);
     expect(await store.unservedLanes()).toEqual([]);
     await store.control({ kind: 'resume' }, { lanes: [lane] });
     const { claimed } = await store.exchange(turn(bucket, { want: 10 }));

@@ -63,7 +63,7 @@ it('an admission that began before a move does not follow the moved jobs and loc
     end $$`);
   const gate = await database.connect();
   await gate.query('select pg_advisory_lock(1)');
-  const request = { bucket, want: 5, wantAhead: 0, floors: {}, suspect: true, priorityBoostMs: 0 };
+  const request = { bucket, want: 5, wantAhead: 0, cursors: {}, suspect: true, priorityBoostMs: 0 };
   const admission = store.limits.admit({ ...request, handlers: [{ name, version: 1 }], limits: declared });
   await until(
     async () =>

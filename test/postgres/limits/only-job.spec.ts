@@ -44,8 +44,8 @@ describe('an admission that finds a single new job', () => {
       await limited.admitAll();
       await created.database.query('alter table ratchet.line add check (false) not valid');
       const [id] = await limited.insert(1, 'a');
-      const { turns } = limited.permits('a');
-      expect((await limited.admit()).claimed).toMatchObject([{ id, started: true, executions: 1, turns }]);
+      const { turns: permits } = limited.permits('a');
+      expect((await limited.admit()).claimed).toMatchObject([{ id, started: true, executions: 1, permits }]);
       expect(await created.database.query('select from ratchet.line_change')).toEqual([]);
     },
   );

@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import {
   type ControlAction,
   type ControlledJob,
-  type ControlPlace,
+  type ControlCursor,
   type ControlStep,
   type JobQuery,
   type JobView,
@@ -26,7 +26,7 @@ const step = (matched: number, changed: readonly ControlledJob[], after?: string
 
 /** A store that answers with these steps, one after another. */
 function scripted(steps: readonly (ControlStep | Error)[], views: readonly Partial<JobView>[] = []) {
-  const asked: { action: ControlAction; query: JobQuery; cursor: ControlPlace | undefined }[] = [];
+  const asked: { action: ControlAction; query: JobQuery; cursor: ControlCursor | undefined }[] = [];
   const answers = [...steps];
   const left = [...views];
   const made = listScheduler({

@@ -55,8 +55,8 @@ describe('the gate for a claimed job', () => {
   it.each<[string, Facts]>([
     ['a plain job', {}],
     ["a job with the app's own metadata", { job: { metadata: { trace: 1 } } }],
-    ['a job with its permits', { definition: Limited, job: { turns: [own] } }],
-    ['a job with permits that its definition does not need', { job: { turns: [own] } }],
+    ['a job with its permits', { definition: Limited, job: { permits: [own] } }],
+    ['a job with permits that its definition does not need', { job: { permits: [own] } }],
     ['a job without permits that cannot be decrypted', { definition: Limited, job: { unreadable: noKey } }],
     ['a job with a context on a node with that option', { job: withContext, context: hooks }],
     [
@@ -71,17 +71,17 @@ describe('the gate for a claimed job', () => {
     ['a job without permits, with its permits', { definition: Limited }, [own]],
     [
       'a job with an orderKey, with the computed key',
-      { definition: Limited, job: { turns: [{ ...permit('stated'), rateKey: claimed().id }] } },
+      { definition: Limited, job: { permits: [{ ...permit('stated'), rateKey: claimed().id }] } },
       [own],
     ],
     [
       'a reserved job without permits, and keeps it reserved',
-      { definition: Limited, job: { turns: [reservation('undo')] } },
+      { definition: Limited, job: { permits: [reservation('undo')] } },
       [own, reservation('undo')],
     ],
     [
       'a job that would overtake its twin queue, into that queue',
-      { definition: Limited, job: { turns: [own] }, detour: { turns: [permit('twin')], order: 'kept' } },
+      { definition: Limited, job: { permits: [own] }, detour: { turns: [permit('twin')], order: 'kept' } },
       [permit('twin')],
     ],
     [
@@ -91,7 +91,7 @@ describe('the gate for a claimed job', () => {
     ],
     [
       'a job with a context and its permits, and keeps those permits',
-      { definition: Limited, job: { ...withContext, turns: [own] } },
+      { definition: Limited, job: { ...withContext, permits: [own] } },
       [own, reservation(CONTEXT_OPTION)],
     ],
     [
@@ -119,9 +119,9 @@ describe('the gate for a claimed job', () => {
   it.each<[string, Facts]>([
     [
       'the store has ignored the reservation',
-      { job: { ...withContext, turns: [reservation(CONTEXT_OPTION)] } },
+      { job: { ...withContext, permits: [reservation(CONTEXT_OPTION)] } },
     ],
-    ["the node does not know the order of the job's limit", { job: { ...withContext, turns: [own] } }],
+    ["the node does not know the order of the job's limit", { job: { ...withContext, permits: [own] } }],
   ])('snoozes a job for other nodes if %s', async (_, facts) => {
     expect((await check(facts))?.settlement).toMatchObject({
       outcome: 'snoozed',

@@ -19,100 +19,100 @@ const cursor = (n: number): string => String(n).padStart(8, '0');
 
 /** A floor after two slow probes at the last claimed place. */
 function floored(at: number): ScanCursors {
-  const floors = new ScanCursors();
-  floors.claimed(floors.inUse(), { [P]: cursor(at) });
+  const cursors = new ScanCursors();
+  cursors.claimed(cursors.inUse(), { [P]: cursor(at) });
   for (let round = 0; round < 2; round += 1)
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, round);
-  return floors;
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: SLOW }, round);
+  return cursors;
 }
 
 describe('ScanCursors', () => {
   it('sets no cursor while probes are fast, or after a single slow probe', () => {
-    const floors = new ScanCursors();
-    floors.claimed(floors.inUse(), { [P]: cursor(5) });
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, 0);
-    expect(floors.inUse().floors).toEqual({});
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, 0);
-    expect(floors.inUse().floors).toEqual({});
+    const cursors = new ScanCursors();
+    cursors.claimed(cursors.inUse(), { [P]: cursor(5) });
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: SLOW }, 0);
+    expect(cursors.inUse().cursors).toEqual({});
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: SLOW }, 0);
+    expect(cursors.inUse().cursors).toEqual({});
   });
 
   it('sets a cursor after two slow probes, at the last claimed position or at an older pending job', () => {
-    expect(floored(5).inUse().floors).toEqual({ [P]: cursor(5) });
+    expect(floored(5).inUse().cursors).toEqual({ [P]: cursor(5) });
     const behind = new ScanCursors();
     behind.claimed(behind.inUse(), { [P]: cursor(5) });
     for (let round = 0; round < 2; round += 1) {
       behind.probed(behind.beginProbe(), { oldest: { [P]: cursor(3) }, tookMs: SLOW }, 0);
     }
-    expect(behind.inUse().floors).toEqual({ [P]: cursor(3) });
+    expect(behind.inUse().cursors).toEqual({ [P]: cursor(3) });
   });
 
   it('advances the cursor with each claim, and drops it after a fast probe', () => {
-    const floors = floored(5);
-    floors.claimed(floors.inUse(), { [P]: cursor(9) });
-    expect(floors.inUse().floors).toEqual({ [P]: cursor(9) });
-    expect(floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.2 }, 0)).toEqual([
+    const cursors = floored(5);
+    cursors.claimed(cursors.inUse(), { [P]: cursor(9) });
+    expect(cursors.inUse().cursors).toEqual({ [P]: cursor(9) });
+    expect(cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: 0.2 }, 0)).toEqual([
       { priority: P, change: 'dropped', cursor: undefined },
     ]);
-    expect(floors.inUse().floors).toEqual({});
+    expect(cursors.inUse().cursors).toEqual({});
   });
 
   it('does not let a claim that was in flight move the cursor past a job that a probe has found', () => {
-    const floors = floored(5);
-    const inFlight = floors.inUse();
-    floors.probed(floors.beginProbe(), { oldest: { [P]: cursor(2) }, tookMs: SLOW }, 0);
-    floors.claimed(inFlight, { [P]: cursor(9) });
-    expect(floors.inUse().floors).toEqual({ [P]: cursor(2) });
+    const cursors = floored(5);
+    const inFlight = cursors.inUse();
+    cursors.probed(cursors.beginProbe(), { oldest: { [P]: cursor(2) }, tookMs: SLOW }, 0);
+    cursors.claimed(inFlight, { [P]: cursor(9) });
+    expect(cursors.inUse().cursors).toEqual({ [P]: cursor(2) });
   });
 
   it('returns the cursor to its furthest position once no job is waiting behind it', () => {
-    const floors = floored(5);
-    floors.probed(floors.beginProbe(), { oldest: { [P]: cursor(2) }, tookMs: SLOW }, 0);
-    floors.claimed(floors.inUse(), { [P]: cursor(2) });
-    const probe = floors.beginProbe();
+    const cursors = floored(5);
+    cursors.probed(cursors.beginProbe(), { oldest: { [P]: cursor(2) }, tookMs: SLOW }, 0);
+    cursors.claimed(cursors.inUse(), { [P]: cursor(2) });
+    const probe = cursors.beginProbe();
     expect(probe.streams).toEqual([{ priority: P, upTo: cursor(5) }]);
-    floors.probed(probe, { oldest: {}, tookMs: SLOW }, 0);
-    expect(floors.inUse().floors).toEqual({ [P]: cursor(5) });
+    cursors.probed(probe, { oldest: {}, tookMs: SLOW }, 0);
+    expect(cursors.inUse().cursors).toEqual({ [P]: cursor(5) });
   });
 
   it('probes only after claims, and waits at least a second and twenty times the duration of the last probe', () => {
-    const floors = new ScanCursors();
-    expect(floors.nextProbeInMs(0)).toBeUndefined();
-    floors.claimed(floors.inUse(), { [P]: cursor(1) });
-    expect(floors.nextProbeInMs(0)).toBe(0);
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.2 }, 100);
-    expect(floors.nextProbeInMs(200)).toBeUndefined();
-    floors.claimed(floors.inUse(), { [P]: cursor(2) });
-    expect(floors.nextProbeInMs(200)).toBe(900);
-    floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 100 }, 1_100);
-    floors.claimed(floors.inUse(), { [P]: cursor(3) });
-    expect(floors.nextProbeInMs(1_100)).toBe(2_000);
+    const cursors = new ScanCursors();
+    expect(cursors.nextProbeInMs(0)).toBeUndefined();
+    cursors.claimed(cursors.inUse(), { [P]: cursor(1) });
+    expect(cursors.nextProbeInMs(0)).toBe(0);
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: 0.2 }, 100);
+    expect(cursors.nextProbeInMs(200)).toBeUndefined();
+    cursors.claimed(cursors.inUse(), { [P]: cursor(2) });
+    expect(cursors.nextProbeInMs(200)).toBe(900);
+    cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: 100 }, 1_100);
+    cursors.claimed(cursors.inUse(), { [P]: cursor(3) });
+    expect(cursors.nextProbeInMs(1_100)).toBe(2_000);
   });
 
   it('probes early after 3000 jobs, within its time budget, unless a cursor is set', () => {
-    const waitAfter = (floors: ScanCursors, jobs: number): number | undefined => {
-      floors.claimed(floors.inUse(), { [P]: cursor(9) }, jobs);
-      return floors.nextProbeInMs(1);
+    const waitAfter = (cursors: ScanCursors, jobs: number): number | undefined => {
+      cursors.claimed(cursors.inUse(), { [P]: cursor(9) }, jobs);
+      return cursors.nextProbeInMs(1);
     };
-    const floors = new ScanCursors();
+    const cursors = new ScanCursors();
     for (let round = 0; round < 2; round += 1) {
-      floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.5 }, 1);
-      expect([waitAfter(floors, 2_999), waitAfter(floors, 1)]).toEqual([1_000, 10]);
+      cursors.probed(cursors.beginProbe(), { oldest: {}, tookMs: 0.5 }, 1);
+      expect([waitAfter(cursors, 2_999), waitAfter(cursors, 1)]).toEqual([1_000, 10]);
     }
     expect(waitAfter(floored(5), 3_000)).toBe(1_000);
   });
 
   it('keeps probing while a cursor is set, and immediately after a job arrives behind it, even during a probe', () => {
-    const floors = floored(5);
-    expect(floors.nextProbeInMs(1)).toBe(1_000);
-    floors.behind();
-    expect(floors.nextProbeInMs(10)).toBe(0);
-    const probe = floors.beginProbe();
-    expect(floors.nextProbeInMs(10)).toBeUndefined();
-    floors.behind();
-    floors.probed(probe, { oldest: {}, tookMs: SLOW }, 20);
-    expect(floors.nextProbeInMs(30)).toBe(0);
+    const cursors = floored(5);
+    expect(cursors.nextProbeInMs(1)).toBe(1_000);
+    cursors.behind();
+    expect(cursors.nextProbeInMs(10)).toBe(0);
+    const probe = cursors.beginProbe();
+    expect(cursors.nextProbeInMs(10)).toBeUndefined();
+    cursors.behind();
+    cursors.probed(probe, { oldest: {}, tookMs: SLOW }, 20);
+    expect(cursors.nextProbeInMs(30)).toBe(0);
   });
 
   /**
@@ -135,12 +135,12 @@ describe('ScanCursors', () => {
         fc.array(step, { maxLength: 120 }),
         fc.uniqueArray(fc.nat({ max: 60 })),
         (steps, latecomers) => {
-          const floors = new ScanCursors();
+          const cursors = new ScanCursors();
           const rows = new Set<number>();
           let exchange: { used: CursorsInUse; taken: number[] } | undefined;
           let probe: { asked: CursorProbe; oldest: number | undefined } | undefined;
           const claim = (used: CursorsInUse): number[] => {
-            const from = used.floors[P] ?? '';
+            const from = used.cursors[P] ?? '';
             const taken = [...rows]
               .filter((row) => cursor(row) >= from)
               .sort((a, b) => a - b)
@@ -150,11 +150,11 @@ describe('ScanCursors', () => {
           };
           const answer = (): void => {
             const last = exchange?.taken.at(-1);
-            if (exchange && last !== undefined) floors.claimed(exchange.used, { [P]: cursor(last) });
+            if (exchange && last !== undefined) cursors.claimed(exchange.used, { [P]: cursor(last) });
             exchange = undefined;
           };
           const ask = (): void => {
-            const asked = floors.beginProbe();
+            const asked = cursors.beginProbe();
             const upTo = asked.streams[0]?.upTo;
             const found = upTo === undefined ? [] : [...rows].filter((row) => cursor(row) <= upTo);
             probe = { asked, oldest: found.length > 0 ? Math.min(...found) : undefined };
@@ -162,13 +162,13 @@ describe('ScanCursors', () => {
           const hear = (tookMs: number): void => {
             if (!probe) return;
             const oldest = probe.oldest === undefined ? {} : { [P]: cursor(probe.oldest) };
-            floors.probed(probe.asked, { oldest, tookMs }, 0);
+            cursors.probed(probe.asked, { oldest, tookMs }, 0);
             probe = undefined;
           };
           for (const next of steps) {
             if (next.kind === 'insert') rows.add(next.at);
             if (next.kind === 'send' && !exchange) {
-              const used = floors.inUse();
+              const used = cursors.inUse();
               exchange = { used, taken: claim(used) };
             }
             if (next.kind === 'answer') answer();
@@ -185,7 +185,7 @@ describe('ScanCursors', () => {
             // The floor stands by now; these come in behind it.
             if (round === 10) for (const at of latecomers) for (const set of [rows, hidden]) set.add(at);
             rows.add(100 + round);
-            const used = floors.inUse();
+            const used = cursors.inUse();
             exchange = { used, taken: claim(used) };
             ask();
             hear(SLOW);

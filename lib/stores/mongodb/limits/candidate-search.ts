@@ -47,7 +47,7 @@ const MAX_HINTS = 4_000;
 const MAX_DEEP_QUEUES = 32;
 
 export interface Searcher {
-  readonly request: Omit<AdmissionRequest, 'floors'>;
+  readonly request: Omit<AdmissionRequest, 'cursors'>;
   /** The features that the bucket's node has registered. */
   readonly features: readonly string[];
   /** The jobs to leave out, because an open transaction has held them. */

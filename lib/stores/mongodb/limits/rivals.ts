@@ -52,7 +52,7 @@ export async function findRivalJobs(
     const rivalIds = members.map(({ _id }) => _id);
     // The first member that may claim stands for the group.
     for (const { features, ...member } of members) {
-      const request = { ...member.request, want: slots, wantAhead: 0, suspect: true, floors: {} };
+      const request = { ...member.request, want: slots, wantAhead: 0, suspect: true, cursors: {} };
       const queues = await new CandidateSearch(database, states, { request, features }).find(foreign);
       if (queues.length === 0) break;
       const unlimited = await readUnlimited(database, request, slots, states.now);

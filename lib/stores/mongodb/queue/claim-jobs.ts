@@ -136,7 +136,7 @@ export class JobClaimer {
    * jobs. The read is also repeated when a backlog has ended, to find the next due job.
    */
   async #readHeads(request: ExchangeRequest, stream: Stream, dueBy: Date): Promise<BucketRead<QueueEntry>> {
-    const { bucket, want, wantAhead = 0, floors: cursors, suspect, expectsFew } = request;
+    const { bucket, want, wantAhead = 0, cursors, suspect, expectsFew } = request;
     const count = want + wantAhead + this.database.held.ids.size + 1;
     const heads = { ...request, suspect: suspect && !expectsFew };
     let merged = prioritiesOf(bucket).filter(

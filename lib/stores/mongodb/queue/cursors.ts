@@ -42,7 +42,7 @@ export async function probe(
 }
 
 export async function foreign(database: Database, request: ForeignRequest): Promise<ForeignStream[]> {
-  const { lane, handlers, floors: cursors } = request;
+  const { lane, handlers, cursors } = request;
   const streams = prioritiesOf(request).map(async (priority) => {
     const cursor = cursors[priority];
     const due = {

@@ -13,7 +13,7 @@ export type QueueEntry = Pick<JobDocument, '_id' | 'queue' | 'priority' | 'sched
   readonly bytes: number | null;
 };
 
-export type HeadsRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'floors' | 'only' | 'suspect'>;
+export type HeadsRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'cursors' | 'only' | 'suspect'>;
 
 export const IN_DUE_ORDER = { scheduledAt: 1, _id: 1 } as const;
 const ENTRY = { queue: 1, priority: 1, scheduledAt: 1, executions: 1, bytes: 1 };
@@ -30,7 +30,7 @@ export function headPipelines(
   dueBy: Date,
   merged: readonly PriorityRank[] = [],
 ): Document[][] {
-  const { bucket, handlers, floors: cursors, suspect } = request;
+  const { bucket, handlers, cursors, suspect } = request;
   const shared = { lane: bucket.lane, ...runnableBy(handlers), ...onlyFilter(request) };
   const heads = prioritiesOf(bucket)
     .filter((priority) => !merged.includes(priority))

@@ -35,7 +35,7 @@ export class SmallClaims {
  * With fewer free slots, the oldest job would often have to be released for more urgent jobs. With cursors, or without
  * `readAll`, the start of the index has many entries to skip.
  */
-function isSmall({ expectsFew, want, wantAhead, readAll, floors: cursors }: ExchangeRequest): boolean {
+function isSmall({ expectsFew, want, wantAhead, readAll, cursors }: ExchangeRequest): boolean {
   const readsFromStart = readAll === true && Object.keys(cursors).length === 0;
   return expectsFew === true && want > FEW_JOBS && !wantAhead && readsFromStart;
 }

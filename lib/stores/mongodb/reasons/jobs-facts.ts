@@ -191,7 +191,7 @@ async function readLimitFacts(
   groups: readonly WaitingJobs[],
   sample: readonly JobHead[],
   now: Date,
-): Promise<Pick<JobsFacts, 'waiting' | 'backlog' | 'blockedLines'>> {
+): Promise<Pick<JobsFacts, 'waiting' | 'backlog' | 'blockedQueues'>> {
   const dueIds = new Set(
     groups.flatMap(({ limited, dueAt, exampleId }) => (limited && dueAt <= now ? exampleId : [])),
   );
@@ -213,7 +213,7 @@ async function readLimitFacts(
   });
   const blockers = new Map((await readBlockers(database)).map((job) => [job.keyQueue, job]));
   const behind = { keyQueue: { $in: [...blockers.keys()] }, keyQueueMs: { $gt: -Infinity } };
-  const blockedLines = (await database.jobs.distinct('keyQueue', behind)).flatMap((keyQueue = '') => {
+  const blockedQueues = (await database.jobs.distinct('keyQueue', behind)).flatMap((keyQueue = '') => {
     const job = blockers.get(keyQueue);
     const permit = job?.limits?.turns[0];
     return permit
@@ -223,7 +223,7 @@ async function readLimitFacts(
   return {
     waiting: waiting.sort((one, other) => one.dueAt.getTime() - other.dueAt.getTime()),
     backlog: dueIds.size > 0 ? await readBacklog(database) : undefined,
-    blockedLines,
+    blockedQueues,
   };
 }
 

@@ -76,7 +76,7 @@ export function claimPart(
          case when k = head.oldest then head.scheduled_at else ${now} - (k + 1) * ${BOOST} + interval '1 microsecond' end as since,
          case when k = head.oldest then head.id else ${FIRST_ID} end as since_id,
          ${now} - k * ${BOOST} as until
-    from unnest(@priorities::smallint[], @floors::timestamptz[], @floorIds::uuid[]) as t (p, cursor_at, cursor_id)
+    from unnest(@priorities::smallint[], @cursors::timestamptz[], @cursorIds::uuid[]) as t (p, cursor_at, cursor_id)
    cross join lateral (
      select case when @boost::bigint = 0 then 0
                  else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MAX_BOOSTS})::int

@@ -115,7 +115,7 @@ export async function foreign(session: PostgresSession, request: ForeignRequest)
   const rows = await session.service(selectForeign, [
     session.offsetMs,
     ranks,
-    ranks.map((rank) => request.floors[rank] ?? null),
+    ranks.map((rank) => request.cursors[rank] ?? null),
     request.lane,
     request.handlers.map(({ name }) => name),
     request.handlers.map(({ version }) => version),

@@ -15,11 +15,11 @@ import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';
 
 /**
  * Returns true if a request can try the small claim. That claim reads the index from its start, however many entries it
- * has to skip. So the request must have no scan cursors (`floors`), which skip dead entries. And the lane must have no
+ * has to skip. So the request must have no scan cursors, which skip dead entries. And the lane must have no
  * jobs that this node cannot run (`readAll`).
  */
 export function allowsSmallClaim(request: ExchangeRequest): boolean {
-  const { expectsFew, want, readAll, floors: cursors, only, settle, progress, check } = request;
+  const { expectsFew, want, readAll, cursors, only, settle, progress, check } = request;
   const onlyClaims = settle.length + progress.length === 0 && !check && !only;
   return (
     expectsFew === true && want > 0 && onlyClaims && readAll === true && Object.keys(cursors).length === 0

@@ -86,7 +86,7 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
     bucket.id,
     bucket.epoch,
     ranks,
-    ranks.map((rank) => request.floors[rank] ?? null),
+    ranks.map((rank) => request.cursors[rank] ?? null),
     want + request.wantAhead,
     want,
     handlers.map(({ name }) => name),

@@ -256,7 +256,7 @@ export async function limitKeys(
 ): Promise<LimitKeyInfo[]> {
   const rows = await read<UseRow & Pick<LimitKeyInfo, 'key' | 'heldBy'>>(session, selectKeys, [
     name,
-    which.most,
+    which.maxKeys,
     which.key ?? null,
   ]);
   return rows.map((row) => ({

@@ -255,7 +255,7 @@ select ${NOW} as now, $2::text as schema,
                 from (select distinct on (d.line) d.* from (
                         select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d
                          where ${blocksKeyQueue('d')} order by d.line limit ${MAX_COUNTED}) d order by d.line, d.ended_at) d
-               cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedLines",
+               cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedQueues",
        (select lane from first_lanes where hops = ${MAX_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
        ${jsonArray(`select name, count(*) from (
                 select name from ${schema}.dead_letter where ended_at > ${RECENTLY} order by ended_at desc limit ${MAX_COUNTED}) d

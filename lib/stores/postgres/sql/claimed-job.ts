@@ -141,7 +141,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     lastError: undefined,
     outageMs: undefined,
     limitKey: undefined,
-    turns: permits && decodePermits(permits, (rare?.at(-1) ?? null) as string[] | null),
+    permits: permits && decodePermits(permits, (rare?.at(-1) ?? null) as string[] | null),
   };
   if (rare) fillRare(job, rare, nowUs);
   return job;
@@ -160,6 +160,6 @@ function fillRare(job: Partial<Record<keyof ClaimedJob, unknown>>, rare: RareFie
   if (outageSinceUs !== null) job.outageMs = (nowUs - outageSinceUs) / 1000;
   const firstDueUs = rare[index++] as number | null;
   if (firstDueUs !== null) job.firstDueAt = new Date(firstDueUs / 1000);
-  if (rare[index++] && job.turns) job.wasPaused = true;
+  if (rare[index++] && job.permits) job.wasPaused = true;
   job.limitKey = rare[index] ?? undefined;
 }

@@ -54,7 +54,7 @@ export function describeNodeUpdates({ it, expect }: Cases): void {
     await scene.jobs.insert([node.job(), node.job({ lane: 'unserved' })]);
     const limited = limits && (await Limited.declare(scene, { concurrency: 1 }));
     await limited?.insert(1);
-    const none = { handlers: [], lane: LANE, floors: {}, node: node.ref, known: [] };
+    const none = { handlers: [], lane: LANE, cursors: {}, node: node.ref, known: [] };
     await update(scene, { handlers: [] });
     scene.travel(HOUR_MS);
     const settle = [{ id, claimSeq, outcome: 'succeeded' } as const];

@@ -210,7 +210,7 @@ export function describeExamination({ it, expect }: Cases): void {
     expect(await examine(scene).jobs()).toMatchObject({
       waiting: [{ limited: true, cause: 'paused' }],
       pausedLimits: [{ limit: LIMIT, count: 1 }],
-      blockedLines: [{ limit: LIMIT, key: 'a', jobId }],
+      blockedQueues: [{ limit: LIMIT, key: 'a', jobId }],
     });
   });
 

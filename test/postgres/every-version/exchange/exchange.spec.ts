@@ -196,7 +196,7 @@ describe('claiming', () => {
       [uuid(1)],
     );
     expect(head!.place < rows[0]!.place).toBe(true);
-    expect((await turn(bucket, { want: 1, floors: { 2: rows[0]!.place } })).claimed).toHaveLength(1);
+    expect((await turn(bucket, { want: 1, cursors: { 2: rows[0]!.place } })).claimed).toHaveLength(1);
   });
 
   it('takes at most one job with two crashes, and none with suspect: false', async () => {
@@ -255,8 +255,8 @@ describe('claiming', () => {
         [1, 2, 3, 4, 5].map((n) => ({ id: uuid(n), overdue: n === 1 ? 1 : 60 })),
       );
       const [first] = (await turn(bucket, { want: 1 })).claimed;
-      const request = { want: 9, readAll, floors: { 2: first!.cursor } };
-      const { claimed } = await turn(bucket, { ...request, floorIds: { 2: uuid(4) } });
+      const request = { want: 9, readAll, cursors: { 2: first!.cursor } };
+      const { claimed } = await turn(bucket, { ...request, cursorIds: { 2: uuid(4) } });
       expect(claimed.map(({ id }) => id)).toEqual([4, 5, 1].map(uuid));
       expect((await turn(bucket, request)).claimed).toMatchObject([{ id: uuid(3) }]);
     },
@@ -272,7 +272,7 @@ describe('claiming', () => {
       'select scheduled_at::text as place from ratchet.job where id = $1',
       [uuid(2)],
     );
-    const { claimed } = await turn(bucket, { want: 3, floors: { 2: rows[0]!.place } });
+    const { claimed } = await turn(bucket, { want: 3, cursors: { 2: rows[0]!.place } });
     expect(claimed.map((j) => j.id)).toEqual([uuid(2), uuid(3)]);
   });
 });

@@ -57,7 +57,7 @@ export class Play {
 
   request(fields: Partial<ExchangeRequest> = {}): ExchangeRequest {
     const handlers = ['job', 'other'].map((name) => ({ name, version: 1 }));
-    const nothing = { settle: [], progress: [], want: 0, floors: {}, priorityBoostMs: 0 };
+    const nothing = { settle: [], progress: [], want: 0, cursors: {}, priorityBoostMs: 0 };
     return { ...nothing, bucket: this.bucket, handlers, suspect: true, wait: true, ...fields };
   }
 

@@ -218,7 +218,7 @@ export class Contest {
     const own = difference === 'names' ? [side === 0 ? 'job' : 'other'] : ['job', 'other'];
     const names = [...own, 'common', 'plain', 'blocked'];
     const handlers = names.map((name) => ({ name, version: differs('version') ? 2 : 1 }));
-    return { bucket, handlers, limits: this.#limitsOf(names), floors: {}, suspect: true, priorityBoostMs };
+    return { bucket, handlers, limits: this.#limitsOf(names), cursors: {}, suspect: true, priorityBoostMs };
   }
 
   /** Returns the limits that a node with these handlers declares. */

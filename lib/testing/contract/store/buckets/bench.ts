@@ -76,7 +76,7 @@ export class BucketBench {
       progress: [],
       want,
       handlers: [{ name: 'contract.job', version: 1 }],
-      floors: {},
+      cursors: {},
       suspect: true,
       wait: false,
       priorityBoostMs: 0,

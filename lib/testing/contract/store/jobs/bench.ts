@@ -159,7 +159,7 @@ export class ContractNode {
       progress: [],
       want: 0,
       handlers: [{ name: 'contract.job', version: 1 }],
-      floors: {},
+      cursors: {},
       suspect: true,
       wait: false,
       priorityBoostMs: 0,

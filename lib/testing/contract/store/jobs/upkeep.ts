@@ -34,14 +34,14 @@ export function describeUpkeep(bench: JobBench): void {
     await node.inserted({ name: 'contract.other' });
     await node.inserted({ version: 7 });
     const own = await node.inserted();
-    const [stream, ...others] = await bench.queue.foreign({ lane: node.bucket.lane, handlers, floors: {} });
+    const [stream, ...others] = await bench.queue.foreign({ lane: node.bucket.lane, handlers, cursors: {} });
     bench.expect(others).toEqual([]);
     bench.expect(stream).toMatchObject({ priority: 2, foreign: 2, own: true, hidden: 0 });
     bench.expect([...(stream?.names ?? [])].sort()).toEqual(['contract.job', 'contract.other']);
-    const { claimed } = await node.exchange({ want: 1, floors: { 2: stream?.resumeAt ?? '' } });
+    const { claimed } = await node.exchange({ want: 1, cursors: { 2: stream?.resumeAt ?? '' } });
     bench.expect(claimed.map(({ id, cursor }) => [id, cursor])).toEqual([[own.id, stream?.resumeAt]]);
     bench
-      .expect(await bench.queue.foreign({ lane: node.bucket.lane, handlers, floors: {} }))
+      .expect(await bench.queue.foreign({ lane: node.bucket.lane, handlers, cursors: {} }))
       .toMatchObject([{ foreign: 2, own: false }]);
   });
 

@@ -20,7 +20,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
     expect(await scene.node.claim()).toEqual([]);
     const job = await limited.admitOne();
     const { turns: permits } = limited.permits('a');
-    expect(job).toMatchObject({ id, started: true, executions: 1, payload, turns: permits, limitKey: 'a' });
+    expect(job).toMatchObject({ id, started: true, executions: 1, payload, permits, limitKey: 'a' });
     expect((await scene.node.settle(job, SUCCEEDED)).recorded).toEqual([id]);
     const { nextDueInMs, pendingInMs, ...answer } = await limited.admit();
     expect(answer).toMatchObject({
@@ -145,7 +145,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
     const [a, b] = [await limited.insert(2, 'a'), await limited.insert(1, 'b')];
     await limited.insert(1, 'c');
     expect(await limited.admitIds()).toEqual([a[0], b[0]]);
-    expect(await scene.limits.keys('user', { most: 1, key: 'c' })).toMatchObject([
+    expect(await scene.limits.keys('user', { maxKeys: 1, key: 'c' })).toMatchObject([
       { running: 0, waiting: 1 },
     ]);
   });
@@ -341,7 +341,7 @@ export function describeOrder({ it, expect }: Cases): void {
     const other = await limited.insert(1, 'b');
     expect(await limited.admitIds()).toEqual(other);
     expect((await scene.jobs.get(second))?.waitingFor).toMatchObject({ cause: 'blocked', behind: [first] });
-    expect(await scene.limits.keys(LIMIT, { most: 1, key: 'a' })).toMatchObject([{ heldBy: first }]);
+    expect(await scene.limits.keys(LIMIT, { maxKeys: 1, key: 'a' })).toMatchObject([{ heldBy: first }]);
     await scene.jobs.redrive(first);
     expect(await limited.admitIds()).toEqual([first]);
   });

@@ -111,7 +111,7 @@ export function describeBreakers({ it, expect }: Cases): void {
       scene.travel(HOUR_MS);
       const c = await limited.insert(2, 'c');
       expect(await limited.admitIds()).toEqual([a[0], ...c]);
-      expect((await scene.limits.keys(LIMIT, { most: 1, key: 'a' }))[0]?.breaker?.state).toBe('half-open');
+      expect((await scene.limits.keys(LIMIT, { maxKeys: 1, key: 'a' }))[0]?.breaker?.state).toBe('half-open');
       const resume = () => scene.limits.change(LIMIT, { kind: 'resume', key: 'a' });
       expect([await resume(), await resume(), await limited.admitIds()]).toEqual([true, false, a.slice(1)]);
     });

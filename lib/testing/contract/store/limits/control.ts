@@ -14,7 +14,7 @@ export function describeChanges({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(b);
     expect((await scene.jobs.get(a[0] ?? ''))?.waitingFor).toMatchObject({ cause: 'hold', key: 'a' });
     expect(
-      await scene.isIn((await scene.limits.keys(LIMIT, { most: 1, key: 'a' }))[0]?.heldUntil, HOUR_MS),
+      await scene.isIn((await scene.limits.keys(LIMIT, { maxKeys: 1, key: 'a' }))[0]?.heldUntil, HOUR_MS),
     ).toBe(true);
     scene.travel(HOUR_MS);
     expect(await limited.admitIds()).toEqual(a);
@@ -214,11 +214,11 @@ export function describeListing({ it, expect }: Cases): void {
     await limited.insert(1, 'c', { delayMs: HOUR_MS });
     await limited.admitAll();
     expect(await limits.list()).toMatchObject([{ running: 3, waiting: 3, approximate: false }]);
-    expect(await limits.keys(LIMIT, { most: 2 })).toEqual([
+    expect(await limits.keys(LIMIT, { maxKeys: 2 })).toEqual([
       { key: 'b', running: 1, waiting: 2, approximate: false },
       { key: 'c', running: 1, waiting: 1, approximate: false },
     ]);
-    expect(await limits.keys(LIMIT, { most: 1, key: 'idle' })).toEqual([
+    expect(await limits.keys(LIMIT, { maxKeys: 1, key: 'idle' })).toEqual([
       { key: 'idle', running: 0, waiting: 0, approximate: false },
     ]);
   });

@@ -87,7 +87,7 @@ export class Limited {
       wantAhead: 0,
       handlers: [{ name: JOB_NAME, version: 1 }],
       limits: this.#limits,
-      floors: {},
+      cursors: {},
       suspect: true,
       priorityBoostMs: 0,
       ...overrides,

@@ -40,7 +40,7 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
       for (const key of ['a', ownKey, otherKey]) await setKey(scene, key, { concurrency: 1 });
       await limits.hold(LIMIT, ownKey, HOUR_MS);
       expect([Boolean(await limits.removeTenant('a')), await limits.removeTenant('a')]).toEqual([true, 0]);
-      const keys = await limits.keys(LIMIT, { most: 9 });
+      const keys = await limits.keys(LIMIT, { maxKeys: 9 });
       expect(keys.map(({ key }) => key)).toEqual(perTenant ? [otherKey] : [otherKey, 'a']);
     }
   });
@@ -150,7 +150,7 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     await limits.declare([]);
     await limits.hold(LIMIT, 'b', HOUR_MS);
     expect(await limits.list()).toMatchObject([{ concurrency: 1, changedKeys: 1 }]);
-    expect((await limits.keys(LIMIT, { most: 5 })).map(({ key, changed }) => [key, changed])).toEqual([
+    expect((await limits.keys(LIMIT, { maxKeys: 5 })).map(({ key, changed }) => [key, changed])).toEqual([
       ['b', undefined],
       ['a', { concurrency: 2, rateLimit }],
     ]);

@@ -189,7 +189,7 @@ export class ScheduleCase {
       progress: [],
       want,
       handlers: [{ name: 'contract.job', version: 1 }],
-      floors: {},
+      cursors: {},
       suspect: true,
       wait: true,
       priorityBoostMs: 0,
