@@ -486,13 +486,7 @@ function assembleMaintenance(
   const { jobs, nodes } = store;
   const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
   const { convergenceMs } = settings.recurring;
-  const retention = {
-    historyMs,
-    historyBytes,
-    executionMs: executionsMs,
-    deadLetterMs,
-    keepNeeded: true,
-  };
+  const retention = { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs };
   const archiver =
     archive &&
     new Archiver({

@@ -16,6 +16,7 @@ import {
   type EngineEventMap,
   EngineEvents,
 } from '../../lib/events/engine-events.js';
+import { DEFAULTS } from '../../lib/settings/defaults.js';
 import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worker-settings.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
@@ -97,7 +98,7 @@ export const testSettings: WorkerSettings = {
   worker: true,
   lanes: new Map(),
   concurrency: 10,
-  maxRetries: 3,
+  maxRetries: DEFAULTS.maxRetries,
   backoff: DEFAULT_BACKOFF,
   priorityBoostMs: 900_000,
   ...pollEvery(60_000),

@@ -17,7 +17,12 @@ export interface UnservedLane {
   readonly names: readonly string[];
 }
 
-/** Says how long a store keeps the history, executions and dead letters. Durations are in milliseconds. */
+/**
+ * Says how long a store keeps the history, executions and dead letters. Durations are in milliseconds.
+ *
+ * The store also keeps each expired job that has a `need` (see `KeptFacts`), with its payload, logs and steps. The age of
+ * signals counts back from the enqueue of the oldest live or failed job, which may wait for any signal.
+ */
 export interface RetentionRequest {
   readonly historyMs: number;
   /**
@@ -28,11 +33,6 @@ export interface RetentionRequest {
   readonly historyBytes?: number;
   readonly executionMs: number;
   readonly deadLetterMs: number;
-  /**
-   * If true, the store keeps each expired job that has a `need` (see `KeptFacts`), with its payload, logs and steps. The
-   * age of signals then counts back from the enqueue of the oldest live or failed job, which may wait for any signal.
-   */
-  readonly keepNeeded?: boolean;
 }
 
 export interface RetentionReport {

@@ -30,7 +30,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
     const { status, endedAt, claimSeq } = job.state;
     // Keep the failed jobs of an open batch, because the batch still needs to count them at the end.
     const isNeededByBatch = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
-    if (!isNeededByBatch && mayDelete(job) && !(request.keepNeeded && findNeed(data, job))) {
+    if (!isNeededByBatch && mayDelete(job) && !findNeed(data, job)) {
       jobs.delete(job);
       if (status === 'failed') deadLettersDeleted += 1;
       continue;
@@ -46,7 +46,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   for (const [id, at] of data.discardedAt) if (isOlder(at, DISCARD_NOTE_MS)) data.discardedAt.delete(id);
   data.appLocks.deleteExpired(now);
-  data.steps.retain(request.keepNeeded ? (findOldestJob(data)?.createdAt ?? now) : now);
+  data.steps.retain(findOldestJob(data)?.createdAt ?? now);
   data.batches.retain(request.historyMs, now);
   return {
     deadLettersDeleted,

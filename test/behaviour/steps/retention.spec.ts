@@ -17,8 +17,7 @@ async function stepNames(store: StoreConnection, jobs: readonly JobHandle[]): Pr
     .toSorted();
 }
 
-describe('retention.keepNeeded', () => {
-  const KEEP = { keepNeeded: true };
+describe('retention of data that is still needed', () => {
   const fail = () => Promise.reject(new UnrecoverableError('no'));
   const kept = async ({ jobs, reasons }: StoreConnection) => {
     const later = new Date(Number(await jobs.now()) + 2 * DAY_MS);
@@ -40,7 +39,7 @@ describe('retention.keepNeeded', () => {
     const held = await scheduler.enqueue(Held, null);
     await Promise.allSettled([owing, undone, held].map((job) => job.result()));
 
-    await retain(store, 1, { ...KEEP, deadLetterMs: 1_000 });
+    await retain(store, 1, { deadLetterMs: 1_000 });
     expect(await scheduler.count({ status: 'failed' })).toBe(2);
     expect(new Set((await kept(store)).jobs)).toEqual(
       new Set([
@@ -51,10 +50,8 @@ describe('retention.keepNeeded', () => {
     expect(await stepNames(store, [owing])).toContain('charge');
 
     await app.get(RatchetLimits).unblock('held');
-    await retain(store, 1, { ...KEEP, deadLetterMs: 1_000 });
-    expect(await scheduler.count({ status: 'failed' })).toBe(1);
     await retain(store, 1, { deadLetterMs: 1_000 });
-    expect(await scheduler.count({ status: 'failed' })).toBe(0);
+    expect(await scheduler.count({ status: 'failed' })).toBe(1);
   });
 
   it('keeps what a failed workflow has done, so that a redrive after the history has expired repeats nothing', async () => {
@@ -75,7 +72,7 @@ describe('retention.keepNeeded', () => {
     const job = await start();
     await expect(job.result()).rejects.toThrow('no');
 
-    await retain(store, 9, KEEP);
+    await retain(store, 9);
     isBroken = false;
     await scheduler.redrive(job.id);
     await until(async () => (await scheduler.get(job.id))?.endedAt !== undefined);
@@ -103,7 +100,7 @@ describe('retention.keepNeeded', () => {
     await Promise.all([other.result(), hasRecord(scheduler, parent.id, 'wait')]);
     await scheduler.signal(Answered, { by: 'Ada' });
 
-    await retain(store, 40, KEEP);
+    await retain(store, 40);
     expect(await scheduler.get(other.id)).toBeUndefined();
     expect(await kept(store)).toMatchObject({
       jobs: [{ need: 'result' }, { need: 'result' }],
@@ -113,7 +110,7 @@ describe('retention.keepNeeded', () => {
     await scheduler.signal(Answered, { by: 'Bob' }, { key: 'late' });
     expect(await parent.result()).toEqual([[1, 2], { by: 'Ada' }]);
 
-    await retain(store, 40, KEEP);
+    await retain(store, 40);
     expect([await scheduler.count({ name: 'child' }), (await kept(store)).signals]).toEqual([0, 0]);
   });
 });

@@ -267,7 +267,7 @@ describe('redrive', () => {
         );
         await client.query('commit');
         await client.query('begin');
-        await client.query(deleteDeadLetters('"ratchet"').text, [0, 3_600_000, 'infinity']);
+        await client.query(deleteDeadLetters('"ratchet"').text, [0, 3_600_000, 'infinity', [job.id]]);
         const driving = bulk
           ? store.control({ kind: 'redrive' }, { lanes: [bucket.lane] })
           : store.redrive(job.id);
@@ -293,7 +293,12 @@ describe('redrive', () => {
     await client.query('select 1 from ratchet.dead_letter where id = $1 for update', [job.id]);
     const driving = store.control({ kind: 'redrive' }, { lanes: [bucket.lane] });
     await lockWaits();
-    await database.query(deleteDeadLetters('"ratchet"').text, [86_400_000, 3_600_000, 'infinity']);
+    await database.query(deleteDeadLetters('"ratchet"').text, [
+      86_400_000,
+      3_600_000,
+      'infinity',
+      [job.id, other.id],
+    ]);
     await client.query('commit');
     // The other one was past its time, and nobody held it.
     expect((await driving).changed).toMatchObject([{ id: job.id }]);

@@ -76,7 +76,7 @@ async function deletedPages<T>(work: () => Promise<T>): Promise<{ reads: number;
   }
 }
 
-describe('retention.keepNeeded', () => {
+describe('retention of data that is still needed', () => {
   it('frees the space of a day with one needed job, and deletes dead letters behind a full chunk of needed ones', async () => {
     const ids = await finishedWithPayloads(2_100);
     await database.query(`
@@ -87,7 +87,7 @@ describe('retention.keepNeeded', () => {
     const [day] = await database.query<{ name: string }>(
       'select tableoid::regclass::text as name from ratchet.job_history limit 1',
     );
-    const request = { ...AGES, historyMs: 9 * DAY_MS, historyBytes: 1_000_000, keepNeeded: true };
+    const request = { ...AGES, historyMs: 9 * DAY_MS, historyBytes: 1_000_000 };
     store.travel(3 * DAY_MS);
     const report = await store.retain(request);
     expect(report.failed).toBeUndefined();
@@ -104,7 +104,7 @@ describe('retention.keepNeeded', () => {
     });
 
     await database.query('delete from ratchet.dead_letter');
-    await store.retain({ ...AGES, keepNeeded: true });
+    await store.retain(AGES);
     expect(await partitions()).not.toContain(day!.name.replace('ratchet.', ''));
     store.travel(0);
     await store.ensurePartitions(14);

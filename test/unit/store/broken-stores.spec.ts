@@ -165,9 +165,13 @@ const BREAKAGES: readonly Control[] = [
     'keeps the jobs of a batch until the batch has ended',
     'keeps the signals of the 30 days before the enqueue of a failed job',
   ].map((title): Control => [
-    `ignores keepNeeded, in the case "${title}"`,
+    `deletes ended jobs that are still needed, in the case "${title}"`,
     title,
-    ({ jobs }) => replace(jobs, 'retain', (retain) => (request) => retain({ ...request, keepNeeded: false })),
+    ({ jobs }) =>
+      replace(jobs, 'retain', (retain) => async (request) => {
+        await jobs.discard!({ statuses: ['succeeded', 'failed', 'canceled'] });
+        return await retain(request);
+      }),
   ]),
   ignoring('keyCheck', 'keyCheck reports the status and another name'),
   ignoring('metadata', 'a global businessKey never gives a tenant'),

@@ -68,7 +68,7 @@ export class Retention {
     );
 
     await this.#part('signals', async () => {
-      const oldest = request.keepNeeded && (await database.request('service', () => findOldestJob(database)));
+      const oldest = await database.request('service', () => findOldestJob(database));
       const countedFrom = oldest && oldest.createdAt < now ? oldest.createdAt : now;
       await this.#deleteAll('signal', { at: { $lt: new Date(countedFrom.getTime() - SIGNAL_RETENTION_MS) } });
     });
@@ -105,7 +105,7 @@ export class Retention {
       const jobs = await nextEnded(database, range, CHUNK_DOCUMENTS, after);
       if (jobs.length === 0) return false;
       after = jobs.at(-1);
-      const kept = new Set(request.keepNeeded ? (await neededAmong(database, jobs)).map(({ id }) => id) : []);
+      const kept = new Set((await neededAmong(database, jobs)).map(({ id }) => id));
       const unneeded = jobs.filter(({ _id }) => !kept.has(_id));
       const ids = unneeded.map(({ _id }) => _id);
       if (ids.length > 0) this.#deleted[source] += await deleteJobs(database, ids, range);

@@ -59,10 +59,7 @@ class Round {
   /** The expired partitions that have needed jobs, and so cannot be dropped. */
   readonly keptDays: Partition[] = [];
 
-  constructor(
-    readonly signal: AbortSignal | undefined,
-    readonly keepNeeded = false,
-  ) {}
+  constructor(readonly signal: AbortSignal | undefined) {}
 
   /**
    * Runs one part of the cleanup. A database error is recorded, and the other parts still run. Any other error, such as
@@ -118,7 +115,7 @@ export class Retention {
    */
   async retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport> {
     const { session } = this;
-    const round = new Round(signal, request.keepNeeded);
+    const round = new Round(signal);
     const { report, failed } = round;
     await round.step('idempotency keys', () =>
       this.#inBatches(deleteExpiredKeys, [session.offsetMs], signal, (row) => {
@@ -142,7 +139,7 @@ export class Retention {
     );
     await round.step('waits without a job', () => this.#sweepOrphans(deleteOrphanedWaits, 0, signal));
     await round.step('signals', () =>
-      this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS, round.keepNeeded], signal),
+      this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
     );
     await round.step('batches', () => this.#deleteSpentBatches(request.historyMs, signal));
     return failed.length > 0 ? { ...report, failed } : report;
@@ -162,7 +159,7 @@ export class Retention {
     const expired = [...history.filter((partition) => spanOf(partition).untilMs <= beforeMs), ...execution];
     await this.#deletePayloadsOfDays(expired, round);
     // A day whose check has failed may have needed jobs too.
-    const unneeded = expired.filter((day) => !mayKeep(day, round) || this.#emptied.has(day.name));
+    const unneeded = expired.filter((day) => !mayKeep(day) || this.#emptied.has(day.name));
     report.refused = unneeded
       .filter((partition) => !partition.ours)
       .map((partition) => this.#dropStatements(partition).join(' '));
@@ -261,8 +258,7 @@ export class Retention {
     for (const day of days) {
       if (emptied.has(day.name)) continue;
       await round.step(`payloads of ${day.name}`, async () => {
-        if (!mayKeep(day, round))
-          round.report.payloadsDeleted += await this.#deletePayloadsOf(day, round.signal);
+        if (!mayKeep(day)) round.report.payloadsDeleted += await this.#deletePayloadsOf(day, round.signal);
         else if ((await this.#deleteUnneeded(day, round, 'details')).keptBytes > 0) round.keptDays.push(day);
         if (!round.keptDays.includes(day)) emptied.add(day.name);
       });
@@ -322,13 +318,12 @@ export class Retention {
       await round.step('logs and steps of dead letters', () => this.#deleteLogsAndSteps(row, round.signal));
     };
     try {
-      if (!round.keepNeeded) return await this.#inBatches(deleteDeadLetters, age, round.signal, finish);
       // Needed jobs stay at the start of the index. Without a cursor, each chunk would check all of them again.
       for (let after: unknown = '-infinity'; after;) {
         round.signal?.throwIfAborted();
         const page = await this.session.service(selectNextDeadLetters, [...age, after]);
         const ids = page.map(({ id }) => id);
-        for (const row of await this.session.service(deleteUnneededById, [...age, ids])) await finish(row);
+        for (const row of await this.session.service(deleteDeadLetters, [...age, ids])) await finish(row);
         after = page.length >= RETENTION_CHUNK && page.at(-1)?.['ended'];
       }
     } catch (error) {
@@ -348,11 +343,10 @@ export class Retention {
     finish: (row: Row) => Promise<void>,
   ): Promise<void> {
     const kept: { id: string; error: unknown }[] = [];
-    const statement = round.keepNeeded ? deleteUnneededById : deleteDeadLettersById;
     const remove = async (ids: readonly string[]): Promise<void> => {
       if (kept.length >= MAX_UNDELETABLE) return;
       round.signal?.throwIfAborted();
-      for (const row of await this.session.service(statement, [...age, ids])) await finish(row);
+      for (const row of await this.session.service(deleteDeadLetters, [...age, ids])) await finish(row);
       this.#deadLetterCursor = ids.at(-1) as string;
     };
     const keep = (id: string, error: unknown): void => {
@@ -407,8 +401,8 @@ export class Retention {
 }
 
 /** No job can read from a partition whose detach has begun, so such a partition keeps nothing. */
-const mayKeep = ({ parent, attached, pending }: Partition, { keepNeeded }: Round): boolean =>
-  keepNeeded && parent === 'job_history' && attached && !pending;
+const mayKeep = ({ parent, attached, pending }: Partition): boolean =>
+  parent === 'job_history' && attached && !pending;
 
 const owners = (schema: string, jobs: string): string =>
   ROWS_OF_JOBS.map((rows) => rows.owners(schema, jobs)).join(', ');
@@ -417,33 +411,22 @@ const owners = (schema: string, jobs: string): string =>
 const IS_OLD = `ended_at < least(now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond', $3::timestamptz)`;
 
 /**
- * Builds a statement that deletes expired dead letters and their large payloads. `which` is the SQL that selects the
- * rows. A failed job is kept while it belongs to an unfinished batch. When the batch ends, it needs these rows to count
- * its failures.
+ * Deletes the dead letters with the ids `$4` and their large payloads, if they match `IS_OLD` and are not needed. A
+ * failed job is also kept while it belongs to an unfinished batch. When the batch ends, it needs these rows to count its
+ * failures.
  */
-const deleteOldDeadLetters =
-  (which: string): MakeStatement =>
-  (schema) => ({
-    text: `
+export const deleteDeadLetters: MakeStatement = (schema) => ({
+  text: `
 with old as (
   select id from ${schema}.dead_letter d
    -- A batch counts its failures here when it ends.
    where (d.parent_id is null or (select true from ${schema}.batch b where b.id = ${batchOf('d.id')} and b.ended_at is null) is null)
-     and ${IS_OLD} ${which} for update skip locked),
+     and ${IS_OLD} and id = any ($4::uuid[]) and ${needInDeadLetter(schema)} is null for update skip locked),
 gone as (delete from ${schema}.dead_letter d using old where d.id = old.id returning d.id, d.payload is null as large),
 payloads as (delete from ${schema}.job_payload p using gone g where g.large and p.job_id = g.id returning 1)
 select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads,
        ${owners(schema, 'gone')}`,
-  });
-
-/** Deletes the oldest chunk of the dead letters that match `IS_OLD`. */
-export const deleteDeadLetters = deleteOldDeadLetters(`order by ended_at limit ${String(RETENTION_CHUNK)}`);
-
-/** Deletes the dead letters with the ids `$4`, if they match `IS_OLD`. */
-const deleteDeadLettersById = deleteOldDeadLetters('and id = any ($4::uuid[])');
-
-const deleteUnneededById: MakeStatement = (schema) =>
-  deleteOldDeadLetters(`and id = any ($4::uuid[]) and ${needInDeadLetter(schema)} is null`)(schema);
+});
 
 /** Lists the next dead letters that match `IS_OLD`, and ended after the time `$4`. */
 const selectNextDeadLetters: MakeStatement = (schema) => ({
@@ -559,12 +542,12 @@ const OLD = `${storeClock('$1')} - $2::float8 * interval '1 millisecond'`;
 /**
  * Deletes one chunk of the signals that are older than `$2` milliseconds. `$1` is the clock offset. The column `no`
  * rises with time, so the oldest signals can be found by `no`. An index on `at` would slow down the insert of every
- * signal. If `$3` is true, the age counts back from the oldest job that can still receive signals.
+ * signal. The age counts back from the oldest job that can still receive signals.
  */
 const deleteFirstSignals: MakeStatement = (schema) => ({
   text: `
 with first as materialized (select no, at from ${schema}.signal order by no limit ${RETENTION_CHUNK}),
-needed as (select "createdAt" - $2::float8 * interval '1 millisecond' as since from (${oldestJob(schema)}) j where $3::boolean),
+needed as (select "createdAt" - $2::float8 * interval '1 millisecond' as since from (${oldestJob(schema)}) j),
 gone as (delete from ${schema}.signal where no = any (array(select no from first where at < least(${OLD}, (select since from needed)))) returning 1)
 select count(*)::int as deleted from gone`,
 });

@@ -1,4 +1,4 @@
-/** Cases of `describeStoreContract` for what `retain` keeps for workflows, ordered keys and batches, above all with `keepNeeded`. */
+/** Cases of `describeStoreContract` for what `retain` keeps for workflows, ordered keys and batches. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { NOTES, type StepRecord } from '../../../store/steps/step-store.js';
@@ -40,9 +40,9 @@ export function describeRetention({ it, expect }: Cases): void {
     node.claimOne({ payload: `"${LARGE}"`, ...(parent && { parent: keyOf(parent) }) });
 
   /** Runs retention after some days, and returns the ids of the ended jobs that are left. */
-  async function retain(scene: Scene, days: number, keepNeeded = true): Promise<string[]> {
+  async function retain(scene: Scene, days: number): Promise<string[]> {
     scene.travel(days * DAY_MS);
-    expect((await scene.jobs.retain({ ...AGES, keepNeeded })).failed).toBe(undefined);
+    expect((await scene.jobs.retain(AGES)).failed).toBe(undefined);
     await scene.connection.testing.prepare?.();
     const { jobs } = await scene.jobs.find({ statuses: ['succeeded', 'failed', 'canceled'] }, { limit: 99 });
     return idsOf(jobs).sort();
@@ -65,7 +65,7 @@ export function describeRetention({ it, expect }: Cases): void {
     expect([payload, logs.length, (await scene.steps.steps(job.id)).length > 0]).toEqual([LARGE, 1, true]);
   }
 
-  it('with keepNeeded, a redrive finds the steps of a failed workflow and the results of its children', async (scene) => {
+  it('after retain, a redrive finds the steps of a failed workflow and the results of its children', async (scene) => {
     const parent = await claim(scene);
     const { batchId } = await awaitChildren(scene, parent, 1, { payload: `"${LARGE}"` });
     const member = await scene.claimNext();
@@ -91,7 +91,7 @@ export function describeRetention({ it, expect }: Cases): void {
     expect(await scene.steps.batchProgress(batchId)).toMatchObject({ status: 'succeeded', succeeded: 1 });
   });
 
-  it('keepNeeded keeps a failed job with its payload, logs and steps only if the job owes an undo', async (scene) => {
+  it('retain keeps a failed job with its payload, logs and steps only if the job owes an undo', async (scene) => {
     const openBatch = step('all', 1, {
       kind: 'batch',
       state: 'open',
@@ -123,10 +123,9 @@ export function describeRetention({ it, expect }: Cases): void {
     await end(scene, await claim(scene), 'succeeded', [CHARGE]);
     await expectKept(scene, 'undo', idsOf(kept));
     for (const job of kept) await expectWhole(scene, job);
-    expect(await retain(scene, 0, false)).toEqual([]);
   });
 
-  it('keepNeeded keeps a failed job until it no longer blocks its ordered key', async (scene) => {
+  it('retain keeps a failed job until it no longer blocks its ordered key', async (scene) => {
     const failIn = async (order: 'kept' | 'held'): Promise<Limited> => {
       const limited = await Limited.declare(scene, {
         name: order === 'held' ? LIMIT : order,
@@ -146,7 +145,7 @@ export function describeRetention({ it, expect }: Cases): void {
     expect(await retain(scene, 0)).toEqual([]);
   });
 
-  it('keepNeeded keeps the children of a job only while that job has steps and can still run', async (scene) => {
+  it('retain keeps the children of a job only while that job has steps and can still run', async (scene) => {
     const kept: ClaimedJob[] = [];
     for (const state of ['running', 'running without steps', 'succeeded', 'canceled']) {
       const parent = await claim(scene);
@@ -160,10 +159,9 @@ export function describeRetention({ it, expect }: Cases): void {
     }
     await expectKept(scene, 'result', idsOf(kept));
     for (const job of kept) await expectWhole(scene, job);
-    expect(await retain(scene, 0, false)).toEqual([]);
   });
 
-  it('keepNeeded does not keep the job of a failure handler for the failed job', async (scene) => {
+  it('retain does not keep the job of a failure handler for the failed job', async (scene) => {
     const name = JOB_NAME + FAILURE_SUFFIX;
     await scene.peer({ handlers: [name], failureHandlers: [{ jobName: JOB_NAME, lane: LANE }] });
     const job = await claim(scene);
@@ -172,7 +170,7 @@ export function describeRetention({ it, expect }: Cases): void {
     await expectKept(scene, 'undo', [job.id]);
   });
 
-  it('keepNeeded keeps the jobs of a batch until the batch has ended', async (scene) => {
+  it('retain keeps the jobs of a batch until the batch has ended', async (scene) => {
     const { id } = await scene.steps.openBatch(newBatch());
     const jobs = batchJobs(scene, id, 0, 2);
     await scene.jobs.insert(jobs);
@@ -186,7 +184,7 @@ export function describeRetention({ it, expect }: Cases): void {
 
   for (const status of ['running', 'failed', 'succeeded', 'canceled']) {
     const canRun = status === 'running' || status === 'failed';
-    it(`keepNeeded ${canRun ? 'keeps' : 'deletes'} the signals of the 30 days before the enqueue of a ${status} job`, async (scene) => {
+    it(`retain ${canRun ? 'keeps' : 'deletes'} the signals of the 30 days before the enqueue of a ${status} job`, async (scene) => {
       // The signals are 31 and 29 days older than the first job.
       for (const days of [2, 29]) {
         await scene.steps.signal(paid());
@@ -203,7 +201,7 @@ export function describeRetention({ it, expect }: Cases): void {
     });
   }
 
-  it('without keepNeeded, a batch stays while it is open, has a job, or has a parent that can still run', async (scene) => {
+  it('a batch stays while it is open, has a job, or has a parent that can still run', async (scene) => {
     const ids: string[] = [];
     const add = async (status: string, parent?: ClaimedJob, isOpen = false): Promise<void> => {
       const { id } = await scene.steps.openBatch(newBatch({ parentId: parent?.id }));
@@ -218,12 +216,13 @@ export function describeRetention({ it, expect }: Cases): void {
     await add('failed', undefined, true);
     for (const parent of [live, failed]) await add('succeeded', parent);
     for (const status of ['failed', 'succeeded']) await add(status);
-    await end(scene, failed, 'failed');
+    // Neither parent has steps, so their children are not needed.
+    await scene.node.settle(failed, FINAL);
     for (const [days, batches, jobs] of [
       [9, 4, 3],
       [23, 2, 1],
     ] as const) {
-      expect((await retain(scene, days, false)).length).toBe(jobs);
+      expect((await retain(scene, days)).length).toBe(jobs);
       const left = await Promise.all(ids.map((id) => scene.steps.batch(id)));
       expect(left.flatMap((batch) => batch?.id ?? [])).toEqual(ids.slice(0, batches));
     }
@@ -233,7 +232,7 @@ export function describeRetention({ it, expect }: Cases): void {
     await scene.node.settle(await claim(scene), { outcome: 'retried', error: 'no', delayMs: 0 });
     const job = await scene.claimNext();
     await scene.node.settle(job, FAILED);
-    await retain(scene, 9, false);
+    await retain(scene, 9);
     expect(await scene.jobs.executions(job.id)).toMatchObject([{ outcome: 'failed', error: 'no' }]);
   });
 
