@@ -10,7 +10,7 @@ export function itFindsSuccessesAfterUpgrade(
   downgrade: (app: INestApplicationContext) => Promise<unknown>,
 ): void {
   it('ctx.lastSucceeded finds a success from before the upgrade, with or without its history', async () => {
-    const job = defineJob<boolean>('digest');
+    const job = defineJob<boolean>('digest', { maxRetries: 0 });
     const runs: Recurrence[] = [];
     const { app } = await apps.boot({
       digest: [
