@@ -334,7 +334,9 @@ export function describeTenants(fixture: Fixture): void {
         parentId: (await the('acme', 'enqueues children')).id,
       });
       expect(children.map(({ id }) => id).sort()).toEqual([...ids].sort());
-      expect((await callsOf('child')).map(({ release }) => release)).toEqual(['old', 'old']);
+      // Another instance of the fixture uses the same label.
+      const calls = (await callsOf('child')).filter(({ job }) => children.some(({ id }) => id === job));
+      expect(calls.map(({ release }) => release)).toEqual(['old', 'old']);
     });
 
     it("the jobs of a batch finish as the batch's tenant", async () => {

@@ -26,7 +26,7 @@ const QUICK = {
 const REFUSAL =
   /before nestjs-ratchet 0\.4\.0 are running: "old" \(host .*Deploy 0\.4\.0 first, or stop these nodes/;
 /** The errors with which PostgreSQL and MongoDB reject the statements of an old node. */
-const SHUT_OUT = /buffers"? does not exist|Document failed validation|lacks: tenant/;
+const SHUT_OUT = /column .*buffers.* does not exist|Document failed validation|lacks: tenant/;
 
 @Injectable()
 class Handlers {
