@@ -88,7 +88,7 @@ describe('a small claim after several wakeups for single jobs', () => {
   });
 
   it.each<[string, () => Promise<unknown>]>([
-    ['its lane is paused', () => scene.connection.buckets!.pauseLane(scene.node.bucket.lane)],
+    ['its lane is paused', () => scene.connection.buckets.pauseLane(scene.node.bucket.lane)],
     ['its node was removed', () => scene.connection.nodes.removeNode(scene.node.ref)],
   ])('releases its job if %s', async (_, stop) => {
     await stop();

@@ -125,8 +125,8 @@ it('a late claim that ordered jobs share is released by the next claim, and coun
 });
 
 it.each<[string, () => Promise<unknown>]>([
-  ['its lane was paused', () => scene.connection.buckets!.pauseLane(scene.node.bucket.lane)],
-  ['its bucket was drained', () => scene.connection.buckets!.drainBucket(scene.node.bucket.id)],
+  ['its lane was paused', () => scene.connection.buckets.pauseLane(scene.node.bucket.lane)],
+  ['its bucket was drained', () => scene.connection.buckets.drainBucket(scene.node.bucket.id)],
 ])('reconcile releases the job of a failed small claim if %s before the claim', async (_, stop) => {
   await runSingleJobs(scene);
   await stop();

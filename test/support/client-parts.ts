@@ -4,7 +4,6 @@ import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-sched
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { DEFAULTS } from '../../lib/settings/defaults.js';
 import { noReasons, noResults } from './results.js';
-import { unexpected } from './unexpected.js';
 
 type Given<Parts, Needed extends keyof Parts> = Pick<Parts, Needed> & Partial<Parts>;
 
@@ -24,7 +23,8 @@ export function testScheduler(
     results: noResults,
     reasons: noReasons,
     logs: { read: () => Promise.resolve([]) },
-    steps: unexpected('steps'),
+    // A cancel tells the waker, in case the job has a parent.
+    steps: { waker: { childEnded: () => {} } } as unknown as JobSchedulerParts['steps'],
     buckets: { lanes: () => Promise.resolve([]) },
     ...parts,
   });

@@ -229,7 +229,7 @@ describe('a bucket that claims ahead', () => {
     await fixture.other.makeSuspect(id!);
     const done = workOff(node, 301);
     await node.count('job_started', 50);
-    await node.connection.buckets!.move({ from: 'aside', to: 'default' });
+    await node.connection.buckets.move({ from: 'aside', to: 'default' });
     const before = node.ran.length;
     await done;
     expect(node.ran.indexOf(id!)).toBeLessThanOrEqual(before + 2 * (SLOTS + BUFFER));
@@ -461,7 +461,7 @@ describe('with a full buffer of jobs that were claimed ahead', () => {
 
   it('pausing the lane releases the buffered jobs while all slots are taken, and resuming it runs them', async () => {
     const { node, running, waiting, finish } = await full();
-    const lanes = node.connection.buckets!;
+    const lanes = node.connection.buckets;
     await lanes.pauseLane('default');
     node.messages.newWork('default', 2, { behind: true });
     await recorded(node, BUFFER, 'released');
@@ -477,7 +477,7 @@ describe('with a full buffer of jobs that were claimed ahead', () => {
 
   it('a manual drain of the bucket releases the buffered jobs while all slots are taken', async () => {
     const { node, running, finish } = await full();
-    await node.connection.buckets!.drainLane('default');
+    await node.connection.buckets.drainLane('default');
     node.messages.newWork('default', 2, { behind: true });
     await recorded(node, BUFFER, 'released');
     expect(node.ran).toEqual(running);
@@ -520,7 +520,7 @@ describe('with a full buffer of jobs that were claimed ahead', () => {
 
     it('the node starts no job if the lane was paused meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
-      await node.connection.buckets!.pauseLane('default');
+      await node.connection.buckets.pauseLane('default');
       node.clock.block(200);
       finish();
       await node.events.next('idle');

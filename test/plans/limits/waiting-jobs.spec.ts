@@ -21,9 +21,7 @@ describe('the search for jobs that wait for a freed permit', () => {
          from generate_series(1, 50000) n`,
         [dueIn],
       );
-      expect(await connectionOf(app).limits!.hasWaitingJobs!([{ limit: 'sync', key: 'other' }])).toBe(
-        expected,
-      );
+      expect(await connectionOf(app).limits.hasWaitingJobs([{ limit: 'sync', key: 'other' }])).toBe(expected);
       await client.query('set enable_seqscan = off; set enable_bitmapscan = off');
       const { text } = selectHasWaitingJobs('ratchet');
       const parameters = [0, ['sync\tother'], [orderedQueueId('sync', 'other')]];

@@ -47,7 +47,7 @@ describe('a worker on a store without partitions', () => {
   });
 
   it('runs jobs when the queue has only its required methods', async () => {
-    const optional = ['probe', 'foreign', 'insertClaimed', 'watchFailovers'];
+    const optional = ['probe', 'watchFailovers'];
     Object.assign(connection.queue, Object.fromEntries(optional.map((name) => [name, undefined])));
     await node.runtime.start();
     await Promise.all([node.count('settled', 2), node.enqueue({ name: 'foreign' }, {}, {})]);

@@ -280,7 +280,9 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
 
   it('accepts the statuses that it applies to, and rejects the others', async () => {
     for (const status of ACTS_ON[action]) {
-      await expect(act({ status })).resolves.toEqual({ matched: 0, changed: 0, aborted: false });
+      // A filter for pending jobs also counts the waiting jobs that it leaves out.
+      const waiting = status === 'pending' && { waitingLeftOut: 7 };
+      await expect(act({ status })).resolves.toEqual({ matched: 0, changed: 0, aborted: false, ...waiting });
     }
     await expect(act({ status: ['succeeded'] })).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',

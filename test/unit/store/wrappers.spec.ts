@@ -86,19 +86,28 @@ describe('withMembers', () => {
   });
 });
 
+const PART_NAMES =
+  `jobs queue nodes locks buckets schedules limits steps waitGraph statistics tallies reasons actions
+  dataKeys archive testing`.split(/\s+/);
+
+/** Returns a connection in which the other parts have no methods. */
+function connectionWith(given: object): StoreConnection {
+  return { ...Object.fromEntries(PART_NAMES.map((name) => [name, {}])), ...given } as StoreConnection;
+}
+
 describe('an encrypted store', () => {
   const parts = { cipher: { keys: { isConfigured: true } }, guardsWrites: true } as EncryptedStoreParts;
-  const wrap = (given: object) => encryptedStore({ jobs: {}, queue: {}, ...given } as StoreConnection, parts);
+  const wrap = (given: object) => encryptedStore(connectionWith(given), parts);
 
   it('lacks the optional members that the store lacks', () => {
-    const { jobs, queue, statistics, steps, testing, limits } = wrap({
-      statistics: {},
-      steps: {},
-      testing: {},
-    });
-    const ofClients = [typeof jobs.restore, typeof statistics.payloads, typeof limits];
-    const ofWorkers = [typeof queue.insertClaimed, typeof steps.noteCommitted, typeof testing.keepPermits];
-    expect([...ofClients, ...ofWorkers]).toEqual(Array(6).fill('undefined'));
+    const { jobs, schedules, steps, transactions } = wrap({});
+    const types = [
+      typeof jobs.holdersWithin,
+      typeof schedules.within,
+      typeof steps.noteCommitted,
+      typeof transactions,
+    ];
+    expect(types).toEqual(Array(4).fill('undefined'));
   });
 
   it('passes no plain value to the methods that only take note of a record', async () => {
@@ -131,10 +140,9 @@ describe('an encrypted store', () => {
 
 describe('a store that opens in the background', () => {
   const guard = (given: object) =>
-    new BackgroundOpen({ startup: { timeoutMs: 1_000 } } as never, testLogger()).guard({
-      open: () => Promise.resolve(),
-      ...given,
-    } as StoreConnection);
+    new BackgroundOpen({ startup: { timeoutMs: 1_000 } } as never, testLogger()).guard(
+      connectionWith({ open: () => Promise.resolve(), ...given }),
+    );
 
   it('sends no request for a fenced lease until it is open', async () => {
     const store = guard({

@@ -55,7 +55,7 @@ itAdmitsLikePostgres(
         jobs: [{ name: 'other', shared: { key: true, rateKey: true } }],
       },
     ];
-    await store.limits!.declare(limits);
+    await store.limits.declare(limits);
     const claims: ClaimedJob[] = [];
 
     for (const { kind, jobs, want, wantAhead, index, retries } of steps) {
@@ -72,8 +72,8 @@ itAdmitsLikePostgres(
       }
       if (kind === 'admit') {
         const request = { ...play.request({ want, priorityBoostMs }), wantAhead, limits };
-        const { claimed, cutOff, counted } = await store.limits!.admit(request);
-        await store.limits!.admit({ ...request, want: 0, wantAhead: 0 });
+        const { claimed, cutOff, counted } = await store.limits.admit(request);
+        await store.limits.admit({ ...request, want: 0, wantAhead: 0 });
         const taken = claimed.map(({ id, started }) => `${play.numberOf(id)}${started ? '' : ' ahead'}`);
         play.lines.push({ want, wantAhead, taken: taken.sort(), cutOff, counted });
         claims.push(...claimed.toSorted((a, b) => play.numberOf(a.id) - play.numberOf(b.id)));

@@ -265,7 +265,7 @@ class Run {
     const jobs = this.#running().filter((_, index) => indexes.includes(index));
     if (jobs.length === 0) return;
     const claims = jobs.map(({ id, state }) => ({ id, claimSeq: String(state.claimSeq) }));
-    await store.steps?.write(claims.map((claim) => ({ ...claim, records: [], undo: 'owed' })));
+    await store.steps.write(claims.map((claim) => ({ ...claim, records: [], undo: 'owed' })));
     for (const job of jobs)
       job.state = { ...job.state, undo: job.state.undo ?? 'owed', versionMark: STEPS_MARK };
   }
