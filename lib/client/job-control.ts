@@ -445,7 +445,7 @@ export class JobControl {
       return messages.newWork(lane, rankOf('normal'), { behind: true });
     }
     this.onCanceled(jobId);
-    if (events.heard('job_canceled')) {
+    if (events.hasListeners('job_canceled')) {
       events.emit('job_canceled', withTenant({ jobId, name, lane, running: claimSeq !== undefined }, tenant));
     }
   }

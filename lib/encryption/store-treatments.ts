@@ -221,7 +221,7 @@ export const STORE_TREATMENTS = {
     isOpen: 'has no values',
     join: 'client writes',
     'join()': {
-      inTurn: 'has no values',
+      serially: 'has no values',
       requireOpen: 'has no values',
       inserted: 'has no values',
       afterCommit: 'has no values',

@@ -1,6 +1,5 @@
 /** Declares `JobRowHeldError`, which the calls that control one job throw. */
 import { RatchetError } from './ratchet-error.js';
-import { counted, listFirst, showValue } from './wording.js';
 
 /** The database session that has locked the row of a job, as shown in `pg_stat_activity`. */
 export interface RowHolder {
@@ -48,35 +47,4 @@ function describeHolder({ pid, application, state, openForMs }: RowHolder): stri
   const what = state === undefined ? '' : `, ${state}`;
   const since = openForMs === undefined ? '' : `, open for ${String(Math.round(openForMs / 1_000))} s`;
   return `session ${String(pid)} of "${application}"${what}${since}`;
-}
-
-/**
- * All nodes of the lane have turned this priority off. See docs/buckets.md#buckets-by-priority.
- *
- * If you passed a transaction to the call, that transaction is still usable.
- */
-export class PriorityDisabledError extends RatchetError {
-  override readonly code = 'PRIORITY_DISABLED';
-
-  constructor(
-    /** The name of the rejected job, or `moveLane` or `move` if that call was rejected. */
-    readonly what: string,
-    readonly lane: string,
-    readonly priority: 'lowest' | 'low' | 'normal' | 'high' | 'critical',
-    /** The ids of the nodes that serve the lane. */
-    readonly nodes: readonly string[],
-  ) {
-    super(
-      `PRIORITY_DISABLED: ${showValue(what)}: Priority "${priority}" of lane ${showValue(lane)} is turned off on ` +
-        `${describeNodes(nodes)}, so jobs with this priority would never run. Use another priority or lane, ` +
-        'or give this priority at least 1 bucket in the "buckets" option of the lane on one of those nodes.',
-    );
-  }
-}
-
-const MAX_NAMED_NODES = 5;
-
-function describeNodes(nodes: readonly string[]): string {
-  if (nodes.length === 0) return 'every node that serves the lane';
-  return `every node that serves the lane (${counted(nodes.length, 'node')}: ${listFirst(nodes, MAX_NAMED_NODES)})`;
 }

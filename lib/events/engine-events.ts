@@ -365,7 +365,7 @@ export class EngineEvents {
    * Returns true if the event has a listener. Callers check this first, to avoid building event objects that nobody
    * receives.
    */
-  heard(event: EngineEvent): boolean {
+  hasListeners(event: EngineEvent): boolean {
     const listeners = this.#listeners.get(event);
     if (listeners) for (const demand of listeners.values()) if (demand.hasSubscribers) return true;
     return false;

@@ -12,7 +12,6 @@ import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { healthToEvents } from '../cluster/coordinators/connection-health.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
 import { counted, wrongValue } from '../errors/wording.js';
@@ -138,7 +137,7 @@ function checkedNodeId(identity: NodeIdentityProvider): string {
   const fault = textFault(id, NODE_ID_LENGTH);
   if (!fault) return id as string;
   const problem = `returned an invalid id. The result of nodeId() ${wrongValue(id, fault)}`;
-  throw new InvalidOptionError([{ option: 'nodeIdentity', problem }]);
+  throw ratchetError('INVALID_OPTION', [{ option: 'nodeIdentity', problem }]);
 }
 
 /** Returns the providers that pass events and messages within Ratchet, to the app, and to other nodes. */

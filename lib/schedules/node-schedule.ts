@@ -8,7 +8,7 @@ import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
-import { MOST_WAITING } from '../store/schedules/schedule-store.js';
+import { MAX_WAITING_OCCURRENCES } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
 import { pick } from '../support/collections/pick.js';
 import type { RecurringParts } from './recurring-parts.js';
@@ -67,7 +67,8 @@ export class NodeSchedule {
   fire(occurrence: DueOccurrence): void {
     const { id, overlap } = this.annotated.spec;
     if (this.#runs.size === 0 || overlap === 'allow') this.#start(occurrence);
-    else if (overlap === 'queue' && this.#waiting.length < MOST_WAITING) this.#waiting.push(occurrence);
+    else if (overlap === 'queue' && this.#waiting.length < MAX_WAITING_OCCURRENCES)
+      this.#waiting.push(occurrence);
     else {
       const reason = overlap === 'queue' ? 'queue_full' : 'overlap';
       this.parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: occurrence.at, reason });

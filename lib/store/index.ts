@@ -158,7 +158,7 @@ export {
   type HeldOccurrence,
   type ListSchedules,
   type MissedRange,
-  MOST_WAITING,
+  MAX_WAITING_OCCURRENCES,
   type OccurrenceOutcome,
   type OccurrenceRow,
   type OccurrencesRequest,

@@ -104,7 +104,7 @@ export class MockTransaction implements AppTransaction {
   /** Lets `result()` reject a handler that waits for a job of its own transaction. */
   readonly arrival = new TransactionEnd({ owns: (other) => other === this.handle });
   readonly #writes: (() => Promise<unknown>)[] = [];
-  /** Resolves when the last call that was passed to `inTurn` has ended. */
+  /** Resolves when the last call that was passed to `serially` has ended. */
   #tail: Promise<unknown> = Promise.resolve();
   #isOpen = true;
   #isCommitted = false;
@@ -123,7 +123,7 @@ export class MockTransaction implements AppTransaction {
   }
 
   /** Runs a call such as an enqueue after the earlier calls in this transaction, as a database connection would. */
-  inTurn<T>(call: () => Promise<T>): Promise<T> {
+  serially<T>(call: () => Promise<T>): Promise<T> {
     const queued = this.#tail.then(call);
     this.#tail = queued.catch(() => undefined);
     return queued;

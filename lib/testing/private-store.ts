@@ -244,7 +244,7 @@ export class ImmediateIntake extends Intake {
     if (!mock) return await this.#insert(await pendingJobs);
     // The promise is awaited only after the earlier calls, so it must not count as an unhandled rejection until then.
     pendingJobs.catch(() => undefined);
-    return await mock.inTurn(async () => this.#insertAtCommit(await pendingJobs, mock));
+    return await mock.serially(async () => this.#insertAtCommit(await pendingJobs, mock));
   }
 
   override async submitBuffered(pendingJobs: Promise<readonly NewJob[]>): Promise<Buffered> {
@@ -259,7 +259,7 @@ export class ImmediateIntake extends Intake {
   ): Promise<T> {
     const mock = this.mocks.find(transaction);
     if (!mock) return await work(undefined).finally(afterCommit);
-    const result = await mock.inTurn(() => work(mock));
+    const result = await mock.serially(() => work(mock));
     if (afterCommit) mock.afterCommit(afterCommit);
     return result;
   }

@@ -195,7 +195,7 @@ export class Intake {
       const writing = this.#spool?.withoutSpool('a batch or a signal', write) ?? write();
       return await this.#outstanding.add(writing).finally(afterCommit);
     }
-    return await joined.inTurn(async () => {
+    return await joined.serially(async () => {
       try {
         await joined.requireOpen();
         if (afterCommit) joined.afterCommit(afterCommit);
@@ -396,7 +396,7 @@ export class Intake {
     validating: () => Promise<readonly NewJob[]>,
   ): Promise<readonly Submitted[]> {
     try {
-      return await joined.inTurn(async () => {
+      return await joined.serially(async () => {
         const jobs = this.#noteUnservedLanes(await validating());
         let inserted: readonly Inserted[];
         try {
@@ -410,7 +410,7 @@ export class Intake {
         return this.accept(jobs, inserted).map((result) => ({ ...result, within: joined.end }));
       });
     } catch (error) {
-      // The store may have sent the insert while joining, so `inTurn` itself can fail with the insert's error.
+      // The store may have sent the insert while joining, so `serially` itself can fail with the insert's error.
       throw this.#explained(enqueueError(error, []));
     }
   }
@@ -522,7 +522,7 @@ export function emitEnqueued(
 }
 
 function hasEnqueueListeners(events: EngineEvents): boolean {
-  return events.heard('enqueued') || events.heard('job_canceled');
+  return events.hasListeners('enqueued') || events.hasListeners('job_canceled');
 }
 
 function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {

@@ -207,7 +207,7 @@ export class UnsavedReport {
   unsaved(jobs: readonly NewJob[], error: unknown): void {
     this.#lastError = error;
     for (const { name } of jobs) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
-    if (this.events.heard('unsaved')) {
+    if (this.events.hasListeners('unsaved')) {
       const text = describeError(error).message;
       for (const { id, name, lane, metadata } of jobs)
         this.events.emit(

@@ -3,18 +3,7 @@
  * If a change is part of the caller's transaction, it is logged and announced to other nodes only after the commit.
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
-import { ratchetError } from '../../errors/catalogue.js';
-import { PriorityDisabledError } from '../../errors/control-errors.js';
-import {
-  AnnotatedScheduleError,
-  InvalidRecurringOptionError,
-  NodeScheduleError,
-  RecurringScheduleExistsError,
-  RecurringScheduleNotFoundError,
-  ScheduleContendedError,
-  ScheduleKeyHeldError,
-} from '../../errors/recurring-errors.js';
-import { TenantConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
+import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isLockTimeout, StoreError } from '../../store/faults/store-fault.js';
 import type { TransactionEnd } from '../../store/transactions/transaction-end.js';
@@ -136,7 +125,7 @@ export class ScheduleControl {
   within<T>(transaction: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
     const joined = isPassed(transaction) ? this.#parts.transactions?.join(transaction) : undefined;
     if (!joined) return change(this);
-    return joined.inTurn(async () => {
+    return joined.serially(async () => {
       try {
         await joined.requireOpen();
         const store = await this.#parts.store.within?.(joined.transaction);
@@ -165,16 +154,16 @@ export class ScheduleControl {
     const { store } = this.#target;
     const { id, label, ifExists } = request;
     const annotated = this.#parts.handlers.schedules().find(({ spec }) => spec.id === id);
-    if (annotated) throw new RecurringScheduleExistsError(id, annotated.spec.owner ?? id);
+    if (annotated) throw ratchetError('RECURRING_SCHEDULE_EXISTS', id, annotated.spec.owner ?? id);
     const given = await this.#specOf(request);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, schedules } = await store.byIds([id]);
       const [row] = schedules;
       if (row && row.removedAt === undefined) {
-        if (row.origin === 'annotation') throw new RecurringScheduleExistsError(id, row.owner ?? id);
+        if (row.origin === 'annotation') throw ratchetError('RECURRING_SCHEDULE_EXISTS', id, row.owner ?? id);
         this.#requireOwn('create', row);
-        if (ifExists === 'reject') throw new RecurringScheduleExistsError(id, undefined);
+        if (ifExists === 'reject') throw ratchetError('RECURRING_SCHEDULE_EXISTS', id, undefined);
         if (ifExists === 'keep') return { now, row };
       }
       // A caller without a tenant leaves a tenant's schedule with that tenant.
@@ -189,20 +178,21 @@ export class ScheduleControl {
       await this.resume(id);
       return await this.#existing('create', id);
     }
-    throw new ScheduleContendedError('create', id, MAX_TRIES);
+    throw ratchetError('RECURRING_SCHEDULE_CONTENDED', 'create', id, MAX_TRIES);
   }
 
   async update(id: string, patch: ReadPatch): Promise<ScheduleSnapshot> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, row } = await this.#existing('update', id);
-      if (row.origin === 'annotation') throw new AnnotatedScheduleError('update', id, row.owner ?? id);
+      if (row.origin === 'annotation')
+        throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'update', id, row.owner ?? id);
       const job = patch.job && this.#parts.maker.overridden(patch.job);
       const spec = await this.#patched(row, { ...patch, job });
       const written = await this.#write(patch.label, spec, row, now, tries > 0);
       if (written) return written;
     }
-    throw new ScheduleContendedError('update', id, MAX_TRIES);
+    throw ratchetError('RECURRING_SCHEDULE_CONTENDED', 'update', id, MAX_TRIES);
   }
 
   /** Returns false if the schedule was already paused. */
@@ -227,7 +217,7 @@ export class ScheduleControl {
     const { store, end } = this.#target;
     const hint = transaction === undefined ? JOIN_HINT : '';
     const { row } = await this.#existing('trigger', id, hint);
-    if (row.scope === 'node') throw new NodeScheduleError('trigger', id);
+    if (row.scope === 'node') throw ratchetError('RECURRING_SCHEDULE_OF_NODES', 'trigger', id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     const { template } = row;
     const text = payload && (await this.#payloadOf(label, template, payload.value, id));
@@ -239,7 +229,7 @@ export class ScheduleControl {
     if (!occurrence) throw await this.notFound('trigger', id);
     if (occurrence.outcome === 'disabled') {
       const { lane, priority, nodes } = occurrence;
-      throw new PriorityDisabledError(template.name, lane, priorityOf(priority), nodes);
+      throw ratchetError('PRIORITY_DISABLED', template.name, lane, priorityOf(priority), nodes);
     }
     this.#target.afterCommit(() => this.#reportTriggered(row, occurrence, ifBusy));
     if (occurrence.outcome !== 'enqueued' && occurrence.heldBy !== undefined) {
@@ -272,7 +262,8 @@ export class ScheduleControl {
   /** Deletes a schedule, and returns the number of its jobs that were canceled. */
   async delete(id: string): Promise<number> {
     const { row } = await this.#existing('delete', id);
-    if (row.origin === 'annotation') throw new AnnotatedScheduleError('delete', id, row.owner ?? id);
+    if (row.origin === 'annotation')
+      throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'delete', id, row.owner ?? id);
     const deleted = await this.#delete([row]);
     const canceled = deleted.get(id);
     if (!canceled) throw await this.notFound('delete', id);
@@ -292,7 +283,7 @@ export class ScheduleControl {
     const problem = "the call has no tenant. Make the call in the tenant's context, or use delete(id).";
     for await (const rows of schedulePages(store, { origin: 'api' }))
       if (rows.some(({ businessKey = '' }) => businessKey !== key && unscoped(businessKey).key === key))
-        throw new TenantRequiredError(`${label}: The job of a schedule with this key`, problem);
+        throw ratchetError('TENANT_REQUIRED', `${label}: The job of a schedule with this key`, problem);
     return false;
   }
 
@@ -327,7 +318,11 @@ export class ScheduleControl {
   }
 
   /** Builds the error for an unknown id. The existing ids are read from the store in order to suggest a similar id. */
-  async notFound(call: string, id: string, hint?: string): Promise<RecurringScheduleNotFoundError> {
+  async notFound(
+    call: string,
+    id: string,
+    hint?: string,
+  ): Promise<RatchetErrorOf<'RECURRING_SCHEDULE_NOT_FOUND'>> {
     const { handlers } = this.#parts;
     // The list is needed only for the suggestion, so a failed query must not replace the not-found error.
     const rows = await this.#target.store
@@ -339,7 +334,14 @@ export class ScheduleControl {
       id,
       ids.filter((one) => one !== id),
     );
-    return new RecurringScheduleNotFoundError(call, id, near, whyNotStored(handlers.schedules(), id), hint);
+    return ratchetError(
+      'RECURRING_SCHEDULE_NOT_FOUND',
+      call,
+      id,
+      near,
+      whyNotStored(handlers.schedules(), id),
+      hint,
+    );
   }
 
   #isOfOtherTenant(row: ScheduleRow): boolean {
@@ -349,7 +351,8 @@ export class ScheduleControl {
 
   #requireOwn(call: string, row: ScheduleRow): void {
     if (!this.#isOfOtherTenant(row)) return;
-    throw new TenantConflictError(
+    throw ratchetError(
+      'TENANT_CONFLICT',
       `${call}: The schedule ${showValue(row.id, 200)} belongs to another tenant. All tenants share the ids of ` +
         'schedules, so put the tenant into the id.',
     );
@@ -421,13 +424,13 @@ export class ScheduleControl {
       const problem =
         `is required with a new payload, because the definition of ${showValue(row.template.name)} has tags, and ` +
         'this process does not have its handler. Pass the definition as job.';
-      throw new InvalidRecurringOptionError(label, 'job', undefined, problem);
+      throw ratchetError('INVALID_RECURRING_OPTION', label, 'job', undefined, problem);
     }
     if (patch.businessKey && !definition && stored.tenant !== undefined) {
       const problem =
         `is required with a new businessKey, because ${showValue(row.template.name)} may be perTenant, and this ` +
         'process does not have its handler. Pass the definition as job, with the payload.';
-      throw new InvalidRecurringOptionError(label, 'job', undefined, problem);
+      throw ratchetError('INVALID_RECURRING_OPTION', label, 'job', undefined, problem);
     }
     const checkedBy = definition ?? placeholderFor(row.template);
     const text = payload && (await maker.payload(checkedBy, payload.value));
@@ -474,7 +477,12 @@ export class ScheduleControl {
     const [outcome] = await store.write([write]);
     if (typeof outcome === 'object') {
       if (this.#caller.tenant) this.#requireOwnKey(label, (await store.byIds([outcome.heldBy])).schedules);
-      throw new ScheduleKeyHeldError(label, unscoped(spec.businessKey ?? '').key, outcome.heldBy);
+      throw ratchetError(
+        'RECURRING_BUSINESS_KEY_HELD',
+        label,
+        unscoped(spec.businessKey ?? '').key,
+        outcome.heldBy,
+      );
     }
     if (outcome !== 'written') return undefined;
     this.#logChange(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
@@ -511,7 +519,7 @@ export class ScheduleControl {
       if (seen.row.scope === 'node') this.#target.afterCommit(() => notifyScheduleDue(this.#parts.messages));
       return true;
     }
-    throw new ScheduleContendedError(call, id, MAX_TRIES);
+    throw ratchetError('RECURRING_SCHEDULE_CONTENDED', call, id, MAX_TRIES);
   }
 
   #logChange(id: string, what: string): void {
@@ -565,7 +573,7 @@ export class ScheduleControl {
     const annotated = handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated && !annotated.takesPayload) {
       const allowed = `cannot be passed, because ${annotated.spec.owner ?? id} takes only the context and no payload.`;
-      throw new InvalidRecurringOptionError(label, 'payload', value, allowed);
+      throw ratchetError('INVALID_RECURRING_OPTION', label, 'payload', value, allowed);
     }
     return await maker.payload(this.#knownDefinition(template) ?? placeholderFor(template), value);
   }
@@ -585,7 +593,8 @@ function lockedError(id: string, cause: StoreError, hint: string): StoreError {
 }
 
 function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'schedule' | 'job'): Error {
-  return new TenantConflictError(
+  return ratchetError(
+    'TENANT_CONFLICT',
     `${label}: A ${holder} of another tenant holds the businessKey ${showValue(businessKey, 200)}. ` +
       'Put the tenant into the key, or set perTenant: true in the definition of the job.',
   );
@@ -609,7 +618,7 @@ function withContextOf(row: ScheduleRow, spec: ScheduleSpec): ScheduleSpec {
  *
  * @param payload - The new payload as JSON, or `undefined` to keep the current payload.
  * @param version - The version of the definition that the new payload is for.
- * @throws InvalidRecurrenceError, InvalidTimeZoneError, InvalidRecurringOptionError
+ * @throws `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`, `INVALID_RECURRING_OPTION`
  */
 function patchedSpec(
   spec: ScheduleSpec,

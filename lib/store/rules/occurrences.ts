@@ -7,7 +7,7 @@ import { showValue } from '../../errors/wording.js';
 import type { JobExtras } from '../../jobs/job-extras.js';
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { MOST_WAITING, type PlannedRun } from '../schedules/schedule-store.js';
+import { MAX_WAITING_OCCURRENCES, type PlannedRun } from '../schedules/schedule-store.js';
 
 export interface ScheduleState {
   readonly hasLiveJob: boolean;
@@ -44,7 +44,7 @@ export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
     if (isSwitchedOff) return [run, 'refused'];
     if (isKeyHeld && ifBusy !== 'run') return [run, 'held'];
     if (ifBusy === 'run' || (wasFree && index === 0)) return [run, 'enqueued'];
-    const waits = ifBusy === 'wait' ? position <= MOST_WAITING : ifBusy === 'follow' && wasFree;
+    const waits = ifBusy === 'wait' ? position <= MAX_WAITING_OCCURRENCES : ifBusy === 'follow' && wasFree;
     return [run, waits ? 'waiting' : 'skipped'];
   });
 }

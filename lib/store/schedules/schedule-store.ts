@@ -17,7 +17,7 @@ export const RECURRING_LEASE = 'ratchet:recurring';
  * With `overlap: 'queue'`, an occurrence (one due time of a schedule) waits until the schedule's previous job has
  * ended. At most this many occurrences can wait for each schedule. Further occurrences are skipped.
  */
-export const MOST_WAITING = 1_000;
+export const MAX_WAITING_OCCURRENCES = 1_000;
 
 /**
  * Stores recurring schedules and fires them. A schedule defines due times. Each due time is an occurrence, and firing

@@ -89,7 +89,7 @@ export interface JoinedCall<Tx = unknown> {
    * once, directly after `join`, and uses the other methods only inside `work`. The store must keep the writes of
    * `work` inside this transaction, either by delaying the commit and the rollback, or by rejecting a late write.
    */
-  inTurn<T>(work: () => Promise<T>): Promise<T>;
+  serially<T>(work: () => Promise<T>): Promise<T>;
   /**
    * Checks that the transaction is still open. The engine calls this method before the first write.
    *

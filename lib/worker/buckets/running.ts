@@ -319,7 +319,7 @@ type Holder = Pick<BucketRef, 'id' | 'node'>;
 /** Reports the start of an execution. To save work, the event object is built only if the event has listeners. */
 export function emitStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
   events.meter?.started(job, waitedMs);
-  if (events.heard('job_started'))
+  if (events.hasListeners('job_started'))
     events.emit('job_started', Object.assign(eventOf(job, bucket), { waitedMs, priority: job.priority }));
 }
 
@@ -329,7 +329,7 @@ export function emitLost(
   reason: 'canceled' | 'claim',
   bucket: Holder,
 ): void {
-  if (events.heard('lost')) events.emit('lost', Object.assign(eventOf(job, bucket), { reason }));
+  if (events.hasListeners('lost')) events.emit('lost', Object.assign(eventOf(job, bucket), { reason }));
 }
 
 /**
@@ -359,7 +359,7 @@ export function emitSettled(
     inHandlersContext(() => logFailure(job, settlement, outcome, failures, events.logger));
   else if (failed) logFailure(job, settlement, outcome, failures, events.logger);
   if (started) events.meter?.settled(job, outcome, tookMs, settlement.outage && !settlement.isHeld);
-  if (events.heard('settled')) {
+  if (events.hasListeners('settled')) {
     events.emit(
       'settled',
       Object.assign(eventOf(job, bucket), {

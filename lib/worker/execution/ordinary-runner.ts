@@ -196,7 +196,7 @@ export class OrdinaryRunner implements Runner {
     const failed = state === 'failed';
     progress.noteAdvance();
     events.meter?.stepEnded(job, failed);
-    if (!events.heard('step')) return;
+    if (!events.hasListeners('step')) return;
     const event = { jobId: job.id, name: job.name, lane: job.lane, step, failed, error, tookMs };
     events.emit('step', withTenant(event, tenantOf(job.metadata)));
   }

@@ -8,7 +8,7 @@ import { areOtherTenants } from '../../jobs/tenants.js';
 import { parseExtras } from '../../schedules/template-extras.js';
 import { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import { MOST_WAITING, type ScheduleStore } from '../../store/schedules/schedule-store.js';
+import { MAX_WAITING_OCCURRENCES, type ScheduleStore } from '../../store/schedules/schedule-store.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 
 export const MIN_SKIPS = 3;
@@ -39,7 +39,7 @@ export class SkippedRuns {
           ...(reason === 'overlap' && { skippedAt: scheduledFor }),
         });
       if (reason === 'queue_full')
-        parts.logger.warn('SCHEDULE_QUEUE_FULL', { schedule: id, count: MOST_WAITING });
+        parts.logger.warn('SCHEDULE_QUEUE_FULL', { schedule: id, count: MAX_WAITING_OCCURRENCES });
     });
   }
 

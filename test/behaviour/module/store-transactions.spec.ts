@@ -99,7 +99,7 @@ describe('a store with non-SQL transactions', () => {
     join: (handle) => ({
       transaction: (handle as Session).attempt,
       end: new TransactionEnd({ owns: (other) => other === handle }),
-      inTurn: (work) => work(),
+      serially: (work) => work(),
       requireOpen: () => Promise.resolve(),
       afterCommit: () => undefined,
     }),

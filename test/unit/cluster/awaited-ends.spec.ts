@@ -69,12 +69,12 @@ describe('AwaitedEnds', () => {
     end(events);
     end(events);
     expect(told()).toEqual(['ended j']);
-    expect(events.heard('settled')).toBe(false);
+    expect(events.hasListeners('settled')).toBe(false);
   });
 
   it('publishes no end for a job that is not awaited, is retried, or is awaited only by this process', () => {
     const { events, messages, awaited, settle, told } = setUp();
-    expect(events.heard('settled')).toBe(false);
+    expect(events.hasListeners('settled')).toBe(false);
     messages.signal({ kind: 'awaited', jobId: 'own' });
     awaited('own', 'here');
     awaited('j');
@@ -88,7 +88,7 @@ describe('AwaitedEnds', () => {
     const { cluster, events, awaited, settle, told } = setUp();
     awaited('j');
     cluster.hear({ kind: 'ended', source: 'third', jobId: 'j' });
-    expect(events.heard('settled')).toBe(false);
+    expect(events.hasListeners('settled')).toBe(false);
     settle('j');
     expect(told()).toEqual([]);
   });
@@ -103,11 +103,11 @@ describe('AwaitedEnds', () => {
     awaited('later');
     clock.advance(300_000);
     settle('j2');
-    expect(events.heard('settled')).toBe(true);
+    expect(events.hasListeners('settled')).toBe(true);
     clock.advance(600_000);
     settle('later');
     expect(told()).toEqual(['ended j1']);
-    expect(events.heard('settled')).toBe(false);
+    expect(events.hasListeners('settled')).toBe(false);
     expect(clock.pending).toBe(0);
   });
 
@@ -117,7 +117,7 @@ describe('AwaitedEnds', () => {
     ends.stop();
     ends.stop();
     awaited('k');
-    expect(events.heard('settled')).toBe(false);
+    expect(events.hasListeners('settled')).toBe(false);
     expect(clock.pending).toBe(0);
   });
 });

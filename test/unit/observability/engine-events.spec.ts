@@ -23,7 +23,7 @@ describe('EngineEvents', () => {
     events.emit('idle', idle);
     events.emit('idle', { ...idle, lane: 'mail' });
     expect(await next).toEqual({ ...idle, lane: 'mail' });
-    expect(events.heard('idle')).toBe(false);
+    expect(events.hasListeners('idle')).toBe(false);
   });
 });
 

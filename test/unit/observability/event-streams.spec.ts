@@ -23,7 +23,7 @@ describe('events$ and the diagnostics channels', () => {
   });
 
   it('listen to the engine only while they have a subscriber', () => {
-    const heard = () => [engine.heard('settled'), engine.heard('job_started')];
+    const heard = () => [engine.hasListeners('settled'), engine.hasListeners('job_started')];
     const hear = () => {};
     expect(heard()).toEqual([false, false]);
     subscribe('nestjs-ratchet:job.failed', hear);

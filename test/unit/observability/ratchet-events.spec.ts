@@ -123,7 +123,7 @@ describe('RatchetEvents', () => {
 
   it('listens to an engine event only while a public listener needs it', () => {
     const sources = ['enqueued', 'job_canceled', 'job_started', 'settled', 'lost'] as const;
-    const heard = (): string[] => sources.filter((source) => engine.heard(source));
+    const heard = (): string[] => sources.filter((source) => engine.hasListeners(source));
     const offs = ALL.map((name) => events.on(name, () => {}));
     expect(heard()).toEqual(sources);
     for (const off of offs) off();
@@ -150,7 +150,7 @@ describe('RatchetEvents', () => {
         expect.objectContaining({ code: 'INVALID_LISTENER', message: expect.stringContaining('job.failed') }),
       );
     }
-    expect(engine.heard('settled')).toBe(false);
+    expect(engine.hasListeners('settled')).toBe(false);
   });
 
   it('calls exactly the registered listeners, even when listeners are added or removed during an emit', () => {
@@ -192,7 +192,7 @@ describe('RatchetEvents', () => {
             expect(got).toEqual(now);
             expected = expected.filter(({ then }) => then !== 'leave');
           }
-          expect(bus.heard('job_canceled')).toBe(expected.length > 0);
+          expect(bus.hasListeners('job_canceled')).toBe(expected.length > 0);
         }
       }),
     );

@@ -80,7 +80,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     return this;
   }
 
-  inTurn<T>(work: () => Promise<T>): Promise<T> {
+  serially<T>(work: () => Promise<T>): Promise<T> {
     const result = this.#lastCall.then(work).catch((error: unknown) => {
       if (at(driverErrorOf(error), 'name') === 'MongoExpiredSessionError') throw hasEnded();
       const appError = this.toAppError(error);
@@ -119,7 +119,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     await this.close();
     try {
       if (this.#failure && this.isActive) throw this.#failure.error;
-      for (const check of this.#checks.splice(0)) if (this.isActive) await this.inTurn(check);
+      for (const check of this.#checks.splice(0)) if (this.isActive) await this.serially(check);
     } catch (error) {
       await this.#original.abortTransaction().catch(() => undefined);
       // `withTransaction` calls this method on every error of a commit.

@@ -3,7 +3,11 @@
  * due time, so an occurrence can never become two jobs.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
-import { type Firing, type FiringOutcome, MOST_WAITING } from '../../../store/schedules/schedule-store.js';
+import {
+  type Firing,
+  type FiringOutcome,
+  MAX_WAITING_OCCURRENCES,
+} from '../../../store/schedules/schedule-store.js';
 import { inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
@@ -43,7 +47,7 @@ with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
   select f.*, s.job_seq, s.off, s.held_by, ${hasLiveJob(schema, 'f.id')} as live,
          (select count(*) from (
-            select from ${schema}.occurrence o where o.schedule_id = f.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
+            select from ${schema}.occurrence o where o.schedule_id = f.id and o.outcome = 'waiting' limit ${String(MAX_WAITING_OCCURRENCES)}
           ) w) as waiting
     from json_to_recordset($2::json) as f (id text, revision bigint, next_at timestamptz, advance_to timestamptz, untold bigint,
          runs json, missed json)
@@ -66,7 +70,7 @@ made as (
       select l.id, r.at, r.at as through, 1 as count, r.missed, r.delay_ms, r.job_id, case when not l.off then l.held_by end as held_by,
              case when l.off or (l.held_by is not null and r.if_busy <> 'run') then 'skipped'
                   when r.if_busy = 'run' or (r.place = 1 and not l.live and l.waiting = 0) then 'enqueued'
-                  when r.if_busy = 'wait' and l.waiting + r.waits <= ${String(MOST_WAITING)} then 'waiting'
+                  when r.if_busy = 'wait' and l.waiting + r.waits <= ${String(MAX_WAITING_OCCURRENCES)} then 'waiting'
                   when r.if_busy = 'follow' and r.place > 1 and not l.live and l.waiting = 0 then 'waiting'
                   else 'skipped' end as outcome
         from locked l

@@ -5,7 +5,11 @@
 import { describeError } from '../../../errors/describe-error.js';
 import { brokenScheduleLine } from '../../../store/rules/occurrences.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import { type FiredJob, MOST_WAITING, type OnHeld } from '../../../store/schedules/schedule-store.js';
+import {
+  type FiredJob,
+  MAX_WAITING_OCCURRENCES,
+  type OnHeld,
+} from '../../../store/schedules/schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
@@ -63,7 +67,7 @@ oldest as materialized (
 ),
 kept_off as materialized (
   select l.id, l.tenant, l.held_by, o.due_at from locked l cross join lateral (
-    select due_at from ${schema}.occurrence where schedule_id = l.id and outcome = 'waiting' order by due_at limit ${String(MOST_WAITING)}
+    select due_at from ${schema}.occurrence where schedule_id = l.id and outcome = 'waiting' order by due_at limit ${String(MAX_WAITING_OCCURRENCES)}
   ) o where l.held_by is not null
 ),
 skipped as (

@@ -4,7 +4,7 @@
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import {
-  MOST_WAITING,
+  MAX_WAITING_OCCURRENCES,
   type OccurrenceOutcome,
   type TriggerRequest,
 } from '../../../store/schedules/schedule-store.js';
@@ -55,7 +55,7 @@ seen as materialized (
          coalesce($4::text, case s.overlap when 'allow' then 'run' when 'queue' then 'wait' else 'skip' end) as if_busy,
          ${keyHeldBy(schema)} as held_by,
          (select count(*) from (
-            select from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
+            select from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting' limit ${String(MAX_WAITING_OCCURRENCES)}
           ) w) as waiting
     from clock cross join ${schema}.schedule s where s.id = $2::text and s.removed_at is null
 ),
@@ -74,7 +74,7 @@ made as (
       select l.id, free.at, c.now, l.held_by,
              case when l.held_by is not null and l.if_busy <> 'run' then 'skipped'
                   when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
-                  when l.if_busy = 'wait' and l.waiting < ${String(MOST_WAITING)} then 'waiting' else 'skipped' end as outcome
+                  when l.if_busy = 'wait' and l.waiting < ${String(MAX_WAITING_OCCURRENCES)} then 'waiting' else 'skipped' end as outcome
         from clock c cross join locked l cross join lateral (
           select c.now + k * interval '1 millisecond' as at from generate_series(0, ${String(MAX_DUE_TIMES_TRIED - 1)}) k
            where not exists (select from ${schema}.occurrence o

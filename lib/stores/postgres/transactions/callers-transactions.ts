@@ -99,7 +99,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     return {
       transaction: joined,
       end: joined.end,
-      inTurn: (work) => this.#joined.inTurn(joined, work),
+      serially: (work) => this.#joined.serially(joined, work),
       requireOpen: async () => {
         await joined.requireOpen();
         await this.#enlistment.requireSameDatabase(joined);

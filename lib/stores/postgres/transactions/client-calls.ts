@@ -98,7 +98,7 @@ export class ClientCalls {
     return {
       transaction,
       end,
-      inTurn: async (work) => {
+      serially: async (work) => {
         try {
           const reply = await marked.reply;
           const { id } = reply;

@@ -76,7 +76,7 @@ export class JoinedTransactions implements TransactionBoundaries {
   }
 
   /** Runs `work` after all earlier enqueues on the same connection have finished, and returns its result or error. */
-  inTurn<T>({ runner }: JoinedTransaction, work: () => Promise<T>): Promise<T> {
+  serially<T>({ runner }: JoinedTransaction, work: () => Promise<T>): Promise<T> {
     return this.#mutex.run(runner, work);
   }
 

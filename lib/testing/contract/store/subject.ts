@@ -69,7 +69,7 @@ export class OpenedSubject {
   ): Promise<T> {
     return this.inTransaction((handle) => {
       const call = required(transactions, 'transactions').join(handle);
-      return call.inTurn(async () => {
+      return call.serially(async () => {
         await call.requireOpen();
         return work(call.transaction, call);
       });

@@ -131,13 +131,13 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await scene.jobs.count({})).toBe(0);
   });
 
-  it('inTurn runs the calls of one transaction one after another', async (scene) => {
+  it('serially runs the calls of one transaction one after another', async (scene) => {
     const events: string[] = [];
     await scene.opened.inTransaction((handle) =>
       Promise.all(
         ['a', 'b'].map((name) => {
           const call = transactionsOf(scene).join(handle);
-          return call.inTurn(async () => {
+          return call.serially(async () => {
             events.push(`${name} begins`);
             await call.requireOpen();
             await scene.jobs.insert([scene.node.job()], call.transaction);
@@ -171,7 +171,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     const transactions = transactionsOf(scene);
     const insertWith = async (handle: unknown): Promise<void> => {
       const call = transactions.join(handle);
-      await call.inTurn(() =>
+      await call.serially(() =>
         call.requireOpen().then(() => scene.jobs.insert([scene.node.job()], call.transaction)),
       );
     };
@@ -305,7 +305,7 @@ export async function beginAndWrite(scene: Scene, claim: ClaimRef): Promise<AppT
   const transaction = required(await sourceOf(scene).begin(request), 'a transaction');
   scene.opened.defer(() => transaction.end());
   const call = transactionsOf(scene).join(transaction.handle);
-  await call.inTurn(async () => {
+  await call.serially(async () => {
     await call.requireOpen();
     await scene.jobs.insert([scene.node.job({ lane: 'written' })], call.transaction);
   });

@@ -125,7 +125,7 @@ describe('a job that is awaited in another process', () => {
     await done;
     await settled();
     expect(told).toBe(false);
-    expect(node.events.heard('settled')).toBe(false);
+    expect(node.events.hasListeners('settled')).toBe(false);
   });
 
   it('is reported immediately when that process cancels the pending job', async () => {

@@ -189,13 +189,13 @@ describe('awaited results', () => {
     const [id] = enqueued() as [string];
     expect(clock.pending).toBe(0);
     const result = results.result({ id }, { timeout: '5s' });
-    expect(events.heard('settled')).toBe(true);
+    expect(events.hasListeners('settled')).toBe(true);
     await pass(20);
     shelf.end(id, id);
     await pass(100);
     await result;
     expect(clock.pending).toBe(0);
-    expect(events.heard('settled')).toBe(false);
+    expect(events.hasListeners('settled')).toBe(false);
     await pass(5_000, 1_000);
     expect(shelf.questions.length).toBeLessThan(4);
   });
