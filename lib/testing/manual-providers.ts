@@ -5,7 +5,7 @@ import { factoryProvider } from '../nest/ports.js';
 import { RESULT_SERVICES } from '../nest/providers.js';
 import { providerWithServices, type Services } from '../nest/services.js';
 import { ClusterCoordinator, NoCoordinator } from '../store/nodes/cluster-coordinator.js';
-import { ClaimedJobs } from '../store/queue/claimed-jobs.js';
+import { ClaimedJobs } from '../store/wrappers/claimed-jobs.js';
 import { type ReasonSource, ReasonStore } from '../store/operations/reason-store.js';
 import { Clock, realTime } from '../support/timing/clock.js';
 import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';

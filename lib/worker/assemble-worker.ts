@@ -18,7 +18,7 @@ import type { LimitStore } from '../store/limits/limit-store.js';
 import type { LockStore } from '../store/locks/lock-store.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
-import { ClaimedJobs, ClaimSource } from '../store/queue/claimed-jobs.js';
+import { ClaimedJobs, ClaimSource } from '../store/wrappers/claimed-jobs.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { StoreConnection } from '../store/store.js';
 import type { StoreUpkeep } from '../store/upkeep/store-upkeep.js';

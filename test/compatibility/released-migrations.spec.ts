@@ -16,16 +16,16 @@ import { KEEP_BREAKER_MS, TRIAL_REPORT_MS } from '../../lib/store/rules/breaker.
 import { OPERATOR } from '../../lib/store/steps/step-store.js';
 import { FIRST_COLLECTIONS } from '../../lib/stores/mongodb/0001-collections.js';
 import { MIGRATIONS as MONGODB_MIGRATIONS } from '../../lib/stores/mongodb/migrations.js';
-import { batchOf, discardedKey } from '../../lib/stores/postgres/derived-ids.js';
+import { batchOf, discardedKey } from '../../lib/stores/postgres/sql/derived-ids.js';
 import {
   GENERATION_GAP,
   nextClaimSeq,
   UNCHECKED_GENERATION,
-} from '../../lib/stores/postgres/failover/generation.js';
-import { STATUS } from '../../lib/stores/postgres/job-codes.js';
-import { blocksKeyQueue, positionOf, isInKeyQueue } from '../../lib/stores/postgres/limits/permit-sql.js';
+} from '../../lib/stores/postgres/sql/generation.js';
+import { STATUS } from '../../lib/stores/postgres/sql/job-codes.js';
+import { blocksKeyQueue, positionOf, isInKeyQueue } from '../../lib/stores/postgres/sql/permit-sql.js';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
-import { hasMark, withoutMark } from '../../lib/stores/postgres/version-marks.js';
+import { hasMark, withoutMark } from '../../lib/stores/postgres/sql/version-marks.js';
 import { generateFiles } from '../../tools/write-migration.mjs';
 import { SOURCES } from '../support/schema/postgres-schema.js';
 

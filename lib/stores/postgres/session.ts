@@ -17,7 +17,7 @@ import { listedDelayMs, retry } from '../../support/timing/retry.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { timeLimitSql, withPlainNames } from './connections/driver.js';
 import { EngineConnections } from './connections/engine-connections.js';
-import { forGeneration } from './failover/generation.js';
+import { forGeneration } from './sql/generation.js';
 import { type AcknowledgedBeat, RecentWrites } from './recent-writes.js';
 import { HandlerRoles } from './handler-role.js';
 import { ensurePartitions } from './sql/partitions.js';
@@ -88,7 +88,7 @@ export class PostgresSession {
 
   /**
    * The database's generation when this process last checked it. The generation is a value that changes after each
-   * failover or crash of the database (see failover/generation.ts).
+   * failover or crash of the database (see sql/generation.ts).
    */
   get generation(): string {
     return this.#generation;

@@ -7,7 +7,7 @@ import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import type { PoolLoad } from '../../store/nodes/node-vitals.js';
-import { isInHashedRange } from './version-marks.js';
+import { isInHashedRange } from './sql/version-marks.js';
 
 /**
  * A SQL statement. If it has a name, it is prepared once for each connection, provided that the client supports this.

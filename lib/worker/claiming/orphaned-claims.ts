@@ -5,7 +5,7 @@
  */
 
 import { counted } from '../../errors/wording.js';
-import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
+import type { ClaimSource } from '../../store/wrappers/claimed-jobs.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../../store/queue/exchange.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import type { WorkerBucket } from '../buckets/bucket.js';

@@ -18,7 +18,7 @@ import {
   LIMITS_LANE,
   type LimitStore,
 } from '../../store/limits/limit-store.js';
-import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
+import type { ClaimSource } from '../../store/wrappers/claimed-jobs.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { inOwnContext } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';

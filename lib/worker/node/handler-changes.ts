@@ -16,7 +16,7 @@ import { currentJob } from '../../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
-import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
+import type { ClaimSource } from '../../store/wrappers/claimed-jobs.js';
 import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timing/clock.js';
 import type { NodeSlots } from '../buckets/slots.js';
 import type { Claimer } from '../claiming/claimer.js';

@@ -9,7 +9,7 @@ import { PLAIN_ATTRIBUTES } from '../../../lib/jobs/job-attributes.js';
 import { JOB_LIMITS } from '../../../lib/jobs/job-rules.js';
 import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
 import { DEFAULTS } from '../../../lib/settings/defaults.js';
-import { STATUS, UNDO } from '../../../lib/stores/postgres/job-codes.js';
+import { STATUS, UNDO } from '../../../lib/stores/postgres/sql/job-codes.js';
 import { MIGRATIONS } from '../../../lib/stores/postgres/migrations/index.js';
 import {
   migrationSql,

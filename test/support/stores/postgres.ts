@@ -3,7 +3,7 @@ import { fromPg } from 'nestjs-ratchet';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import pg from 'pg';
 import { CONTROL_CHUNK } from '../../../lib/stores/postgres/control/many-jobs.js';
-import { STATUS } from '../../../lib/stores/postgres/job-codes.js';
+import { STATUS } from '../../../lib/stores/postgres/sql/job-codes.js';
 import { type TestDatabase } from '../database.js';
 import { createFlakyNetwork } from '../flaky-network.js';
 import { createMigratedDatabase } from '../migrated-database.js';

@@ -12,7 +12,7 @@ import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/memb
 import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /**
  * Opens a bucket. Parameters: `$1` clock offset, `$2` bucket id, `$3` node id, `$4` node epoch, `$5` lane, `$6`

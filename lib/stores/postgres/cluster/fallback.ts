@@ -17,7 +17,7 @@ import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
 import { pendingLanes } from './lanes.js';
-import { WAITING, SUSPECT, PENDING } from '../job-codes.js';
+import { WAITING, SUSPECT, PENDING } from '../sql/job-codes.js';
 
 /** When a node checks for due jobs that no bucket serves, at most this many pairs of lane and priority are reported. */
 const MAX_STREAMS = 100;

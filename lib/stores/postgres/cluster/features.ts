@@ -4,8 +4,8 @@
  * of the two always sees the other's commit.
  */
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
-import { STATUS } from '../job-codes.js';
-import { RESERVED_PREFIX, isInKeyQueue } from '../limits/permit-sql.js';
+import { STATUS } from '../sql/job-codes.js';
+import { RESERVED_PREFIX, isInKeyQueue } from '../sql/permit-sql.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 

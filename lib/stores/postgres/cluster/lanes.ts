@@ -6,7 +6,7 @@
 import type { UnservedLane } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { WAITING, PAUSED, SUSPECT, PENDING } from '../job-codes.js';
+import { WAITING, PAUSED, SUSPECT, PENDING } from '../sql/job-codes.js';
 
 /** The maximum number of lanes that a scan of the live jobs visits. */
 const MAX_LANES = 10_000;

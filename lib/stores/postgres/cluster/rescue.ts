@@ -18,14 +18,14 @@ import { faultKindOf, inHalves, isLockTimeout } from '../../../store/faults/stor
 import { withoutEmpty } from '../../../store/rules/crashes.js';
 import { failureJobs } from '../sql/failure-jobs.js';
 import { ensurePartitions } from '../sql/partitions.js';
-import { KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
+import { KEPT_FOR_REDRIVE, tenantIn } from '../sql/job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
 import { notedUndo } from '../steps/records.js';
 import { statusListBefore } from './buckets.js';
 import { bucketIsUnowned, isRescuePaused } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
-import { STATUS, UNDO } from '../job-codes.js';
+import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /** The maximum number of jobs that one statement rescues. */
 const RESCUE_CHUNK = 1_000;

@@ -4,7 +4,7 @@
  */
 import { asSentence, withFullStop } from '../../../errors/wording.js';
 import { StoreError, type StoreFaultKind } from '../../../store/faults/store-fault.js';
-import { UNCHECKED_GENERATION } from '../failover/generation.js';
+import { UNCHECKED_GENERATION } from '../sql/generation.js';
 import { tlsFixOf } from './tls-faults.js';
 
 /** The fields of an error from pg, or from the QueryFailedError in which TypeORM wraps such an error. */

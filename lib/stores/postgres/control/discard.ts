@@ -13,7 +13,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { eraseLeftovers } from '../history/leftovers.js';
-import { batchOf, discardedKey } from '../derived-ids.js';
+import { batchOf, discardedKey } from '../sql/derived-ids.js';
 import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
 import { ownTransaction, type PostgresSession, retryStalePlan } from '../session.js';
 import { idsTagged, type MakeStatement, parseRows, type Row, storeClock } from '../sql.js';

@@ -4,7 +4,7 @@
  * wait for a locked row while it holds locks on other rows, because that could cause a deadlock.
  */
 import { isUuid } from '../../../support/input/values.js';
-import { tenantIn } from '../job-columns.js';
+import { tenantIn } from '../sql/job-columns.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -36,7 +36,7 @@ import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
 import { canceling, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 import type { KeyedJob } from '../../../store/jobs/job-records.js';
 
 /**

@@ -9,7 +9,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
 import { notedKeyQueues } from '../insert/insert-jobs.js';
-import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
+import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../sql/job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { notedCancels } from '../steps/batches.js';
@@ -23,7 +23,7 @@ import {
   storeClock,
 } from '../sql.js';
 import { notedSuperseded } from './workflows.js';
-import { STATUS, UNDO } from '../job-codes.js';
+import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /**
  * Returns the CTEs that cancel live jobs and move them to the history.

@@ -4,10 +4,10 @@
  * into one statement. The rules must match store/rules/claims.ts.
  */
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
-import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
+import { CHECKED_GENERATION, nextClaimSeq } from '../sql/generation.js';
 import { runnable } from '../sql.js';
 import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /**
  * The number of extra index entries that a claim reads in each index range. This lets the claim get past jobs that this

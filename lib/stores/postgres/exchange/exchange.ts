@@ -20,7 +20,7 @@ import type {
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Call } from '../connections/engine-connections.js';
-import { requireGeneration } from '../failover/generation.js';
+import { requireGeneration } from '../sql/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
 import { withReceiptFence } from '../sql/receipt-fence.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';

@@ -14,7 +14,7 @@ import type {
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
 import { READ_AHEAD } from './claim.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /**
  * Finds, for each requested priority, the oldest pending job that the node can run, up to a given due time. An extra

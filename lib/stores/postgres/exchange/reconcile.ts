@@ -6,13 +6,13 @@
 import type { LateOutcome } from '../../../store/queue/job-queue.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../../../store/queue/exchange.js';
 import { NOTES } from '../../../store/steps/step-store.js';
-import { requireGeneration } from '../failover/generation.js';
+import { requireGeneration } from '../sql/generation.js';
 import { isStored } from '../history/leftovers.js';
 import { findById } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from '../sql/claimed-job.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /**
  * Returns the buckets that the node still owns, and locks their rows briefly. The lock waits for any claim that is

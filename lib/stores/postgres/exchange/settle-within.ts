@@ -6,12 +6,12 @@
 import type { ClaimRef, Settlement } from '../../../store/queue/exchange.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { IDLE_TRANSACTION_TIMEOUT_MS, isInside } from '../callers-transaction.js';
-import { requireGeneration } from '../failover/generation.js';
+import { requireGeneration } from '../sql/generation.js';
 import { selectParentClaimsHeld } from '../insert/insert-jobs.js';
-import { KEPT } from '../job-columns.js';
+import { KEPT } from '../sql/job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /**
  * Records an outcome inside a transaction of the app. The statement writes the same rows as the statements in

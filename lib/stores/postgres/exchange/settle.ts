@@ -13,13 +13,13 @@
  */
 
 import type { Settlement } from '../../../store/queue/exchange.js';
-import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { KEPT, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
 import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
 import { failureJobs } from '../sql/failure-jobs.js';
-import { NEVER_DUE, STATUS, UNDO } from '../job-codes.js';
+import { NEVER_DUE, STATUS, UNDO } from '../sql/job-codes.js';
 
 /** The numbers that represent outcomes in the parameter `@kinds`. */
 export const KIND: Record<Settlement['outcome'], number> = {

@@ -7,8 +7,8 @@
  * ticket, which lead to a full claim.
  */
 import { type ExchangeRequest, FEW_JOBS } from '../../../store/queue/exchange.js';
-import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../failover/generation.js';
-import { STATUS } from '../job-codes.js';
+import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../sql/generation.js';
+import { STATUS } from '../sql/job-codes.js';
 import { runnable } from '../sql.js';
 import { nextAdmissionIn } from './claim.js';
 import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';

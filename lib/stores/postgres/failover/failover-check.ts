@@ -18,7 +18,7 @@ import { isOutage } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, READ_ONLY_COLUMN } from '../sql.js';
-import { requireGeneration, UNCHECKED_GENERATION } from './generation.js';
+import { requireGeneration, UNCHECKED_GENERATION } from '../sql/generation.js';
 import { findLostWrites, type LostWrites, releaseUnproven } from './lost-writes.js';
 
 /**

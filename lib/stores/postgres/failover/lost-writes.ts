@@ -5,12 +5,12 @@
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { NodeRef } from '../../../store/nodes/membership.js';
-import { discardedKey } from '../derived-ids.js';
+import { discardedKey } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isRolledBack } from '../steps/records.js';
 import type { RecentWrites } from '../recent-writes.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 export interface LostWrites {
   /** True if a commit that the database had acknowledged is missing. */

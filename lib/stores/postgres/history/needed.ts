@@ -4,9 +4,9 @@
  */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import { batchOf } from '../derived-ids.js';
-import { blocksKeyQueue } from '../limits/permit-sql.js';
-import { hasMark } from '../version-marks.js';
+import { batchOf } from '../sql/derived-ids.js';
+import { blocksKeyQueue } from '../sql/permit-sql.js';
+import { hasMark } from '../sql/version-marks.js';
 import { owesUndo } from '../sql/step-facts.js';
 
 /** Returns SQL for the `Need` of the row `d` of the history, or null. */

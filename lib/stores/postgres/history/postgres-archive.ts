@@ -13,11 +13,11 @@ import {
 } from '../../../store/upkeep/archive-store.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
-import { KEPT, SHOWN } from '../job-columns.js';
+import { KEPT, SHOWN } from '../sql/job-columns.js';
 import { decodeJob } from '../query/by-id.js';
 import type { PostgresSession, RunQuery } from '../session.js';
 import { columnsOf, estimatedBytes, FIRST_ID, type MakeStatement, storeClock } from '../sql.js';
-import { withoutMark } from '../version-marks.js';
+import { withoutMark } from '../sql/version-marks.js';
 import { findExpiredDays, spanOf } from './expired-days.js';
 
 /**

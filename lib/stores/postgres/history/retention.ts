@@ -10,7 +10,7 @@ import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/up
 import { faultKindOf, inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
-import { isInBatch, batchOf } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
 import { findExpiredDays, type Partition, spanOf } from './expired-days.js';

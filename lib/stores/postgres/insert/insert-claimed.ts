@@ -3,11 +3,11 @@
  * `HotPath` sends the statement on the connection that is used for claims.
  */
 import { claimedJob, claimedJobs } from '../sql/claimed-job.js';
-import { CHECKED_GENERATION, requireGeneration } from '../failover/generation.js';
-import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
+import { CHECKED_GENERATION, requireGeneration } from '../sql/generation.js';
+import { GIVEN, GIVEN_TYPED } from '../sql/job-columns.js';
 import { columnsOf, type MakeStatement } from '../sql.js';
 import { createdAt, parentClaimsHeld } from './insert-jobs.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
 

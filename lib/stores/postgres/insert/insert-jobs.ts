@@ -8,13 +8,13 @@ import { twinDebounceKeys } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
-import { requireGeneration } from '../failover/generation.js';
+import { requireGeneration } from '../sql/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
-import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../job-columns.js';
+import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../sql/job-columns.js';
 import { PERMIT_COLUMNS_TYPED, permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 export interface InsertVariant {
   /** True if the jobs are inserted only while their parents still hold their claims. */

@@ -9,8 +9,8 @@ import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../sql/failure-jobs.js';
-import { bareKeyIn, KEPT_FOR_REDRIVE } from '../job-columns.js';
-import { discardedKey } from '../derived-ids.js';
+import { bareKeyIn, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
+import { discardedKey } from '../sql/derived-ids.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';

@@ -25,7 +25,7 @@ import { jsonText } from '../../../jobs/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { runsSameJobs } from '../../../store/rules/admission.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../sql/claimed-job.js';
-import { requireGeneration } from '../failover/generation.js';
+import { requireGeneration } from '../sql/generation.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement } from '../sql.js';
 

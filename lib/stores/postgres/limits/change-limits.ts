@@ -7,7 +7,7 @@
  */
 import type { QueueRule } from '../../../jobs/permits.js';
 import { hasStatedKey, inDeclaredQueues, type NewJob } from '../../../store/jobs/new-job.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { isInternalLimit } from '../../../jobs/limits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
@@ -22,7 +22,7 @@ import type {
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { writeInside } from '../callers-transaction.js';
-import { blocksKeyQueue, isOfLimit } from './permit-sql.js';
+import { blocksKeyQueue, isOfLimit } from '../sql/permit-sql.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedQueueId, permitText } from '../sql/stored-permits.js';

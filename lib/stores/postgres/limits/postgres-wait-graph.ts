@@ -5,12 +5,12 @@
  */
 import { BATCH_END } from '../../../store/steps/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
-import { isInBatch, batchOf } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { concurrencyOfKey, frontOf, limitOfPermit } from '../sql/limit-facts.js';
 import { QUEUE_ORDERS, splitPermit } from '../sql/stored-permits.js';
-import { QUEUE_ORDER, STATUS, UNDO } from '../job-codes.js';
+import { QUEUE_ORDER, STATUS, UNDO } from '../sql/job-codes.js';
 
 const MAX_ANCESTORS = 1_000;
 /**

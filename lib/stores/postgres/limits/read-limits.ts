@@ -14,7 +14,7 @@ import type {
 import { breakerState } from '../../../store/rules/breaker.js';
 import type { WhichKeys } from '../../../store/rules/limit-keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import { blocksKeyQueue, isOfLimit, positionOf, isInKeyQueue } from './permit-sql.js';
+import { blocksKeyQueue, isOfLimit, positionOf, isInKeyQueue } from '../sql/permit-sql.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, parseRows, reviveTimes } from '../sql.js';
@@ -33,7 +33,7 @@ import {
 } from '../sql/limit-facts.js';
 import { orderedQueueId, orderedQueueIdOf, permitText } from '../sql/stored-permits.js';
 import type { Permit } from '../../../jobs/permits.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */
 const MAX_KEY_QUEUES = 12_000;

@@ -16,8 +16,8 @@ import {
 } from '../../../store/jobs/watched-jobs.js';
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
-import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
-import { discardedKey } from '../derived-ids.js';
+import { ATTRIBUTE_COLUMNS, SHOWN } from '../sql/job-columns.js';
+import { discardedKey } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, estimatedBytes } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';

@@ -10,16 +10,16 @@ import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
-import { bareKeyIn, SHOWN, tenantIn } from '../job-columns.js';
+import { bareKeyIn, SHOWN, tenantIn } from '../sql/job-columns.js';
 import { permitText } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes, type Row } from '../sql.js';
-import { withoutMark } from '../version-marks.js';
+import { withoutMark } from '../sql/version-marks.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
 import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
-import { WAITING, SUSPECT, PENDING, UNDO } from '../job-codes.js';
+import { WAITING, SUSPECT, PENDING, UNDO } from '../sql/job-codes.js';
 
 /** The three tables in which a job can be. Each table has its own indexes, so each is queried separately. */
 export type JobTable = 'live' | 'history' | 'dead';

@@ -8,8 +8,8 @@
  *   until its signal arrives, its child jobs finish or its timer expires.
  */
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
-import { STATUS } from '../job-codes.js';
-import { isForFeature } from '../limits/permit-sql.js';
+import { STATUS } from '../sql/job-codes.js';
+import { isForFeature } from '../sql/permit-sql.js';
 
 /**
  * Returns SQL for the store's time at the start of the statement. `offset` is the placeholder of the clock offset.

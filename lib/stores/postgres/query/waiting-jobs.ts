@@ -24,11 +24,11 @@ import {
   permitHolders,
 } from '../sql/limit-facts.js';
 import { decodePermits, QUEUE_ORDERS } from '../sql/stored-permits.js';
-import { isForDebounce, positionOf } from '../limits/permit-sql.js';
+import { isForDebounce, positionOf } from '../sql/permit-sql.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { reviveTimes } from '../sql.js';
 import { askedAt, isAtWait } from './live-status.js';
-import { NEVER_DUE, QUEUE_ORDER } from '../job-codes.js';
+import { NEVER_DUE, QUEUE_ORDER } from '../sql/job-codes.js';
 
 const NOW = askedAt('$1');
 

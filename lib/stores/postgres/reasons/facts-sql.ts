@@ -7,7 +7,7 @@ import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { HOLD_PACE } from '../../../jobs/outage.js';
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { tenantIn } from '../job-columns.js';
+import { tenantIn } from '../sql/job-columns.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
@@ -24,14 +24,14 @@ import { NOTES } from '../../../store/steps/step-store.js';
 import { pendingLanes } from '../cluster/lanes.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../sql/limit-facts.js';
-import { blocksKeyQueue, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
+import { blocksKeyQueue, isForDebounce, RESERVED_PREFIX } from '../sql/permit-sql.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { sampledRows, strideOf } from '../statistics/sample.js';
-import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
-import { WAITING, PAUSED, PENDING, STATUS, UNDO } from '../job-codes.js';
+import { hasMark, isInHashedRange, withoutMark } from '../sql/version-marks.js';
+import { WAITING, PAUSED, PENDING, STATUS, UNDO } from '../sql/job-codes.js';
 import { reaches } from '../steps/waits.js';
-import { isInBatch } from '../derived-ids.js';
+import { isInBatch } from '../sql/derived-ids.js';
 import { owesUndo, isUndone, hasNote } from '../sql/step-facts.js';
 
 /**

@@ -7,7 +7,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
-import { andColumns, FROM_SCHEDULE, tenantIn } from '../job-columns.js';
+import { andColumns, FROM_SCHEDULE, tenantIn } from '../sql/job-columns.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
 
 /** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */

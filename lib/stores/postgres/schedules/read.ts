@@ -16,7 +16,7 @@ import type {
   ScheduleRow,
 } from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
-import { andColumns, FROM_SCHEDULE } from '../job-columns.js';
+import { andColumns, FROM_SCHEDULE } from '../sql/job-columns.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';

@@ -12,7 +12,7 @@ import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextRevision } from './write.js';
-import { STATUS, UNDO } from '../job-codes.js';
+import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /** The maximum number of occurrences (the stored runs of a schedule) that one statement deletes. */
 const DELETE_CHUNK = 20_000;

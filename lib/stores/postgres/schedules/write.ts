@@ -9,7 +9,7 @@ import { faultKindOf } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
-import { FROM_SCHEDULE } from '../job-columns.js';
+import { FROM_SCHEDULE } from '../sql/job-columns.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 

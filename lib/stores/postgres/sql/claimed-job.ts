@@ -7,7 +7,7 @@
 
 import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
-import { ATTRIBUTE_COLUMNS } from '../job-columns.js';
+import { ATTRIBUTE_COLUMNS } from './job-columns.js';
 import { decodePermits } from './stored-permits.js';
 
 type EncodedJob = [

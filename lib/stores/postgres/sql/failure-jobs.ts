@@ -3,9 +3,9 @@
  */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import { andColumns, FROM_FAILED_JOB } from '../job-columns.js';
+import { andColumns, FROM_FAILED_JOB } from './job-columns.js';
 import { INLINE_PAYLOAD_BYTES } from '../sql.js';
-import { withoutMark } from '../version-marks.js';
+import { withoutMark } from './version-marks.js';
 
 /**
  * SQL for the metadata that a failure handler's job inherits from the failed job. The keys that link a job to a

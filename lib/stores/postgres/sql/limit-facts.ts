@@ -11,8 +11,8 @@ import {
   keptPermits,
   positionOf,
   isInKeyQueue,
-} from '../limits/permit-sql.js';
-import { STATUS } from '../job-codes.js';
+} from './permit-sql.js';
+import { STATUS } from './job-codes.js';
 
 export const limitOfPermit = (permit: string): string => `split_part(${permit}, E'\\t', 1)`;
 

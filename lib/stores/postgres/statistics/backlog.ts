@@ -12,7 +12,7 @@ import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';
-import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../job-codes.js';
+import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../sql/job-codes.js';
 
 /**
  * Jobs are counted exactly up to about this total, and estimated beyond it. The total is divided among all pairs of

@@ -24,11 +24,11 @@ import {
   rateMsOf,
   permitHolders,
 } from '../sql/limit-facts.js';
-import { isForDebounce, positionOf, isInKeyQueue } from '../limits/permit-sql.js';
+import { isForDebounce, positionOf, isInKeyQueue } from '../sql/permit-sql.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
-import { WAITING, QUEUE_ORDER, STATUS } from '../job-codes.js';
+import { WAITING, QUEUE_ORDER, STATUS } from '../sql/job-codes.js';
 
 /**
  * How many of the oldest jobs to read in total. This number is divided among all pairs of lane and priority. Each pair

@@ -23,7 +23,7 @@ import { withWaitingFor } from '../query/waiting-jobs.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
 import { ERROR_READ_BUDGET, IS_ESTIMATED, type ReadBudget, survey, DEFAULT_READ_BUDGET } from './sample.js';
-import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../job-codes.js';
+import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../sql/job-codes.js';
 
 const DAY_MS = 86_400_000;
 /**

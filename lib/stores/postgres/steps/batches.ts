@@ -15,7 +15,7 @@ import {
   type StepStore,
 } from '../../../store/steps/step-store.js';
 import { markable } from '../callers-transaction.js';
-import { isInBatch, batchOf } from '../derived-ids.js';
+import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql.js';
 

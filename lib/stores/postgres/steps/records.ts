@@ -11,10 +11,10 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/steps/step-store.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
 import { IDLE_TRANSACTION_TIMEOUT_MS, isInside, markable } from '../callers-transaction.js';
-import { requireGeneration } from '../failover/generation.js';
+import { requireGeneration } from '../sql/generation.js';
 import type { PostgresSession } from '../session.js';
 import { idsTagged, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
-import { STATUS, UNDO } from '../job-codes.js';
+import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /**
  * SQL condition: the claim `g` on job `j` is still held. As in settle.ts, the condition is written so that the planner

@@ -9,7 +9,7 @@ import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
-import { STATUS } from '../job-codes.js';
+import { STATUS } from '../sql/job-codes.js';
 
 /**
  * One call of `wake` processes at most `MAX_SIGNALS` signals, and at most `MAX_JOBS_PER_SIGNAL` jobs for each signal.

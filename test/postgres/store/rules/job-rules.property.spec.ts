@@ -36,7 +36,7 @@ import { afterReplacement, checkKeys } from '../../../../lib/store/rules/keys.js
 import { afterOutcome } from '../../../../lib/store/rules/outcomes.js';
 import { NOTES } from '../../../../lib/store/steps/step-store.js';
 import { type StoreConnection } from '../../../../lib/store/store.js';
-import { UNDO } from '../../../../lib/stores/postgres/job-codes.js';
+import { UNDO } from '../../../../lib/stores/postgres/sql/job-codes.js';
 import { newJob, turn } from '../../../support/store.js';
 import { createPostgresStore } from '../../../support/stores/postgres.js';
 import { withConnections } from '../../../support/test-store.js';

@@ -3,7 +3,7 @@
 -- own start was lost in a crash.
 --
 -- A standby gets a clear error, because it cannot read unlogged tables, and PostgreSQL's own error for that has a
--- misleading SQLSTATE. failover/generation.ts explains generations.
+-- misleading SQLSTATE. sql/generation.ts explains generations.
 create or replace function "ratchet".enter_generation(known bigint) returns bigint language plpgsql
   set search_path = "ratchet", pg_temp as $ratchet$
 declare

@@ -4,7 +4,7 @@
  */
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { TRIAL_REPORT_MS } from '../../../store/rules/breaker.js';
-import { QUEUE_ORDER, STATUS } from '../job-codes.js';
+import { QUEUE_ORDER, STATUS } from './job-codes.js';
 
 /** Sorts the live jobs `j` of a key queue, as `key_queue_position` and the index `job_line` do. */
 export const positionOf = (j: string): string =>

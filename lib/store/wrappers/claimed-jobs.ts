@@ -7,11 +7,11 @@ import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { withMembers } from '../../support/with-members.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import { DefinitionTags } from '../wrappers/definition-tags.js';
+import { DefinitionTags } from './definition-tags.js';
 import type { JobRecords } from '../jobs/job-records.js';
 import type { LimitStore } from '../limits/limit-store.js';
-import type { ClaimedJob } from './exchange.js';
-import type { JobQueue } from './job-queue.js';
+import type { ClaimedJob } from '../queue/exchange.js';
+import type { JobQueue } from '../queue/job-queue.js';
 import { tenantOf } from '../../jobs/job-extras.js';
 import { needsTenant, alignTenant } from '../../jobs/tenants.js';
 

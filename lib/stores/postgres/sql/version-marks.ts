@@ -6,7 +6,7 @@
  * A job without steps may have a real version that is so high that it seems to include `HASHED_KEYS_MARK`. A claim
  * tells the two cases apart by the version of the job's handler. Other queries check whether the job has step records.
  */
-import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
 
 export const isInHashedRange = (version: string): string =>
   `${version} between ${HASHED_KEYS_MARK + 1} and ${HASHED_KEYS_MARK + MAX_STEPS_VERSION}`;
