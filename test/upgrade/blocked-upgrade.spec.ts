@@ -78,7 +78,7 @@ const tenantIndexes = () =>
 describe('an upgrade behind an open transaction', () => {
   it('names only the blocker, and asks for no lock again until the blocker has ended', async () => {
     await migrateTo(20);
-    const [dump, bystander] = [await hold('job'), await hold('dead_letter')];
+    const [dump, bystander] = [await hold('job'), await hold('signal')];
     const sent: string[] = [];
     const opening = open({ client: watchedClientOf(database, sent) });
     const line = await waitLine(dump.pid);

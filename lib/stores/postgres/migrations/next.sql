@@ -4,6 +4,10 @@
 -- Migration 22: recent nodes
 -- Oldest node: 21
 
+-- The old nodes are deleted below, and no other node would read their notices.
+delete from "ratchet".notice t using "ratchet".node n
+ where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
+
 -- Drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration and heartbeat, so none of them
 -- can return. Transactions use these tables in any order, so this takes all locks or none. After a failed attempt, the next attempt
 -- first waits for the table that was in use, and holds no other lock.
@@ -64,8 +68,7 @@ drop function "ratchet".refuse_old_nodes();
 -- The old nodes that are left count as dead, but may only be frozen. Their buckets are closed at once, and any node rescues their jobs.
 with dead as (
   delete from "ratchet".node n where not coalesce(n.profile ? 'priorityBoostMs', n.features is not null) returning n.id, n.epoch
-),
-notices as (delete from "ratchet".notice t using dead d where t.node_id = d.id and t.node_epoch = d.epoch)
+)
 update "ratchet".bucket b set status = 'lost', epoch = b.epoch + 1, status_at = clock_timestamp()
   from dead d where b.node_id = d.id and b.node_epoch = d.epoch and b.status in ('active', 'completing');
 
