@@ -22,7 +22,7 @@ export interface TransactionView {
   owns(handle: unknown): boolean;
   /**
    * True while the transaction is open. Without this method, the transaction counts as open until
-   * {@link TransactionEnd.tell} is called.
+   * {@link TransactionEnd.notify} is called.
    */
   isOpen?(): boolean;
 }
