@@ -68,6 +68,52 @@ const workerRules = workerFolders.map((folder, at) => {
   };
 });
 
+/**
+ * The folders and the shared files of `lib/stores/postgres/`, lowest first. Its other files, such as `postgres-store.ts`,
+ * assemble the store and lie above them all.
+ */
+const postgresParts = [
+  'sql/',
+  'options',
+  'embedded/',
+  'clients/',
+  'connections/',
+  'database-choice',
+  'database',
+  'handler-role',
+  'recent-writes',
+  'session',
+  'callers-transaction',
+  'migrations/',
+  'wakeups/',
+  'query/',
+  'history/',
+  'steps/',
+  'failover/',
+  'cluster/',
+  'insert/',
+  'exchange/',
+  'control/',
+  'schedules/',
+  'statistics/',
+  'limits/',
+  'reasons/',
+  'transactions/',
+];
+
+const postgresRules = postgresParts.map((part, at) => {
+  const isFolder = part.endsWith('/');
+  const below = postgresParts.slice(0, at).map((other) => (other.endsWith('/') ? other : `${other}\\.js$`));
+  // A path that goes further up leaves the store, and the layer rules check it.
+  const regex = `^${isFolder ? '\\.\\./' : '\\./'}(?!${['\\.\\./', ...below].join('|')})`;
+  const name = `lib/stores/postgres/${part}`;
+  const message = `${name} may only import the parts of the store below it. Move shared SQL to sql/ (docs/architecture.md).`;
+  return {
+    files: [isFolder ? `${name}*.ts` : `${name}.ts`],
+    rules: { 'eslint-js/no-restricted-imports': ['error', { patterns: [{ regex, message }] }] },
+  };
+});
+
 /** What the fake timers of jest and vitest replace. An engine that used them would stand still in its users' tests. */
 const fakedGlobals = [
   ...['Timeout', 'Interval', 'Immediate']
@@ -233,6 +279,7 @@ export default {
     },
     ...layerRules,
     ...workerRules,
+    ...postgresRules,
     {
       // Entries of their own, with optional peers: they know of the library what users know, and its errors.
       files: ['lib/class-validator/**/*.ts', 'lib/health/**/*.ts'],

@@ -19,7 +19,7 @@ import type {
   PostgresJobStore,
   PostgresJobStoreOptions,
 } from '../../lib/stores/postgres/postgres-job-store.js';
-import type { SqlClient } from '../../lib/stores/postgres/sql.js';
+import type { SqlClient } from '../../lib/stores/postgres/sql/statements.js';
 import { compileFolder } from '../support/compile.mjs';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';

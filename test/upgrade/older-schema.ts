@@ -3,7 +3,7 @@ import { clientConfigOf } from '../../lib/stores/postgres/connections/connection
 import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
 import { migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
-import type { SqlClient } from '../../lib/stores/postgres/sql.js';
+import type { SqlClient } from '../../lib/stores/postgres/sql/statements.js';
 import type { TestDatabase } from '../support/database.js';
 
 export async function migrateToVersion(database: TestDatabase, version: number): Promise<void> {

@@ -17,7 +17,7 @@ import {
   quoteLiteral,
   READ_ONLY_COLUMN,
   type Row,
-} from './sql.js';
+} from './sql/statements.js';
 
 /**
  * The name of the PostgreSQL setting that holds the unique strings (marks) which identify a transaction and its open

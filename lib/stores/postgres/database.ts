@@ -14,7 +14,7 @@ import { type DatabaseChoice, isDataSource, missingUrlProblem } from './database
 import { clientConfigOf, connectionConfigOf } from './connections/connection-config.js';
 import { DataSourceSqlClient } from './connections/data-source-sql-client.js';
 import { PoolSqlClient } from './connections/pool-sql-client.js';
-import type { SqlClient } from './sql.js';
+import type { SqlClient } from './sql/statements.js';
 
 /** Gives access to the database, in the same way for a DataSource, a connection URL and an embedded server. */
 export interface DatabaseLink {

@@ -11,7 +11,7 @@ import { randomUUID } from 'node:crypto';
 import { endedTransactionError } from '../../errors/inactive-transaction.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { asTextStatement } from './connections/client-statements.js';
-import { quoteLiteral, type Row } from './sql.js';
+import { quoteLiteral, type Row } from './sql/statements.js';
 
 /**
  * The setting that holds the session user and the role at the start of the transaction, as an array. Only the

@@ -1,6 +1,6 @@
 /** Implements `StoreConnection.location` for PostgreSQL. */
 import { toStoreError } from './connections/classify-fault.js';
-import type { SqlClient } from './sql.js';
+import type { SqlClient } from './sql/statements.js';
 
 /**
  * The start time tells servers apart. The system identifier would not, because a server that was restored from the

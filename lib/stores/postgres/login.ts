@@ -4,7 +4,7 @@
  */
 import type { Login } from '../../store/upkeep/migrations.js';
 import { toStoreError } from './connections/classify-fault.js';
-import type { SqlClient } from './sql.js';
+import type { SqlClient } from './sql/statements.js';
 
 const SELECT_LOGIN = `
   select json_build_object('role', session_user, 'database', current_database(), 'schemas', array(

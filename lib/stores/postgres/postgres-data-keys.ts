@@ -1,7 +1,7 @@
 /** Keeps the data keys of the module option `encryption` in the table `data_key`. postgres-store.ts creates this class. */
 import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key-store.js';
 import { ownTransaction, type PostgresSession } from './session.js';
-import type { MakeStatement } from './sql.js';
+import type { MakeStatement } from './sql/statements.js';
 
 const selectKeys: MakeStatement = (schema) => ({
   text: `select k.id, k.generation::text, k.wrapped_by, k.wrapped from ${schema}.data_key k order by k.generation, k.created_at, k.id`,

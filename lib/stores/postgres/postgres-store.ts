@@ -22,7 +22,7 @@ import { PostgresStatisticsStore } from './statistics/postgres-statistics-store.
 import { postgresStepStore } from './steps/postgres-step-store.js';
 import { postgresTestSupport } from './postgres-test-support.js';
 import { PostgresReasonStore } from './reasons/postgres-reason-store.js';
-import { maxConnections } from './sql.js';
+import { maxConnections } from './sql/statements.js';
 import { CallersTransactions } from './transactions/callers-transactions.js';
 import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
 import { healthToEvents } from '../../cluster/coordinators/connection-health.js';

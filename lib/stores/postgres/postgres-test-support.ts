@@ -8,7 +8,7 @@ import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import type { TestSupport } from '../../store/upkeep/test-support.js';
 import { permitText } from './sql/stored-permits.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
-import { type MakeStatement, storeClock } from './sql.js';
+import { type MakeStatement, storeClock } from './sql/statements.js';
 
 export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number): Required<TestSupport> {
   const { session } = jobStore;

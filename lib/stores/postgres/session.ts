@@ -30,7 +30,7 @@ import {
   selectNow,
   type SqlClient,
   type Statement,
-} from './sql.js';
+} from './sql/statements.js';
 
 export interface PostgresSessionOptions {
   readonly schema: string;

@@ -4,7 +4,7 @@ import type pg from 'pg';
 import { CONTROL_CHUNK, controlStatement, matching } from '../../../lib/stores/postgres/control/many-jobs.js';
 import { conditionOn, findJobs, Parameters, tableOf } from '../../../lib/stores/postgres/query/find-jobs.js';
 import { type PostgresSession, type RunQuery, setForStep } from '../../../lib/stores/postgres/session.js';
-import { FIRST_ID, type Row } from '../../../lib/stores/postgres/sql.js';
+import { FIRST_ID, type Row } from '../../../lib/stores/postgres/sql/statements.js';
 import { estimateCount, searchJobs } from '../../../lib/stores/postgres/statistics/search.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';

@@ -8,7 +8,7 @@ import {
 } from '../../../lib/stores/postgres/exchange/exchange.js';
 import { insertClaimed, insertClaimedChildren } from '../../../lib/stores/postgres/insert/insert-claimed.js';
 import { insertRows, parentParameters } from '../../../lib/stores/postgres/insert/insert-jobs.js';
-import { type Statement } from '../../../lib/stores/postgres/sql.js';
+import { type Statement } from '../../../lib/stores/postgres/sql/statements.js';
 import { type BucketRef } from '../../../lib/store/nodes/membership.js';
 import { type ClaimRef, type ExchangeRequest, type Settlement } from '../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';

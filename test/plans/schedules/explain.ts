@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { type Statement } from '../../../lib/stores/postgres/sql.js';
+import { type Statement } from '../../../lib/stores/postgres/sql/statements.js';
 
 export interface Plan {
   'Node Type': string;

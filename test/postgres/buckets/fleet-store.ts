@@ -1,6 +1,6 @@
 import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type Statement } from '../../../lib/stores/postgres/sql.js';
+import { type Statement } from '../../../lib/stores/postgres/sql/statements.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { createStore } from '../../support/store.js';
 

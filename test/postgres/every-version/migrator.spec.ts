@@ -10,7 +10,7 @@ import {
   stepSql,
 } from '../../../lib/stores/postgres/migrations/migration-sql.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type Row, type SqlClient } from '../../../lib/stores/postgres/sql.js';
+import { type Row, type SqlClient } from '../../../lib/stores/postgres/sql/statements.js';
 import { until } from '../../chaos/chaos-fixture.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf } from '../../support/store.js';

@@ -16,7 +16,7 @@ import {
   migrationTableSql,
   stepSql,
 } from '../../../lib/stores/postgres/migrations/migration-sql.js';
-import { quoteSchema } from '../../../lib/stores/postgres/sql.js';
+import { quoteSchema } from '../../../lib/stores/postgres/sql/statements.js';
 import { channelOf } from '../../../lib/stores/postgres/wakeups/postgres-coordinator.js';
 import { MAX_DURATION_MS } from '../../../lib/support/input/values.js';
 import { snippetsOf } from '../../unit/docs/markdown.js';

@@ -5,7 +5,7 @@ import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { selectEnded } from '../../../lib/stores/postgres/query/by-id.js';
 import { findJobs } from '../../../lib/stores/postgres/query/find-jobs.js';
-import { type SqlClient, type Statement } from '../../../lib/stores/postgres/sql.js';
+import { type SqlClient, type Statement } from '../../../lib/stores/postgres/sql/statements.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 

@@ -64,7 +64,7 @@ describe('docs/architecture.md', () => {
       all.filter((to) => !mayImport(file, to)).map((to) => `${file} → ${to}`),
     );
     expect(imports.get('worker/claiming/claimer.ts')).toContain('support/timing/loop.ts');
-    expect(mayImport('admin/operator/operator.ts', 'stores/postgres/sql.ts')).toBe(false);
+    expect(mayImport('admin/operator/operator.ts', 'stores/postgres/session.ts')).toBe(false);
     expect(wrong).toEqual([]);
   });
 

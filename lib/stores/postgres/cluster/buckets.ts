@@ -11,7 +11,7 @@ import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/buckets/buc
 import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/membership.js';
 import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { STATUS } from '../sql/job-codes.js';
 
 /**

@@ -1,7 +1,7 @@
 /** Deletes the registration of an `@OnJobFailure` handler that no node has any more. postgres-nodes.ts calls this file. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 
 /**
  * Cleans up the registrations of `@OnJobFailure` handlers. If any node still has the handler, its `seen_at` is

@@ -15,7 +15,7 @@ import type {
 } from '../../../store/upkeep/upkeep.js';
 import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, runnable, storeClock } from '../sql.js';
+import { type MakeStatement, runnable, storeClock } from '../sql/statements.js';
 import { pendingLanes } from './lanes.js';
 import { WAITING, SUSPECT, PENDING } from '../sql/job-codes.js';
 

@@ -7,7 +7,7 @@ import type { FeatureState, Reservations } from '../../../store/nodes/membership
 import { STATUS } from '../sql/job-codes.js';
 import { RESERVED_PREFIX, isInKeyQueue } from '../sql/permit-sql.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 
 /** Returns the arguments of the advisory lock, as `check_node_features` has them. `table` is SQL for the name of the table `feature`. */
 const featureLockKey = (table: string): string =>

@@ -9,7 +9,7 @@ import { toStoredName, withLeaseRetries } from '../../../store/locks/leases.js';
 import type { FencedLeases } from '../../../store/locks/lock-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql/statements.js';
 import { takeLease } from './leases.js';
 
 /** The prefix for the names of the app's locks. None of Ratchet's own leases starts with this prefix. */

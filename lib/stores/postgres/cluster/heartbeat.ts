@@ -12,7 +12,7 @@ import { type DriverError, toConnectError, toStoreError } from '../connections/c
 import { PINNED, pinnedOptions } from '../connections/driver.js';
 import { nextDueInMs, promotableSchedules } from '../sql/next-due.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 
 /** If some jobs of a bucket could not be rescued, all nodes wait this long before they try that bucket again. */
 const RESCUE_RETRY_PAUSE = "interval '5 seconds'";

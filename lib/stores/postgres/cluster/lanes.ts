@@ -5,7 +5,7 @@
  */
 import type { UnservedLane } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { WAITING, PAUSED, SUSPECT, PENDING } from '../sql/job-codes.js';
 
 /** The maximum number of lanes that a scan of the live jobs visits. */

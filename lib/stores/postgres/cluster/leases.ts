@@ -2,7 +2,7 @@
  * Contains the SQL that takes, renews and releases leases. `PostgresLockStore`, fenced-leases.ts and schedules/due.ts
  * use this file. Every statement must be safe to repeat after a lost reply.
  */
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 
 /**
  * Returns the `on conflict` clause for an insert into `lease as l`. The clause takes over an expired lease, or extends

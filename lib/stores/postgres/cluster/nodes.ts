@@ -5,7 +5,7 @@
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';
 import { agreeOnPriorities } from './lanes.js';
 

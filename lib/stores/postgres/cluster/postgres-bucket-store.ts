@@ -31,7 +31,7 @@ import {
   selectMoveObstacles,
 } from './lanes.js';
 import type { PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement, parseRows, reviveView } from '../sql.js';
+import { ALL_RANKS, type MakeStatement, parseRows, reviveView } from '../sql/statements.js';
 
 /**
  * Runs operator actions on the app's connections, so that they also work in a process without a worker. Each statement

@@ -5,7 +5,7 @@ import { type FencedLeases, LockStore } from '../../../store/locks/lock-store.js
 import { PostgresFencedLeases } from './fenced-leases.js';
 import { releaseLease, renewLease, takeLease } from './leases.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 
 /**
  * Stores leases (locks that expire) in the table `lease`. This class uses the job store's clock, and its connection for

@@ -20,7 +20,7 @@ import { failureJobs } from '../sql/failure-jobs.js';
 import { ensurePartitions } from '../sql/partitions.js';
 import { KEPT_FOR_REDRIVE, tenantIn } from '../sql/job-columns.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
+import { columnsOf, type MakeStatement, storeClock } from '../sql/statements.js';
 import { notedUndo } from '../steps/records.js';
 import { statusListBefore } from './buckets.js';
 import { bucketIsUnowned, isRescuePaused } from './heartbeat.js';

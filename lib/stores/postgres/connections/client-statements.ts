@@ -8,7 +8,7 @@ import type { ClientTransaction, FirstInsertOptions } from '../clients/client.js
 import { at } from '../../../support/input/shapes.js';
 import { describeError } from '../../../errors/describe-error.js';
 import type { TransactionFault } from '../../../store/transactions/transactions.js';
-import type { Row } from '../sql.js';
+import type { Row } from '../sql/statements.js';
 import { lacksResources } from './classify-fault.js';
 
 type Scalar = string | number | boolean | null | undefined;

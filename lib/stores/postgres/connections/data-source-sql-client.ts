@@ -11,7 +11,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import type { Row, SqlClient, Statement, TransactionOptions } from '../sql.js';
+import type { Row, SqlClient, Statement, TransactionOptions } from '../sql/statements.js';
 import { toConnectError } from './classify-fault.js';
 import { guarded, STATEMENT_GUARD_MS, withPlainNames } from './driver.js';
 import { beginOn, type Borrowed, onPrimary } from './pool-sql-client.js';

@@ -7,7 +7,7 @@ import { connect, type Socket } from 'node:net';
 import pg, { type Client } from 'pg';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
-import type { Row } from '../sql.js';
+import type { Row } from '../sql/statements.js';
 
 const number = (text: string): number => Number(text);
 

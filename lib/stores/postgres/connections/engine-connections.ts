@@ -12,7 +12,7 @@ import { describeError } from '../../../errors/describe-error.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { Alarm, realTime, Waiters, within } from '../../../support/timing/clock.js';
-import type { Row, Statement } from '../sql.js';
+import type { Row, Statement } from '../sql/statements.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,

@@ -3,7 +3,7 @@ import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 
 /**
  * `$1` is the jobs as JSON, and `$2` is true if locked jobs are skipped. Setting the priority fires the trigger `line_changed`,

@@ -16,7 +16,7 @@ import { eraseLeftovers } from '../history/leftovers.js';
 import { batchOf, discardedKey } from '../sql/derived-ids.js';
 import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
 import { ownTransaction, type PostgresSession, retryStalePlan } from '../session.js';
-import { idsTagged, type MakeStatement, parseRows, type Row, storeClock } from '../sql.js';
+import { idsTagged, type MakeStatement, parseRows, type Row, storeClock } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
 import { matching, MAX_LOCK_WAIT_MS, sourceOf } from './many-jobs.js';
 

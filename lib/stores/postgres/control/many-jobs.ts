@@ -33,7 +33,7 @@ import {
 import { notedKeyQueues } from '../insert/insert-jobs.js';
 import { unorderedQueueIdOf } from '../sql/stored-permits.js';
 import { type PostgresSession, setForStep } from '../session.js';
-import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
+import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql/statements.js';
 import { canceling, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../sql/job-codes.js';

@@ -21,7 +21,7 @@ import {
   quoteLiteral,
   type Row,
   storeClock,
-} from '../sql.js';
+} from '../sql/statements.js';
 import { notedSuperseded } from './workflows.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 

@@ -15,7 +15,7 @@ import { STATUS, UNDO } from '../sql/job-codes.js';
 import { tenantIn } from '../sql/job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { hasWorkToUndo, firstCompensated, hasUnfinishedUndo, hasNote, hasRecord } from '../sql/step-facts.js';
 
 /**

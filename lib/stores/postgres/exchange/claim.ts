@@ -5,7 +5,7 @@
  */
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../sql/generation.js';
-import { runnable } from '../sql.js';
+import { runnable } from '../sql/statements.js';
 import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';
 import { STATUS } from '../sql/job-codes.js';
 

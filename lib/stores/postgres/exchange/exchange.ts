@@ -26,7 +26,7 @@ import { withReceiptFence } from '../sql/receipt-fence.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
 import { permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
+import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql/statements.js';
 import { checkPart, claimPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from '../sql/claimed-job.js';
 import {

@@ -12,7 +12,7 @@ import type {
   ProbeRequest,
 } from '../../../store/queue/exchange.js';
 import type { PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
+import { ALL_RANKS, type MakeStatement, runnable } from '../sql/statements.js';
 import { READ_AHEAD } from './claim.js';
 import { STATUS } from '../sql/job-codes.js';
 

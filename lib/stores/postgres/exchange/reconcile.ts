@@ -10,7 +10,7 @@ import { requireGeneration } from '../sql/generation.js';
 import { isStored } from '../history/leftovers.js';
 import { findById } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from '../sql/claimed-job.js';
 import { STATUS } from '../sql/job-codes.js';
 

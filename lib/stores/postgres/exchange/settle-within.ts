@@ -10,7 +10,7 @@ import { requireGeneration } from '../sql/generation.js';
 import { selectParentClaimsHeld } from '../insert/insert-jobs.js';
 import { KEPT } from '../sql/job-columns.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql/statements.js';
 import { STATUS } from '../sql/job-codes.js';
 
 /**

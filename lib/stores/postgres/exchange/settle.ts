@@ -15,7 +15,7 @@
 import type { Settlement } from '../../../store/queue/exchange.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
 import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
-import { columnsOf } from '../sql.js';
+import { columnsOf } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
 import { failureJobs } from '../sql/failure-jobs.js';

@@ -9,7 +9,7 @@
 import { type ExchangeRequest, FEW_JOBS } from '../../../store/queue/exchange.js';
 import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../sql/generation.js';
 import { STATUS } from '../sql/job-codes.js';
-import { runnable } from '../sql.js';
+import { runnable } from '../sql/statements.js';
 import { nextAdmissionIn } from './claim.js';
 import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';
 

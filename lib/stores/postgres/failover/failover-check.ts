@@ -17,7 +17,7 @@ import type { NodeRef } from '../../../store/nodes/membership.js';
 import { isOutage } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, READ_ONLY_COLUMN } from '../sql.js';
+import { type MakeStatement, READ_ONLY_COLUMN } from '../sql/statements.js';
 import { requireGeneration, UNCHECKED_GENERATION } from '../sql/generation.js';
 import { findLostWrites, type LostWrites, releaseUnproven } from './lost-writes.js';
 

@@ -7,7 +7,7 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { NodeRef } from '../../../store/nodes/membership.js';
 import { discardedKey } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { isRolledBack } from '../steps/records.js';
 import type { RecentWrites } from '../recent-writes.js';
 import { STATUS } from '../sql/job-codes.js';

@@ -4,7 +4,7 @@
  */
 import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { selectPartitions } from '../sql/partitions.js';
 
 const DAY_MS = 86_400_000;

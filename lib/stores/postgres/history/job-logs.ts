@@ -5,7 +5,7 @@
  */
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { LOG_ROWS } from './job-rows.js';
 import { isStored } from './leftovers.js';
 

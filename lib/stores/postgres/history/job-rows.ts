@@ -3,7 +3,7 @@
  * these tables, and no foreign key deletes the rows together with the job.
  */
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, requireUnlocked } from '../sql.js';
+import { type MakeStatement, requireUnlocked } from '../sql/statements.js';
 
 /**
  * The maximum number of rows that one statement deletes. A thousand jobs can have millions of rows, and a long delete

@@ -6,7 +6,7 @@
  */
 import { throwIfAborted } from '../../../support/input/values.js';
 import type { PostgresSession } from '../session.js';
-import { FIRST_ID, type MakeStatement } from '../sql.js';
+import { FIRST_ID, type MakeStatement } from '../sql/statements.js';
 
 const PAGE_ROWS = 20_000;
 const HAS_ERROR = 'coalesce(error, late_error) is not null';

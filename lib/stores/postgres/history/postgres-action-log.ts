@@ -6,7 +6,7 @@
 import type { OperatorActedEvent } from '../../../events/ratchet-event-map.js';
 import type { ActionLog, LoggedAction } from '../../../store/operations/action-log.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 
 const insertAction: MakeStatement = (schema) => ({
   text: `with expired as (

@@ -16,7 +16,7 @@ import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { KEPT, SHOWN } from '../sql/job-columns.js';
 import { decodeJob } from '../query/by-id.js';
 import type { PostgresSession, RunQuery } from '../session.js';
-import { columnsOf, estimatedBytes, FIRST_ID, type MakeStatement, storeClock } from '../sql.js';
+import { columnsOf, estimatedBytes, FIRST_ID, type MakeStatement, storeClock } from '../sql/statements.js';
 import { withoutMark } from '../sql/version-marks.js';
 import { findExpiredDays, spanOf } from './expired-days.js';
 

@@ -12,7 +12,7 @@ import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
-import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
+import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { findExpiredDays, type Partition, spanOf } from './expired-days.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
 import { needInDeadLetter, needInHistory, oldestJob } from './needed.js';

@@ -8,7 +8,7 @@ import type { NewJob } from '../../../store/jobs/new-job.js';
 import { faultKindOf, StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { isOrdered, SENT_AT } from './insert-jobs.js';
 
 const MIN_PROBES = 4;

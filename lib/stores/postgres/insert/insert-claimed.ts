@@ -5,7 +5,7 @@
 import { claimedJob, claimedJobs } from '../sql/claimed-job.js';
 import { CHECKED_GENERATION, requireGeneration } from '../sql/generation.js';
 import { GIVEN, GIVEN_TYPED } from '../sql/job-columns.js';
-import { columnsOf, type MakeStatement } from '../sql.js';
+import { columnsOf, type MakeStatement } from '../sql/statements.js';
 import { createdAt, parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../sql/job-codes.js';
 

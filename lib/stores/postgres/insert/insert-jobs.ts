@@ -13,7 +13,7 @@ import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../sql/job-columns.js';
 import { PERMIT_COLUMNS_TYPED, permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
+import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql/statements.js';
 import { STATUS } from '../sql/job-codes.js';
 
 export interface InsertVariant {

@@ -15,7 +15,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql/statements.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
 import { withReceiptFence } from '../sql/receipt-fence.js';

@@ -11,7 +11,7 @@ import { realTime } from '../../../support/timing/clock.js';
 import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql/statements.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { ClockOrigin } from './clock-origin.js';
 import { insertKeyed, insertOne, MAX_KEY_WAIT_MS } from './insert-one.js';

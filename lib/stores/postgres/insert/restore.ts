@@ -12,7 +12,7 @@ import { failureJobs } from '../sql/failure-jobs.js';
 import { bareKeyIn, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
 import { discardedKey } from '../sql/derived-ids.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { FIRST_ID, type MakeStatement, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
+import { FIRST_ID, type MakeStatement, type Row, storeClock, UNIQUE_VIOLATION } from '../sql/statements.js';
 import type { JobInserter } from './job-inserter.js';
 
 const FREE_KEY: KeyRow = { id: FIRST_ID, expiresAtMs: 0 };

@@ -8,7 +8,7 @@ import { jsonText } from '../../../jobs/json-writer.js';
 import { inDeclaredScopes } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 
 const KEYS_PER_DELETE = 5_000;
 

@@ -27,7 +27,7 @@ import { runsSameJobs } from '../../../store/rules/admission.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../sql/claimed-job.js';
 import { requireGeneration } from '../sql/generation.js';
 import type { PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement } from '../sql.js';
+import { ALL_RANKS, type MakeStatement } from '../sql/statements.js';
 
 const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 1000`;
 

@@ -24,7 +24,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { writeInside } from '../callers-transaction.js';
 import { blocksKeyQueue, isOfLimit } from '../sql/permit-sql.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { orderedQueueId, permitText } from '../sql/stored-permits.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 

@@ -17,7 +17,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { blocksKeyQueue, isOfLimit, positionOf, isInKeyQueue } from '../sql/permit-sql.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, parseRows, reviveTimes } from '../sql.js';
+import { type MakeStatement, parseRows, reviveTimes } from '../sql/statements.js';
 import { IS_ESTIMATED, survey, DEFAULT_READ_BUDGET } from '../statistics/sample.js';
 import type { StoredDeclaration } from './change-limits.js';
 import {

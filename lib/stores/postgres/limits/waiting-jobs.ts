@@ -6,7 +6,7 @@ import type { Permit } from '../../../jobs/permits.js';
 import { MAX_WAITING_READ } from '../../../store/rules/admission.js';
 import { askedAt } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { orderedQueueId, permitText } from '../sql/stored-permits.js';
 
 /** `$1` is the clock offset, `$2` the permits, and `$3` the ids of their ordered queues. */

@@ -4,7 +4,7 @@
  * because it may contain secrets.
  */
 import { realTime, sleep } from '../../../support/timing/clock.js';
-import type { SqlClient } from '../sql.js';
+import type { SqlClient } from '../sql/statements.js';
 
 const WATCH_EVERY_MS = 50;
 

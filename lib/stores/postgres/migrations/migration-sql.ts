@@ -5,7 +5,7 @@
  * including `migration`, or drop the tables but leave the sequences and functions. The app may share the schema, so
  * this file must never drop a table.
  */
-import { quoteLiteral, quoteSchema } from '../sql.js';
+import { quoteLiteral, quoteSchema } from '../sql/statements.js';
 import { type Migration, MIGRATIONS } from './index.js';
 
 /** Returns the SQL that creates the table `migration`, which records the applied migrations. */

@@ -12,7 +12,7 @@ import { toStoreError } from '../connections/classify-fault.js';
 import { NO_TRANSACTION_TIMEOUT } from '../connections/driver.js';
 import { PoolSqlClient } from '../connections/pool-sql-client.js';
 import type { PostgresSession } from '../session.js';
-import { quoteSchema, type SqlClient } from '../sql.js';
+import { quoteSchema, type SqlClient } from '../sql/statements.js';
 import { type Blocker, stillOpen, watchBlockers } from './blockers.js';
 import { type Migration, MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {

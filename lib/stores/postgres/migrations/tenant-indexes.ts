@@ -3,7 +3,7 @@
  * each try, and it reads large tables while it blocks enqueues. `Migrator` uses this file for a schema at version 19.
  */
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import { quoteSchema } from '../sql.js';
+import { quoteSchema } from '../sql/statements.js';
 
 export const TENANT_MIGRATION = 20;
 

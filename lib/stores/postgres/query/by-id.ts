@@ -19,7 +19,7 @@ import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../sql/job-columns.js';
 import { discardedKey } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, estimatedBytes } from '../sql.js';
+import { type MakeStatement, type Row, estimatedBytes } from '../sql/statements.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 

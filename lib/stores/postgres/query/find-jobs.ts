@@ -13,7 +13,7 @@ import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store
 import { bareKeyIn, SHOWN, tenantIn } from '../sql/job-columns.js';
 import { permitText } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, estimatedBytes, type Row } from '../sql.js';
+import { columnsOf, estimatedBytes, type Row } from '../sql/statements.js';
 import { withoutMark } from '../sql/version-marks.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';

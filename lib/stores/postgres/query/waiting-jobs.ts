@@ -26,7 +26,7 @@ import {
 import { decodePermits, QUEUE_ORDERS } from '../sql/stored-permits.js';
 import { isForDebounce, positionOf } from '../sql/permit-sql.js';
 import type { RunQuery, PostgresSession } from '../session.js';
-import { reviveTimes } from '../sql.js';
+import { reviveTimes } from '../sql/statements.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { NEVER_DUE, QUEUE_ORDER } from '../sql/job-codes.js';
 

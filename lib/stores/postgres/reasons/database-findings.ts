@@ -5,7 +5,7 @@
 import { defined } from '../../../support/collections/defined.js';
 import { escapeControls } from '../../../errors/wording.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { quoteLiteral } from '../sql.js';
+import { quoteLiteral } from '../sql/statements.js';
 import { clockSkew, type FindingDraft } from '../../../store/findings/finding.js';
 import { command } from '../../../store/findings/fixes.js';
 import { firstLine, quoted, roundedDuration } from '../../../store/findings/words.js';

@@ -26,7 +26,7 @@ import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js
 import { frontOf, limitOfPermit } from '../sql/limit-facts.js';
 import { blocksKeyQueue, isForDebounce, RESERVED_PREFIX } from '../sql/permit-sql.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { sampledRows, strideOf } from '../statistics/sample.js';
 import { hasMark, isInHashedRange, withoutMark } from '../sql/version-marks.js';
 import { WAITING, PAUSED, PENDING, STATUS, UNDO } from '../sql/job-codes.js';

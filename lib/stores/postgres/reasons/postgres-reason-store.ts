@@ -40,7 +40,7 @@ import { whatJobsWaitFor, withWaitingFor } from '../query/waiting-jobs.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
 import type { StartableJobs } from '../statistics/limited-backlog.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import {
   selectClusterFacts,
   selectJobFacts,

@@ -12,7 +12,7 @@ import {
 } from '../../../store/schedules/schedule-store.js';
 import { onLeaseConflict } from '../cluster/leases.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { nextDueInMs, promotableSchedules } from '../sql/next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
 

@@ -12,7 +12,7 @@ import { inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { hasLiveJob, isSwitchedOff, MAKES_JOBS } from '../sql/next-due.js';
 import {
   dateOf,

@@ -8,7 +8,7 @@ import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
 import { andColumns, FROM_SCHEDULE, tenantIn } from '../sql/job-columns.js';
-import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
+import { INLINE_PAYLOAD_BYTES, type Row } from '../sql/statements.js';
 
 /** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */
 const isoText = (time: string): string =>

@@ -13,7 +13,7 @@ import {
 import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { promotableSchedules } from '../sql/next-due.js';
 import {
   decodeFiredJob,

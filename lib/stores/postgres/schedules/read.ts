@@ -19,7 +19,7 @@ import { defined } from '../../../support/collections/defined.js';
 import { andColumns, FROM_SCHEDULE } from '../sql/job-columns.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { isSwitchedOff } from '../sql/next-due.js';
 
 /**

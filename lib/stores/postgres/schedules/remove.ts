@@ -10,7 +10,7 @@ import { writeInside } from '../callers-transaction.js';
 import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retryOnRollback } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { nextRevision } from './write.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 

@@ -13,7 +13,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { writeInside } from '../callers-transaction.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { hasLiveJob, isSwitchedOff } from '../sql/next-due.js';
 import {
   dateOf,

@@ -11,7 +11,13 @@ import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
 import { FROM_SCHEDULE } from '../sql/job-columns.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
-import { type MakeStatement, quoteLiteral, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
+import {
+  type MakeStatement,
+  quoteLiteral,
+  type Row,
+  storeClock,
+  UNIQUE_VIOLATION,
+} from '../sql/statements.js';
 
 /** SQL for a new revision number. All schedules share one sequence, so a later change always has a higher number. */
 export const nextRevision = (schema: string): string =>

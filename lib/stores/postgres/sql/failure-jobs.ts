@@ -4,7 +4,7 @@
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import { andColumns, FROM_FAILED_JOB } from './job-columns.js';
-import { INLINE_PAYLOAD_BYTES } from '../sql.js';
+import { INLINE_PAYLOAD_BYTES } from './statements.js';
 import { withoutMark } from './version-marks.js';
 
 /**

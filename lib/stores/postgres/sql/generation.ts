@@ -11,7 +11,7 @@
  * Claim numbers start above the generation's number, which rises by at least a million, so the number of a lost claim is
  * never used again. The sequence for node epochs and lock tokens jumps too.
  */
-import type { Statement } from '../sql.js';
+import type { Statement } from './statements.js';
 
 /**
  * The SQLSTATE that a statement fails with if the database has failed over or restarted, and this process has not

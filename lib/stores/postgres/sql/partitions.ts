@@ -2,7 +2,7 @@
  * The statements that create and list the daily partitions of the tables `job_history` and `execution`. Retention lists
  * the partitions. Partitions are created every hour, and whenever a write finds that its partition is missing.
  */
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from './statements.js';
 
 /**
  * Creates the partitions for the next `$1` days. `$2` is the clock offset. If a test has moved the clock, the days are

@@ -4,7 +4,7 @@
  */
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from './statements.js';
 
 const variants = new WeakMap<MakeStatement, MakeStatement>();
 

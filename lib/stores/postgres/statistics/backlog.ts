@@ -9,7 +9,7 @@ import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import type { BacklogView } from '../../../store/operations/statistics-store.js';
 import { lanesWithJobs } from '../cluster/lanes.js';
 import type { RunQuery, PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';
+import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql/statements.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';
 import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../sql/job-codes.js';

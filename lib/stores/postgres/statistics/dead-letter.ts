@@ -4,7 +4,7 @@
  */
 import { MAX_ERROR_GROUPS } from '../../../store/operations/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { ERROR_READ_BUDGET, IS_ESTIMATED, survey } from './sample.js';
 
 /**

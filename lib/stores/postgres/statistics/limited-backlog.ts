@@ -27,7 +27,7 @@ import {
 import { isForDebounce, positionOf, isInKeyQueue } from '../sql/permit-sql.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { WAITING, QUEUE_ORDER, STATUS } from '../sql/job-codes.js';
 
 /**

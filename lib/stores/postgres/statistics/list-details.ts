@@ -4,7 +4,7 @@
  * nor on the size of the largest payload.
  */
 import { ALIASES, type JobTable, tableOf } from '../query/find-jobs.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { type ReadBudget, survey } from './sample.js';
 
 const JOB_TABLES: readonly JobTable[] = ['live', 'history', 'dead'];

@@ -28,7 +28,7 @@ import {
   requireUnlocked,
   reviveTimes,
   type Row,
-} from '../sql.js';
+} from '../sql/statements.js';
 import { readBacklog } from './backlog.js';
 import { selectDeadLetter } from './dead-letter.js';
 import { selectJobNames, selectSmallPayloads } from './list-details.js';

@@ -7,7 +7,7 @@
  * quickly.
  */
 import { ALIASES, type JobTable, tableOf, TABLES } from '../query/find-jobs.js';
-import { quoteLiteral } from '../sql.js';
+import { quoteLiteral } from '../sql/statements.js';
 
 /**
  * Selects one row that describes how to sample a table. The sample reads every n-th page, and the column `stride` is

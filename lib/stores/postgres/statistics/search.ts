@@ -21,7 +21,7 @@ import {
 import { isAtWait } from '../query/live-status.js';
 import { withWaitingFor } from '../query/waiting-jobs.js';
 import type { RunQuery, PostgresSession } from '../session.js';
-import { ALL_RANKS } from '../sql.js';
+import { ALL_RANKS } from '../sql/statements.js';
 import { ERROR_READ_BUDGET, IS_ESTIMATED, type ReadBudget, survey, DEFAULT_READ_BUDGET } from './sample.js';
 import { WAITING, PAUSED, SUSPECT, PENDING, STATUS } from '../sql/job-codes.js';
 

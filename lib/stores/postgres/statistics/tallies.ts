@@ -10,7 +10,7 @@ import {
   TALLY_SLOTS,
   TALLY_STEPS_MS,
 } from '../../../store/operations/statistics-store.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 
 /** The lane name under which the total of all lanes is stored. No real lane can have an empty name. */
 const TOTAL = `''`;

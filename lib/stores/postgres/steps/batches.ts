@@ -17,7 +17,7 @@ import {
 import { markable } from '../callers-transaction.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
-import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql.js';
+import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 
 /** The number of open batches that one statement of the periodic sweep checks. */
 const SWEEP_PAGE = 500;

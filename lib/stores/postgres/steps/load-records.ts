@@ -9,7 +9,7 @@
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement, Row } from '../sql.js';
+import type { MakeStatement, Row } from '../sql/statements.js';
 import { claimParameters, isHeld, isRolledBack } from './records.js';
 
 /**

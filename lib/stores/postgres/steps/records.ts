@@ -13,7 +13,13 @@ import { mapInSlices } from '../../../support/timing/slices.js';
 import { IDLE_TRANSACTION_TIMEOUT_MS, isInside, markable } from '../callers-transaction.js';
 import { requireGeneration } from '../sql/generation.js';
 import type { PostgresSession } from '../session.js';
-import { idsTagged, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
+import {
+  idsTagged,
+  type MakeStatement,
+  type MarkableStatement,
+  type Row,
+  storeClock,
+} from '../sql/statements.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /**

@@ -8,7 +8,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql/statements.js';
 import { STATUS } from '../sql/job-codes.js';
 
 /**

@@ -13,7 +13,7 @@ import {
   type WaitEndings,
 } from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { claimParameters, isHeld, unserved, unservedOf } from './records.js';
 
 /**

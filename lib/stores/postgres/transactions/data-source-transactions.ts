@@ -15,7 +15,7 @@ import { Outstanding } from '../../../support/collections/renewed-map.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import { READ_ONLY_COLUMN, type Row } from '../sql.js';
+import { READ_ONLY_COLUMN, type Row } from '../sql/statements.js';
 import { classifyFault, isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
 import { borrowRunner, discardRunner, run } from '../connections/data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';

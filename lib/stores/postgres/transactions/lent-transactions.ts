@@ -15,7 +15,7 @@ import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
-import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql.js';
+import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql/statements.js';
 import {
   classifyFault,
   isRefusal,

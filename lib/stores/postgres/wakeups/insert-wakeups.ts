@@ -10,7 +10,7 @@ import { hasStatedKey, isDueAtOnce, type NewJob } from '../../../store/jobs/new-
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { withReceiptFence } from '../sql/receipt-fence.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement, Row } from '../sql.js';
+import type { MakeStatement, Row } from '../sql/statements.js';
 
 /**
  * The SQLSTATEs with which the wakeup can fail: the notification queue is full, the role may not notify, the server

@@ -7,7 +7,7 @@ import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { destroySocket, guarded, plainRows, plainTypes } from '../connections/driver.js';
 import { meetSession } from '../connections/server-session.js';
-import type { Row } from '../sql.js';
+import type { Row } from '../sql/statements.js';
 import { type Clock, sleep, within } from '../../../support/timing/clock.js';
 import {
   type ListenTiming,

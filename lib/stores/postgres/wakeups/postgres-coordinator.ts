@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto';
 import type { Client, ClientConfig } from 'pg';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql/statements.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CoordinatorHealth } from '../../../store/nodes/cluster-coordinator.js';
 import { forOneNode } from '../../../cluster/cluster-messages.js';

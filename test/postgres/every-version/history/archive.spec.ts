@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import pg from 'pg';
 import { PAGE_OF } from '../../../../lib/stores/postgres/history/postgres-archive.js';
-import { FIRST_ID } from '../../../../lib/stores/postgres/sql.js';
+import { FIRST_ID } from '../../../../lib/stores/postgres/sql/statements.js';
 import { cli } from '../../../support/terminal.js';
 import { DAY_MS, endedJobs } from '../../../support/ended-jobs.js';
 import { PostgresApps } from '../../../support/postgres-apps.js';

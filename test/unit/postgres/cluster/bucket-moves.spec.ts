@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { BucketMoves } from '../../../../lib/stores/postgres/cluster/buckets.js';
-import { type Row } from '../../../../lib/stores/postgres/sql.js';
+import { type Row } from '../../../../lib/stores/postgres/sql/statements.js';
 import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
 
 const bucket = (id: string): BucketRef => ({ id, epoch: 1, lane: 'l', node: { id: 'n', epoch: '1' } });

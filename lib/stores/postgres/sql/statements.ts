@@ -2,12 +2,12 @@
  * Contains the basics that all SQL of the PostgreSQL store shares: the types of statements and clients, quoting, and
  * small SQL fragments. Many statements take a clock offset as a parameter, which is 0 unless a test uses time travel.
  */
-import { ratchetError } from '../../errors/catalogue.js';
-import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
-import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
-import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
-import type { PoolLoad } from '../../store/nodes/node-vitals.js';
-import { isInHashedRange } from './sql/version-marks.js';
+import { ratchetError } from '../../../errors/catalogue.js';
+import { JOB_PRIORITIES, type PriorityRank } from '../../../jobs/priority.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
+import { isInHashedRange } from './version-marks.js';
 
 /**
  * A SQL statement. If it has a name, it is prepared once for each connection, provided that the client supports this.
