@@ -92,7 +92,10 @@ const PART_NAMES =
 
 /** Returns a connection in which the other parts have no methods. */
 function connectionWith(given: object): StoreConnection {
-  return { ...Object.fromEntries(PART_NAMES.map((name) => [name, {}])), ...given } as StoreConnection;
+  return {
+    ...Object.fromEntries(PART_NAMES.map((name) => [name, {}])),
+    ...given,
+  } as unknown as StoreConnection;
 }
 
 describe('an encrypted store', () => {
