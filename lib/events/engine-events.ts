@@ -64,7 +64,7 @@ export interface EngineEventMap {
      * How many of the rescued jobs may never have started, because their node had claimed them in advance. Absent if
      * there are none.
      */
-    readonly unbegun?: number;
+    readonly unstarted?: number;
   };
   /** A rescue moved a job to the dead letter. */
   job_failed_in_rescue: {

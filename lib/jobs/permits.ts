@@ -14,7 +14,7 @@ import { decodePayload } from './payload-codec.js';
 import { SCOPE_PREFIX, scopedKey, unscoped } from './tenants.js';
 
 /** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
-export interface Turn {
+export interface Permit {
   /** The name of the limit. */
   readonly limit: string;
   /** The key under which the job counts against the limit's `concurrency`. */
@@ -27,8 +27,9 @@ export interface Turn {
  * The permits that a job needs before it may start. A job takes all of its permits at once or none, so two jobs cannot
  * deadlock.
  */
-export interface JobTurns {
-  readonly turns: readonly Turn[];
+export interface JobPermits {
+  /** The permits. MongoDB's documents and the entries of the spool store this field, so it keeps its name. */
+  readonly turns: readonly Permit[];
   /** Whether the job must start in enqueue order. Only the job's first limit, `turns[0]`, enforces that order. */
   readonly order: LimitOrder;
   /**
@@ -38,10 +39,6 @@ export interface JobTurns {
    */
   readonly delayMs?: number;
 }
-
-/** `Turn`, `JobTurns` and the field `turns` are published, so they keep their names. The engine uses these two instead. */
-export type Permit = Turn;
-export type JobPermits = JobTurns;
 
 /**
  * Under a limit, a job that resumes after a sleep or a signal normally starts before the other queued jobs. After this

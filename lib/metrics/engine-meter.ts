@@ -250,7 +250,7 @@ export class EngineMeter implements JobMeter {
     count('node_dead', deadNodes.of());
     count('failover', lossyFailovers.of(), ({ wentBackInTime }) => Number(wentBackInTime));
     count('rescued', crashes.of(), ({ recovered, failed }) => recovered + failed);
-    count('rescued', rescued.of(), ({ recovered, unbegun = 0 }) => recovered + unbegun);
+    count('rescued', rescued.of(), ({ recovered, unstarted = 0 }) => recovered + unstarted);
     count('schedule_fired', occurrences.of('fired'));
     count('schedule_skipped', occurrences.of('skipped'));
     count('schedule_missed', occurrences.of('missed'), (missed) => missed.count);

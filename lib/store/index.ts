@@ -114,7 +114,7 @@ export type {
   BucketKind,
   BucketRef,
   BucketStatus,
-  BuriedJob,
+  DeadLetteredJob,
   DeadNode,
   DrainedBucket,
   FeatureState,

@@ -81,10 +81,14 @@ describe('a rolling deploy', () => {
     held.resolve();
     await settled;
     const worked = Promise.all([one, two].map((node) => node.events.next('settled')));
-    const buried = one.count('settled', 1, ({ name, outcome }) => name === 'fail' && outcome === 'failed');
+    const deadLettered = one.count(
+      'settled',
+      1,
+      ({ name, outcome }) => name === 'fail' && outcome === 'failed',
+    );
     await one.enqueue(...Array.from({ length: 600 }, () => ({})), { name: 'fail' });
     two.messages.newWork('default', 2);
-    await Promise.all([worked, buried]);
+    await Promise.all([worked, deadLettered]);
     // Beaten and rescued.
     expect((await one.store.beat({ node: lost, graceMs: 30_000, running: 0, lagMs: 0 })).alive).toBe(true);
     await database.query(

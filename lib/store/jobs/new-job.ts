@@ -6,7 +6,7 @@ import type { PlainAttributes } from '../../jobs/job-attributes.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import { type JobTurns, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
+import { type JobPermits, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 import { scopedKey } from '../../jobs/tenants.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 
@@ -60,7 +60,7 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * The permits that the job needs. Such a job is inserted as `waiting`, and only `LimitStore.admit` claims it. Only
    * sent to stores with the feature `limits`.
    */
-  readonly limits?: JobTurns;
+  readonly limits?: JobPermits;
   /**
    * The `limitKey` that the caller passed. It is stored because a node may have to compute the job's permits later.
    * Only sent to stores with the feature `limits`.
@@ -134,7 +134,7 @@ export function debounceKeyOf({ debounce, limits }: Pick<NewJob, 'debounce' | 'l
  * call must not be merged into an earlier job.
  */
 export function debounceKeyIn(
-  limits: JobTurns | undefined,
+  limits: JobPermits | undefined,
   live?: Pick<NewJob, 'id' | 'name'>,
 ): string | undefined {
   const { limit = '', key, rateKey } = limits?.turns[0] ?? {};

@@ -7,7 +7,7 @@ import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import { type QueueRule, queueRuleOf, sharedKeysOf, type Turn } from '../../jobs/permits.js';
+import { type QueueRule, queueRuleOf, sharedKeysOf, type Permit } from '../../jobs/permits.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamCursor } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 
@@ -153,7 +153,7 @@ export interface AdmissionAnswer {
 }
 
 /** A permit that a job holds. `concurrency` is the value that the code of the job's node declares for the limit. */
-export type HeldPermit = Turn & Pick<LimitNumbers, 'concurrency'>;
+export type HeldPermit = Permit & Pick<LimitNumbers, 'concurrency'>;
 
 /** The current usage of a limit, or of one of its keys. */
 export interface LimitUse {
@@ -298,7 +298,7 @@ export abstract class LimitStore {
    * committed before the call. If 100 or more jobs wait for limits, a store may return true without reading them. Must not use the
    * app's pool.
    */
-  abstract hasWaitingJobs(permits: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<boolean>;
+  abstract hasWaitingJobs(permits: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<boolean>;
   /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
   abstract change(name: string, change: LimitChange): Promise<boolean>;
   /**
@@ -333,7 +333,7 @@ export abstract class LimitStore {
    * Returns the running jobs of these ordered queues, and the job that is first in each queue or blocks it, from one
    * snapshot. Must not use the app's pool. This keeps jobs in order during a deploy that changes `perTenant`.
    */
-  abstract queueFronts(queues: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
+  abstract queueFronts(queues: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
   /**
    * Maps each of these running debounced jobs to a later job of its key and tenant that is live or has succeeded, if there is
    * one. A success does not count against a call that was merged after that job's enqueue. Must not use the app's pool.

@@ -253,7 +253,7 @@ export interface DeadNode extends NodeRef {
  * A job that was moved to the dead letter because it was running in more node crashes than `maxCrashRedeliveries`
  * allows.
  */
-export interface BuriedJob {
+export interface DeadLetteredJob {
   readonly id: string;
   readonly tenant?: string;
   readonly name: string;
@@ -284,9 +284,9 @@ export interface RescueReport {
    * The number of buffered jobs (claimed ahead) that are pending again. No crash was counted, because they may not have
    * started. Absent if there are none.
    */
-  readonly unbegun?: number;
+  readonly unstarted?: number;
   /** The jobs that exceeded `maxCrashRedeliveries`. Absent if there are none. */
-  readonly buried?: readonly BuriedJob[];
+  readonly deadLettered?: readonly DeadLetteredJob[];
 }
 
 /** A bucket whose jobs this rescue has recovered. */
@@ -305,9 +305,9 @@ export interface DrainedBucket {
    * The number of buffered jobs (claimed ahead) that will run again. No crash was counted, because they may not have
    * started. Absent if there are none.
    */
-  readonly unbegun?: number;
+  readonly unstarted?: number;
   /** The jobs that exceeded `maxCrashRedeliveries`. Absent if there are none. */
-  readonly buried?: readonly BuriedJob[];
+  readonly deadLettered?: readonly DeadLetteredJob[];
   /**
    * The ids of the jobs that could not be rescued. If there are any, the bucket is kept, and some node tries again
    * after a few seconds.

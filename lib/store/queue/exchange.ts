@@ -8,7 +8,7 @@
 import type { JobAttributes } from '../../jobs/job-attributes.js';
 import type { ExecutionOutcome } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { JobTurns, Turn } from '../../jobs/permits.js';
+import type { JobPermits, Permit } from '../../jobs/permits.js';
 import type { BucketRef } from '../nodes/membership.js';
 
 /** A handler of a node. It can run jobs called `name` whose version is at most `version`. */
@@ -87,7 +87,7 @@ export interface Settlement {
    * Set if the job is `released` before its handler was called, because it must first wait for these limits. The claim
    * does not count as an execution.
    */
-  readonly limits?: JobTurns & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
+  readonly limits?: JobPermits & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
 }
 
 /** The latest `ctx.progress()` value of a running job. */
@@ -267,7 +267,7 @@ export interface ClaimedJob extends JobAttributes {
    */
   readonly outageMs?: number | undefined;
   /** The permits of concurrency and rate limits that the job was given. The job keeps them until this claim ends. */
-  readonly permits?: readonly Turn[] | undefined;
+  readonly permits?: readonly Permit[] | undefined;
   /** True if the job is the trial of an open circuit breaker. */
   readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;

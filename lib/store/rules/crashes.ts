@@ -2,7 +2,7 @@
  * Decides what happens to a running job whose node has stopped. The memory and MongoDB stores call this rule during a rescue.
  * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
  */
-import type { BuriedJob, RescueReport } from '../nodes/membership.js';
+import type { DeadLetteredJob, RescueReport } from '../nodes/membership.js';
 import { withTenant } from '../../jobs/job-extras.js';
 import { ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
 import { postponed } from './outcomes.js';
@@ -51,16 +51,16 @@ export interface RescuedJob {
 
 /** Counts the rescued jobs for the report of a rescue. */
 export function summarizeRescue(jobs: readonly RescuedJob[]): Omit<RescueReport, 'buckets'> {
-  const counts = { recovered: 0, failed: 0, unbegun: 0 };
-  const buried: BuriedJob[] = [];
+  const counts = { recovered: 0, failed: 0, unstarted: 0 };
+  const deadLettered: DeadLetteredJob[] = [];
   for (const { id, name, tenant, before, change } of jobs) {
     const { status, lane, error = '', executions, failures, crashes } = change.state;
     if (status === 'failed') counts.failed += 1;
     else if (before.begunAt) counts.recovered += 1;
-    else counts.unbegun += 1;
+    else counts.unstarted += 1;
     if (status !== 'failed' && !change.undoCause) continue;
     const claim = { id, name, lane, claimSeq: String(before.claimSeq), node: before.node ?? null };
-    buried.push({
+    deadLettered.push({
       ...withTenant(claim, tenant),
       error,
       executions,
@@ -69,13 +69,13 @@ export function summarizeRescue(jobs: readonly RescuedJob[]): Omit<RescueReport,
       ...(change.undoCause && { undoing: true }),
     });
   }
-  return withoutEmpty({ ...counts, buried });
+  return withoutEmpty({ ...counts, deadLettered });
 }
 
-/** A report has the fields `unbegun` and `buried` only if they are not empty. */
-export function withoutEmpty<Report extends { unbegun: number; buried: readonly BuriedJob[] }>(
+/** A report has the fields `unstarted` and `deadLettered` only if they are not empty. */
+export function withoutEmpty<Report extends { unstarted: number; deadLettered: readonly DeadLetteredJob[] }>(
   report: Report,
 ) {
-  const { unbegun, buried, ...others } = report;
-  return { ...others, ...(unbegun > 0 && { unbegun }), ...(buried.length > 0 && { buried }) };
+  const { unstarted, deadLettered, ...others } = report;
+  return { ...others, ...(unstarted > 0 && { unstarted }), ...(deadLettered.length > 0 && { deadLettered }) };
 }

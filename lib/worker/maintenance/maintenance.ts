@@ -144,13 +144,13 @@ export class Maintenance {
   async #rescueOrphans(signal: AbortSignal): Promise<void> {
     const { nodes, events, logger, maxCrashRedeliveries } = this.parts;
     const report = await nodes.rescueOrphans(maxCrashRedeliveries, signal);
-    const { buckets, recovered, failed, unbegun = 0 } = report;
+    const { buckets, recovered, failed, unstarted = 0 } = report;
     const found = countRescued(report);
     if (found === 0) return;
     emitRescued(events, report);
     logger.error(
       `Found ${counted(found, 'running job')} in ${counted(buckets, 'bucket')} that the database no longer has. ` +
-        `${counted(recovered + unbegun, 'job')} will run again, and ${counted(failed, 'job')} exceeded ` +
+        `${counted(recovered + unstarted, 'job')} will run again, and ${counted(failed, 'job')} exceeded ` +
         'maxCrashRedeliveries and went to the dead letter. On MongoDB, this can happen after a frozen node was ' +
         'declared dead, and needs no action. Otherwise, someone has deleted a bucket by hand, or this is a bug to report.',
     );

@@ -108,7 +108,7 @@ export class Rescuer {
 
   #reportBucket(bucket: DrainedBucket): void {
     const { events, logger } = this.parts;
-    const { id, lane, node, was, recovered, failed, unbegun = 0, buried, stuck } = bucket;
+    const { id, lane, node, was, recovered, failed, unstarted = 0, deadLettered, stuck } = bucket;
     // This attempt rescued none of the bucket's stuck jobs, so there is no change to report.
     if (countRescued(bucket) === 0 && stuck.length > 0) return;
     const statuses = [
@@ -121,8 +121,8 @@ export class Rescuer {
       events.emit('bucket', { bucket: id, lane, from: statuses[index] as string, to });
     }
     if (countRescued(bucket) === 0) return;
-    const counts = { recovered, failed, ...(unbegun > 0 ? { unbegun } : {}) };
-    emitRescued(events, { buckets: 1, ...counts, buried });
+    const counts = { recovered, failed, ...(unstarted > 0 ? { unstarted } : {}) };
+    emitRescued(events, { buckets: 1, ...counts, deadLettered });
     logger.warn('BUCKET_RESCUED', { id, lane, node: node.id, counts: describeRescued(counts) });
   }
 
@@ -140,16 +140,18 @@ export class Rescuer {
   }
 }
 
-type Counts = Pick<RescueReport, 'recovered' | 'failed' | 'unbegun'>;
+type Counts = Pick<RescueReport, 'recovered' | 'failed' | 'unstarted'>;
 
 /** Returns the number of jobs that a rescue has made pending again or moved to the dead letter. */
-export const countRescued = ({ recovered, failed, unbegun = 0 }: Counts): number =>
-  recovered + failed + unbegun;
+export const countRescued = ({ recovered, failed, unstarted = 0 }: Counts): number =>
+  recovered + failed + unstarted;
 
 /** Describes for the log what happened to the rescued jobs. The caller adds the final full stop. */
-export function describeRescued({ recovered, failed, unbegun = 0 }: Counts): string {
+export function describeRescued({ recovered, failed, unstarted = 0 }: Counts): string {
   const claimedAhead =
-    unbegun > 0 ? `. ${counted(unbegun, 'job')} claimed ahead will also run, without counting a crash` : '';
+    unstarted > 0
+      ? `. ${counted(unstarted, 'job')} claimed ahead will also run, without counting a crash`
+      : '';
   return (
     `${counted(recovered, 'job')} will run again, and ${counted(failed, 'job')} ` +
     `exceeded maxCrashRedeliveries and went to the dead letter${claimedAhead}`
@@ -157,9 +159,9 @@ export function describeRescued({ recovered, failed, unbegun = 0 }: Counts): str
 }
 
 /** Emits the events of a rescue. Every kind of rescue calls this, including a node's rescue of its own old jobs. */
-export function emitRescued(events: EngineEvents, { buried = [], ...counts }: RescueReport): void {
+export function emitRescued(events: EngineEvents, { deadLettered = [], ...counts }: RescueReport): void {
   events.emit('rescued', counts);
-  for (const { id, executions, node, undoing, ...job } of buried) {
+  for (const { id, executions, node, undoing, ...job } of deadLettered) {
     const { name, lane, error, tenant } = job;
     if (undoing)
       events.emit('undoing', withTenant({ jobId: id, name, lane, cause: 'failed', error }, tenant));

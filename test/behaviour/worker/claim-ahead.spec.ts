@@ -348,7 +348,7 @@ describe('with a full buffer of jobs that were claimed ahead', () => {
     expect(await node.nodes.rescueOwn(next, 3)).toMatchObject({
       recovered: SLOTS,
       failed: 0,
-      unbegun: BUFFER,
+      unstarted: BUFFER,
     });
     await expectJobs(node, running, { ...UNTOUCHED, executions: 1, crashes: 1 });
     // Nobody knows whether they had begun.

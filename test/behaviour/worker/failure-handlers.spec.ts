@@ -248,7 +248,7 @@ describe('@OnJobFailure', () => {
   it('is called once when the node dies right after the job is dead-lettered', async () => {
     const app = await boot([SendJobs, Failures], { nodeId: 'mortal' });
     const debug = app.get(DebugPoints, { strict: false });
-    const buried = deferred();
+    const deadLettered = deferred();
     const never = deferred();
     SendJobs.act = () => {
       // Both loops of a dead node stand.
@@ -259,11 +259,11 @@ describe('@OnJobFailure', () => {
     debug.at('record.answered', async () => {
       if (isHeld || (await fixture.other.count({ statuses: ['failed'] })) === 0) return;
       isHeld = true;
-      buried.resolve();
+      deadLettered.resolve();
       await never.promise;
     });
     await app.get(JobScheduler).enqueue(Send, { orderId: '1' });
-    await buried.promise;
+    await deadLettered.promise;
     expect(await failureJobs('pending')).toHaveLength(1);
     const heir = await boot([SendJobs, Failures], { nodeId: 'mortal' });
     // The old process, which is none the less there, goes on under another id, and may be the one that runs it.

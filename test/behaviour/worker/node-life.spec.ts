@@ -91,7 +91,7 @@ describe('the lifecycle of a node', () => {
     one.nodes.rescueLost = () => Promise.resolve({ dead: [], drained: [], faults: [] });
     const rescued = one.events.next('rescued');
     await one.runtime.start();
-    expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unbegun: 2 });
+    expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unstarted: 2 });
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
       expect.stringMatching(
         /stopped without a drain\. 0 jobs will run again, .*\. 2 jobs claimed ahead will also run, without counting a crash/,

@@ -38,8 +38,8 @@ class Subject {
   constructor() {
     this.events.on(
       'rescued',
-      ({ recovered, failed, unbegun }) =>
-        void this.told.push([`rescued ${recovered}`, failed, ...(unbegun ? [unbegun] : [])].join('/')),
+      ({ recovered, failed, unstarted }) =>
+        void this.told.push([`rescued ${recovered}`, failed, ...(unstarted ? [unstarted] : [])].join('/')),
     );
     this.events.on('bucket', ({ to }) => void this.told.push(`bucket ${to}`));
     this.rescuer = new Rescuer({
@@ -119,8 +119,8 @@ describe('Rescuer', () => {
     const subject = new Subject();
     subject.ask();
     await subject.answer(
-      drained({ lane: 'mail', unbegun: 3 }),
-      drained({ lane: 'pdf', recovered: 1, unbegun: 2 }),
+      drained({ lane: 'mail', unstarted: 3 }),
+      drained({ lane: 'pdf', recovered: 1, unstarted: 2 }),
     );
     expect(subject.woken).toEqual([['mail', 'pdf']]);
     expect(subject.warnings).toEqual([

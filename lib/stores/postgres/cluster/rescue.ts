@@ -5,7 +5,7 @@
  */
 import type {
   BucketStatus,
-  BuriedJob,
+  DeadLetteredJob,
   DeadNode,
   DrainedBucket,
   LostReport,
@@ -34,8 +34,8 @@ const RESCUE_CHUNK = 1_000;
 interface RescuedJobs {
   recovered: number;
   failed: number;
-  unbegun: number;
-  readonly buried: BuriedJob[];
+  unstarted: number;
+  readonly deadLettered: DeadLetteredJob[];
   readonly stuck: string[];
 }
 
@@ -196,7 +196,7 @@ export class Rescue {
   }
 
   async #rescueJobs(target: RescueTarget, signal?: AbortSignal): Promise<RescuedJobs> {
-    const total: RescuedJobs = { recovered: 0, failed: 0, unbegun: 0, buried: [], stuck: [] };
+    const total: RescuedJobs = { recovered: 0, failed: 0, unstarted: 0, deadLettered: [], stuck: [] };
     for (;;) {
       signal?.throwIfAborted();
       const rows = await this.session.service(selectClaims, [target.bucket, total.stuck, RESCUE_CHUNK]);
@@ -230,23 +230,23 @@ export class Rescue {
     const [row] = await this.session.service(statement, parameters);
     total.recovered += row?.['recovered'] as number;
     total.failed += row?.['failed'] as number;
-    total.unbegun += row?.['unbegun'] as number;
-    const buried = row?.['buried'] as string | null | undefined;
-    for (const { tenant, ...job } of JSON.parse(buried ?? '[]') as BuriedJob[])
-      total.buried.push(withTenant(job, tenant));
+    total.unstarted += row?.['unbegun'] as number;
+    const deadLettered = row?.['buried'] as string | null | undefined;
+    for (const { tenant, ...job } of JSON.parse(deadLettered ?? '[]') as DeadLetteredJob[])
+      total.deadLettered.push(withTenant(job, tenant));
   }
 }
 
-const handledCount = ({ recovered, failed, unbegun, stuck }: RescuedJobs): number =>
-  recovered + failed + unbegun + stuck.length;
+const handledCount = ({ recovered, failed, unstarted, stuck }: RescuedJobs): number =>
+  recovered + failed + unstarted + stuck.length;
 
 function sum(drained: readonly Omit<RescueReport, 'buckets'>[]): RescueReport {
   return withoutEmpty({
     buckets: drained.length,
     recovered: drained.reduce((count, bucket) => count + bucket.recovered, 0),
     failed: drained.reduce((count, bucket) => count + bucket.failed, 0),
-    unbegun: drained.reduce((count, bucket) => count + (bucket.unbegun ?? 0), 0),
-    buried: drained.flatMap((bucket) => bucket.buried ?? []),
+    unstarted: drained.reduce((count, bucket) => count + (bucket.unstarted ?? 0), 0),
+    deadLettered: drained.flatMap((bucket) => bucket.deadLettered ?? []),
   });
 }
 

@@ -40,7 +40,7 @@ export function describeStatistics({ it, expect }: Cases): void {
     const metadata = extras(named);
     await (await scene.peer({ id: 'crashing' })).node.claimOne(metadata);
     const restarted = await scene.connection.nodes.registerNode(registrationOf({ id: 'crashing' }));
-    expect((await scene.connection.nodes.rescueOwn(restarted, 0)).buried).toMatchObject([named]);
+    expect((await scene.connection.nodes.rescueOwn(restarted, 0)).deadLettered).toMatchObject([named]);
     expect(await jobs.cancel((await node.inserted(metadata)).id)).toMatchObject(named);
     await jobs.insert([node.job(), node.job(metadata)]);
     expect((await jobs.control({ kind: 'cancel' }, named)).changed).toMatchObject([named]);

@@ -3,7 +3,7 @@
  * admissions of one job, also under rates by key, holds and changes at run time.
  */
 import fc from 'fast-check';
-import { type Turn } from '../../../../lib/jobs/permits.js';
+import { type Permit } from '../../../../lib/jobs/permits.js';
 import { type ClaimedJob } from '../../../../lib/store/queue/exchange.js';
 import { type DeclaredLimit } from '../../../../lib/store/limits/limit-store.js';
 import { itAdmitsLikePostgres, MINUTE_MS, takeOne } from './both-stores.js';
@@ -64,7 +64,7 @@ itAdmitsLikePostgres(
         const made = jobs.map(({ name: drawn, key, priority }) => {
           const name = drawn === 'other' && !hasOthers ? 'job' : drawn;
           if (name === 'unlimited') return play.newJob({ priority });
-          const turns: Turn[] = [{ limit: byKey, key, rateKey: key }];
+          const turns: Permit[] = [{ limit: byKey, key, rateKey: key }];
           if (name === 'other') turns.push({ limit: forAll, key: '', rateKey: '' });
           return play.newJob({ name, priority, limits: { turns, order: perKey === 1 ? order : 'none' } });
         });

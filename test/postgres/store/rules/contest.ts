@@ -6,7 +6,7 @@
  * admission. Those states have then always expired, however fast the machine is.
  */
 import { FEATURE_LIMIT } from '../../../../lib/jobs/job-rules.js';
-import { type Turn } from '../../../../lib/jobs/permits.js';
+import { type Permit } from '../../../../lib/jobs/permits.js';
 import { type PriorityRank } from '../../../../lib/jobs/priority.js';
 import {
   type AdmissionRequest,
@@ -75,7 +75,7 @@ export class Contest {
   /** The claims that have not ended, oldest first. */
   readonly running: { readonly side: Side; readonly job: ClaimedJob }[] = [];
   readonly #requests: Request[] = [];
-  readonly #permits = new Map<string, readonly Turn[]>();
+  readonly #permits = new Map<string, readonly Permit[]>();
 
   private constructor(
     private readonly play: Play,
@@ -242,7 +242,7 @@ export class Contest {
     ].filter(({ jobs }) => jobs.length > 0);
   }
 
-  #permitOf(limit: 'shared' | 'extra', key: string): Turn {
+  #permitOf(limit: 'shared' | 'extra', key: string): Permit {
     const { hasKey = false, hasRateKey = hasKey } = this.setup[limit];
     return { limit: this.play.name(limit), key: hasKey ? key : '', rateKey: hasRateKey ? key : '' };
   }

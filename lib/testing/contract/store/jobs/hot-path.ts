@@ -68,21 +68,21 @@ export function describeAhead(bench: JobBench): void {
 
   it('a job that was claimed ahead counts an execution when it is settled, unless it never started', async () => {
     const node = await bench.node();
-    const [done, retried, unbegun] = await claimAhead(node, 3);
-    if (!done || !retried || !unbegun) throw new Error('Expected three jobs to be claimed ahead.');
+    const [done, retried, unstarted] = await claimAhead(node, 3);
+    if (!done || !retried || !unstarted) throw new Error('Expected three jobs to be claimed ahead.');
     const answer = await node.exchange({
       settle: [
         { ...keyOf(done), outcome: 'succeeded', result: '1', ranMs: 5_000 },
         { ...keyOf(retried), outcome: 'retried', error: 'no', delayMs: 0, ranMs: 1_000 },
-        { ...keyOf(unbegun), outcome: 'released', error: 'the node stops' },
+        { ...keyOf(unstarted), outcome: 'released', error: 'the node stops' },
       ],
     });
     bench.expect(answer).toMatchObject({ skipped: [], lost: [] });
     await expectSucceededAfter(done.id, 5_000);
     bench.expect(await bench.jobs.get(retried.id)).toMatchObject({ status: 'pending', executions: 1 });
     bench.expect(await bench.jobs.executions(retried.id)).toMatchObject([{ outcome: 'retried', number: 1 }]);
-    bench.expect(await bench.jobs.get(unbegun.id)).toMatchObject({ status: 'pending', executions: 0 });
-    bench.expect(await bench.jobs.executions(unbegun.id)).toEqual([]);
+    bench.expect(await bench.jobs.get(unstarted.id)).toMatchObject({ status: 'pending', executions: 0 });
+    bench.expect(await bench.jobs.executions(unstarted.id)).toEqual([]);
   });
 
   it('a crash does not count against a job that was claimed ahead, but the next crash of that job does', async () => {
@@ -90,7 +90,7 @@ export function describeAhead(bench: JobBench): void {
     await bench.jobs.insert([node.job(), node.job()]);
     const [started, ahead] = (await node.exchange({ want: 1, wantAhead: 1 })).claimed;
     if (!started || !ahead) throw new Error('Expected two jobs to be claimed.');
-    bench.expect(await node.crash()).toMatchObject({ buckets: 1, recovered: 1, failed: 0, unbegun: 1 });
+    bench.expect(await node.crash()).toMatchObject({ buckets: 1, recovered: 1, failed: 0, unstarted: 1 });
     bench
       .expect(await bench.jobs.get(started.id))
       .toMatchObject({ status: 'pending', crashes: 1, executions: 1 });

@@ -181,10 +181,10 @@ export function describeRescue(bench: JobBench): void {
       const [drained, ...more] = drainedOf(report, node);
       bench.expect(more).toEqual([]);
       bench.expect(drained).toMatchObject({ recovered: 0, failed: 2, stuck: [] });
-      const buried = drained?.buried ?? [];
-      bench.expect(buried.map(({ id }) => id).sort()).toEqual([doomed.id, other.id].sort());
+      const deadLettered = drained?.deadLettered ?? [];
+      bench.expect(deadLettered.map(({ id }) => id).sort()).toEqual([doomed.id, other.id].sort());
       const counts = { executions: 1, failures: 0, crashes: 1 };
-      bench.expect(buried.find(({ id }) => id === doomed.id)).toMatchObject({
+      bench.expect(deadLettered.find(({ id }) => id === doomed.id)).toMatchObject({
         name,
         lane: node.bucket.lane,
         node: node.ref.id,

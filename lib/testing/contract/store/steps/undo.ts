@@ -159,7 +159,7 @@ export function describeUndo({ it, expect }: Cases): void {
       await nodes.registerNode(registrationOf({ id: scene.node.ref.id })),
       0,
     );
-    expect(report).toMatchObject({ recovered: 1, failed: 0, buried: [{ id: job.id, undoing: true }] });
+    expect(report).toMatchObject({ recovered: 1, failed: 0, deadLettered: [{ id: job.id, undoing: true }] });
     expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, crashes: 0 });
   });
 
