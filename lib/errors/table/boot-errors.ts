@@ -129,10 +129,7 @@ export const BOOT_ERRORS = {
     name: 'WrongInstanceError',
     describe: (message: string) => message,
   },
-  /**
-   * The `store` does not support limits, circuit breakers or values for single keys. See
-   * docs/stores.md.
-   */
+  /** A limit was changed in a transaction, but the custom store cannot do that. See docs/stores.md. */
   LIMITS_UNSUPPORTED: {
     name: 'LimitsUnsupportedError',
     describe: (
