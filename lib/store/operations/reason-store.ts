@@ -1,5 +1,5 @@
 /**
- * Declares the optional part of a store that reads the state of jobs and nodes for `explain` and `diagnose`.
+ * Declares the part of a store that reads the state of jobs and nodes for `explain` and `diagnose`.
  * `client/reasons/` turns that data into explanations and findings.
  */
 import type { RowHolder } from '../../errors/control-errors.js';

@@ -127,7 +127,7 @@ describe('scanning a lane for due jobs', () => {
     const suspect = newJob({ name: 'work', lane: 'aside' });
     await one.jobs.insert([suspect]);
     await fixture.other.makeSuspect(suspect.id);
-    await one.connection.buckets!.move({ from: 'aside', to: 'default' });
+    await one.connection.buckets.move({ from: 'aside', to: 'default' });
     // Only the suspect is wanted: it stands behind the other.
     const exchange = one.queue.exchange.bind(one.queue);
     one.queue.exchange = (request) => exchange(request.want > 0 ? { ...request, want: 1 } : request);

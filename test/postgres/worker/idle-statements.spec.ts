@@ -17,13 +17,14 @@ class Connected extends NoCoordinator {
 /** By words of a statement's name or text. */
 const TIMERS: [timer: string, pattern: RegExp][] = [
   ['beat', /heartbeat_at = c\.now/],
+  ['limits', /#feature|with waiting as materialized|\.queue_rule where/],
   ['lease', /\.lease\b/],
   ['poll', /ratchet-exchange|ratchet-foreign/],
   ['fallback', /ratchet-starving-streams/],
-  ['sweep', /\blanes\b|ratchet-missing-buckets|ratchet-schedules-sweep/],
+  ['sweep', /\blanes\b|ratchet-missing-buckets|ratchet-schedules-sweep|agree_on_disabled/],
   ['reconcile', /b\.status <> 'lost'|j\.bucket = any/],
 ];
-const KINDS = ['beat', 'fallback', 'lease', 'poll', 'reconcile', 'sweep'];
+const KINDS = ['beat', 'fallback', 'lease', 'limits', 'poll', 'reconcile', 'sweep'];
 const MINUTES = 10;
 
 describe('an idle node', () => {
@@ -82,19 +83,21 @@ describe('an idle node', () => {
     return counts;
   }
 
-  it('sends fewer than 20 statements a minute, not counting LISTEN', async () => {
+  it('sends at most 25 statements a minute, not counting LISTEN', async () => {
     const counts = await idleStatements();
     expect([...counts.keys()].sort()).toEqual(KINDS);
     // Every 10 s: a third of the grace.
     expect(counts.get('beat')).toBe(6 * MINUTES);
     // One lease, taken and given back, for all sweeps.
     expect(counts.get('lease')).toBe(2 * MINUTES);
-    expect(counts.get('sweep')).toBe(3 * MINUTES);
+    expect(counts.get('sweep')).toBe(4 * MINUTES);
     expect(counts.get('reconcile')).toBe(2 * MINUTES);
+    // Every 30 s, the node declares its limits, and looks for reserved jobs and for jobs with unknown limits.
+    expect(counts.get('limits')).toBe(6 * MINUTES);
     // A claim that finds nothing looks whether jobs of other nodes stood in its way. The jitter makes a minute a little shorter.
     expect(counts.get('poll')).toBeLessThanOrEqual(2 * (MINUTES + 2));
     expect(counts.get('fallback')).toBeLessThanOrEqual(2 * (MINUTES + 3));
-    expect([...counts.values()].reduce((sum, count) => sum + count, 0)).toBeLessThan(20 * MINUTES);
+    expect([...counts.values()].reduce((sum, count) => sum + count, 0)).toBeLessThanOrEqual(25 * MINUTES);
   });
 
   it('sends no extra statements for a thousand recurring schedules that are not due', async () => {
@@ -108,8 +111,9 @@ describe('an idle node', () => {
     expect([...counts.keys()].sort()).toEqual(KINDS);
     expect(counts.get('beat')).toBe(6 * MINUTES);
     expect(counts.get('lease')).toBe(2 * MINUTES);
-    expect(counts.get('sweep')).toBe(3 * MINUTES);
+    expect(counts.get('sweep')).toBe(4 * MINUTES);
     expect(counts.get('reconcile')).toBe(2 * MINUTES);
+    expect(counts.get('limits')).toBe(6 * MINUTES);
     expect(counts.get('poll')).toBeLessThanOrEqual(2 * (MINUTES + 2));
   });
 });

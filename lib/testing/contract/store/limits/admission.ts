@@ -75,7 +75,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
 
   it('hasWaitingJobs finds a due job in any lane that needs the permit, also before an admission has seen the job', async (scene) => {
     const limited = await Limited.declare(scene, { name: 'all' }, { concurrency: 1, isKeyed: true });
-    const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
+    const waitsFor = (key: string) => scene.limits.hasWaitingJobs([{ limit: LIMIT, key }]);
     await limited.insert(1, 'a');
     await limited.admitOne();
     expect(await waitsFor('a')).toBe(false);
@@ -90,7 +90,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
 
   it('hasWaitingJobs finds the next job of an ordered key, even if that job is not due', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
-    const waitsFor = (key: string) => scene.limits.hasWaitingJobs?.([{ limit: LIMIT, key }]);
+    const waitsFor = (key: string) => scene.limits.hasWaitingJobs([{ limit: LIMIT, key }]);
     for (const key of ['a', 'b']) await limited.insert(1, key);
     await limited.insert(1, 'a', { lane: 'other', delayMs: HOUR_MS });
     await limited.admitAll();
@@ -201,7 +201,7 @@ export function describeConcurrency({ it, expect }: Cases): void {
   it('admit claims nothing in a paused lane', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     await limited.insert(1);
-    await scene.connection.buckets?.pauseLane(LANE);
+    await scene.connection.buckets.pauseLane(LANE);
     expect(await limited.admit()).toMatchObject({ owned: true, paused: true, claimed: [] });
   });
 
