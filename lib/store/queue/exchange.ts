@@ -114,14 +114,12 @@ export interface ExchangeRequest {
   readonly want: number;
   /**
    * The number of additional jobs to claim for the node's buffer, where they wait for a free slot. A job that has run
-   * before must not be buffered. The claim stops when it reaches such a job, and returns a `nextDueInMs` of 0. Only
-   * sent to stores with {@link QueueFeatures.claimAhead}.
+   * before must not be buffered. The claim stops when it reaches such a job, and returns a `nextDueInMs` of 0.
    */
   readonly wantAhead?: number;
   /**
    * The jobs that wait in the node's buffer. The store must check that each may still start, without writing anything.
-   * The reply lists the jobs that must not start in `gone`. Only sent to stores with
-   * {@link QueueFeatures.claimAhead}.
+   * The reply lists the jobs that must not start in `gone`.
    */
   readonly check?: readonly ClaimRef[];
   /** The node's handlers. The store claims only jobs that one of these handlers can run. */
