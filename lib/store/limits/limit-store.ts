@@ -277,7 +277,9 @@ export abstract class LimitStore {
    * waiting.
    */
   abstract list(name?: string): Promise<readonly LimitInfo[]>;
-  /** Lists up to `most` of the busiest keys of a limit. With `key`, returns only that key, even if it has no jobs. */
+  /**
+   * Lists up to `maxKeys` of the busiest keys of a limit. With `key`, returns only that key, even if it has no jobs.
+   */
   abstract keys(
     name: string,
     which: { readonly maxKeys: number; readonly key?: string },

@@ -181,7 +181,7 @@ export interface AdmissionFacts<Job extends Candidate> {
 }
 
 export interface Admissions<Job> {
-  /** The jobs to claim, in order. If `begun` is false, the job goes into the node's buffer instead of starting. */
+  /** The jobs to claim, in order. If `started` is false, the job goes into the node's buffer instead of starting. */
   readonly chosen: readonly { readonly job: Job; readonly started: boolean }[];
   /** True if `chosen` ends early, because no slot is free and the next job may not wait in the node's buffer. */
   readonly cutOff: boolean;

@@ -164,7 +164,7 @@ export interface AppTransactions<Tx = unknown> {
   noteCommitted?(settlement: Settlement): void;
   /**
    * Finds out whether a job's outcome was recorded, when it is unknown whether the handler's transaction committed.
-   * Waits for that transaction to end first. `standing` means that the transaction was rolled back and the claim is
+   * Waits for that transaction to end first. `held` means that the transaction was rolled back and the claim is
    * still held.
    */
   fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'held' | 'recorded' | 'lost'>;

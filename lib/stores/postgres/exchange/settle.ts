@@ -234,7 +234,7 @@ dropped_payload as (
 
 /**
  * Returns the CTE that lists the jobs whose outcome was not recorded, and says whether each claim is still held
- * (`stands`). If all outcomes were recorded, the CTE costs only a count.
+ * (`isHeld`). If all outcomes were recorded, the CTE costs only a count.
  */
 function unrecorded(schema: string, recorded: string): string {
   return `unrecorded as (

@@ -94,11 +94,16 @@ export const openBreakerOf = (
 
 /**
  * Returns a query for the first jobs in one queue (`line`) of jobs that wait for the same permits. It reads up to
- * `most` jobs from the index. `where` can refer to a job as `q`.
+ * `maxJobs` jobs from the index. `where` can refer to a job as `q`.
  */
-export const frontOf = (schema: string, queueId: string, most: string | number, where = 'true'): string => `
+export const frontOf = (
+  schema: string,
+  queueId: string,
+  maxJobs: string | number,
+  where = 'true',
+): string => `
   select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${positionOf('q')} as place from ${schema}.job q
-   where q.line = ${queueId} and ${isInKeyQueue('q')} and ${where} order by q.line, ${positionOf('q')}, q.id limit ${most}`;
+   where q.line = ${queueId} and ${isInKeyQueue('q')} and ${where} order by q.line, ${positionOf('q')}, q.id limit ${maxJobs}`;
 
 /**
  * Returns SQL for the id of the job that blocks an ordered queue, or null. That is a job that failed under

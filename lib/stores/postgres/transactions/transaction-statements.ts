@@ -57,7 +57,7 @@ export interface TransactionStatements {
   noteCommitted(settlement: Settlement): void;
   /**
    * Finds out whether the outcome from `settleWithin` was committed, for example after the reply to the COMMIT was
-   * lost. Waits until that transaction has ended on the server. The result `standing` means that the transaction was
+   * lost. Waits until that transaction has ended on the server. The result `held` means that the transaction was
    * rolled back and the claim is still held.
    */
   fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'held' | 'recorded' | 'lost'>;
