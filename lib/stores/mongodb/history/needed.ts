@@ -9,6 +9,9 @@ import { batchesOf, signalsOf } from '../steps/step-documents.js';
 import { LOGGED_JOB } from '../steps/step-log.js';
 import { type EndedKey, endedWithin, nextEnded } from './expired-jobs.js';
 
+/** The search for the oldest job reads this many jobs, because ids are only roughly in the order of enqueues. */
+const FIRST_JOBS = 100;
+
 export async function neededAmong(database: Database, keys: readonly EndedKey[]): Promise<KeptFacts['jobs']> {
   const $or = [{ status: 'failed' }, { parentId: { $exists: true } }, { batch: { $exists: true } }];
   const pipeline = [
@@ -40,12 +43,12 @@ export async function neededAmong(database: Database, keys: readonly EndedKey[])
  * read. If all of those jobs are finished, the last one stands in, because every other job is younger.
  */
 export async function findOldestJob(database: Database): Promise<JobDocument | undefined> {
-  const options = { projection: { status: 1, createdAt: 1 }, sort: { _id: 1 }, limit: MAX_COUNTED } as const;
+  const options = { projection: { status: 1, createdAt: 1 }, sort: { _id: 1 }, limit: FIRST_JOBS } as const;
   const jobs = await database.jobs.find({}, options).toArray();
   const [oldest] = jobs
     .filter(canStillRun)
     .sort((one, other) => Number(one.createdAt) - Number(other.createdAt));
-  return oldest ?? jobs[MAX_COUNTED - 1];
+  return oldest ?? jobs[FIRST_JOBS - 1];
 }
 
 export async function readKept(database: Database, before: ExpiryTimes): Promise<KeptFacts> {

@@ -54,8 +54,9 @@ export class Retention {
     const { database, request } = this;
     const now = await database.request('service', () => Promise.resolve(database.now));
     const executionsBefore = new Date(now.getTime() - request.executionMs);
-    await this.#part('history', () => this.#deleteEnded('history'));
+    // Dead letters come first, because the history keeps the children of a failed parent for as long as that parent.
     await this.#part('dead letters', () => this.#deleteEnded('deadLetter'));
+    await this.#part('history', () => this.#deleteEnded('history'));
     await this.#part('deleted jobs', () => this.#repeat(() => finishAbandonedDeletion(database)));
     await this.#part('executions', async () => {
       await this.#deleteAll('execution', { endedAt: { $lt: executionsBefore } });
