@@ -37,7 +37,7 @@ describe('retention, when the database rejects some deletes', () => {
       [count],
     );
 
-  it.each(['idempotency_key', 'notice', 'dead_letter', 'job_payload'])(
+  it.each(['idempotency_key', 'notice', 'dead_letter'])(
     'drops old partitions even though nothing can be deleted from %s',
     async (table) => {
       await database.query(
@@ -48,6 +48,15 @@ describe('retention, when the database rejects some deletes', () => {
       expect(failed?.[0]?.error).toMatchObject({ message: expect.stringContaining('not today') });
     },
   );
+
+  it('keeps only the days of the history while nothing can be deleted from job_payload, because their check fails', async () => {
+    await database.query(
+      'create trigger refuse before delete on ratchet.job_payload execute function refuse()',
+    );
+    const { partitionsDropped, failed } = await store.retain(AGES);
+    expect(partitionsDropped).toEqual(['execution_20200101', 'execution_20200102']);
+    expect(failed?.[0]?.error).toMatchObject({ message: expect.stringContaining('not today') });
+  });
 
   it('deletes all other dead letters when one cannot be deleted, and logs the id of that dead letter', async () => {
     const held = await hold(1);

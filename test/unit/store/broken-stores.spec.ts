@@ -162,7 +162,6 @@ const BREAKAGES: readonly Control[] = [
     'only if the job owes an undo',
     'until it no longer blocks its ordered key',
     'keeps the children of a job only while',
-    'keeps the jobs of a batch until the batch has ended',
     'keeps the signals of the 30 days before the enqueue of a failed job',
   ].map((title): Control => [
     `deletes ended jobs that are still needed, in the case "${title}"`,
@@ -173,6 +172,23 @@ const BREAKAGES: readonly Control[] = [
         return await retain(request);
       }),
   ]),
+  [
+    'treats an open batch as ended in retention',
+    'keeps the jobs of a batch until the batch has ended',
+    ({ jobs, steps }) => {
+      const ids: string[] = [];
+      replace(steps, 'openBatch', (open) => async (...given) => {
+        const batch = await open(...given);
+        ids.push(batch.id);
+        return batch;
+      });
+      replace(jobs, 'retain', (retain) => async (request) => {
+        for (const id of ids) await steps.closeBatch(id, 'sent');
+        await steps.checkBatches({ ids });
+        return await retain(request);
+      });
+    },
+  ],
   ignoring('keyCheck', 'keyCheck reports the status and another name'),
   ignoring('metadata', 'a global businessKey never gives a tenant'),
   ignoring('tenantField', 'a global idempotencyKey never gives a tenant'),

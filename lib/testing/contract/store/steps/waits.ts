@@ -4,7 +4,7 @@
  */
 import { realTime } from '../../../../support/timing/clock.js';
 import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
-import { RETRY_WAIT, type SentSignal, type Unserved } from '../../../../store/steps/step-store.js';
+import { RETRY_WAIT, type Unserved } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';
 import {
@@ -339,16 +339,18 @@ export function describeSignals({ it, expect }: Cases): void {
   });
 
   it('retain deletes a signal only when it is older than SIGNAL_RETENTION_MS', async (scene) => {
-    const job = await scene.node.claimOne();
-    await openWait(scene, job, [PAID]);
+    const retain = () => scene.jobs.retain({ historyMs: DAY_MS, executionMs: DAY_MS, deadLetterMs: DAY_MS });
     await scene.steps.signal(paid());
-    const foundAfter = async (ms: number): Promise<readonly SentSignal[]> => {
-      scene.travel(ms);
-      await scene.jobs.retain({ historyMs: DAY_MS, executionMs: DAY_MS, deadLetterMs: DAY_MS });
-      return signalsOf(scene, job);
-    };
-    const kept = await foundAfter(SIGNAL_RETENTION_MS - HOUR_MS);
-    expect([kept.length, await foundAfter(2 * HOUR_MS)]).toEqual([1, []]);
+    scene.travel(SIGNAL_RETENTION_MS - HOUR_MS);
+    await retain();
+    // The job comes only now, because the age of a signal counts back from the oldest live job.
+    scene.travel(2 * HOUR_MS);
+    await scene.connection.testing?.prepare?.();
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [{ ...PAID, sinceMs: 2 * SIGNAL_RETENTION_MS }]);
+    const kept = await signalsOf(scene, job);
+    await retain();
+    expect([kept.length, await signalsOf(scene, job)]).toEqual([1, []]);
     expect(await take(scene, job, kept[0])).toBe(undefined);
     expect(await recordsOf(scene, job)).toMatchObject([{ state: 'open' }]);
   });
