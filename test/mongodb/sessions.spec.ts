@@ -238,7 +238,7 @@ describe('the transaction of a handler', () => {
         await orders.insertOne({ _id: 'kept' }, { session: ctx.transaction });
         ctx.progress('half');
         // The exchange that claims this job would take the report along.
-        await (await scheduler.enqueue(Echo, 0)).result();
+        await (await scheduler.enqueue(Echo, 0, { transaction: false })).result();
       }
     }
     const { scheduler, orders } = await boot({ handlers: { echo: [Echo, () => 0] }, providers: [Reports] });
