@@ -6,6 +6,7 @@ const layers = [
   ['jobs', 'events'],
   ['store', 'settings'],
   ['cluster', 'schedules', 'encryption'],
+  ['diagnosis'],
   ['client', 'worker', 'stores/postgres', 'stores/memory', 'stores/mongodb'],
   ['admin'],
   ['nest'],

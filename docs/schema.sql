@@ -3477,7 +3477,7 @@ $ratchet$;
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
 -- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
 --
--- insert_job calls this function. The rules must match jobs/debounce.ts. The function never waits in
+-- insert_job calls this function. The rules must match jobs/definition/debounce.ts. The function never waits in
 -- PostgreSQL's lock queue, but polls. So it cannot cause a deadlock or a lock timeout, which would abort the app's
 -- transaction. If the key stays locked, the call becomes a separate job. That is safe, because the jobs of a key run
 -- one after another. One transaction takes at most 50 advisory locks for new keys, because the server's lock table is
@@ -3846,7 +3846,7 @@ begin
 end
 $ratchet$;
 
--- How much a job's priority has risen while the job waited. The formula must match claimOrder in jobs/priority.ts.
+-- How much a job's priority has risen while the job waited. The formula must match claimOrder in jobs/definition/priority.ts.
 create or replace function "ratchet".priority_boost(a "ratchet".admission_state, since timestamptz)
 returns integer language sql stable as $ratchet$
   select case when a.boost_ms = 0 then 0 else least(floor(date_part('epoch', a.clock - since) * 1000 / a.boost_ms), 20)::int end
@@ -4166,7 +4166,7 @@ $ratchet$;
 
 -- Returns the form that a tenant's key would have if perTenant were switched on or off. Returns null without a tenant.
 --
--- A key of a perTenant job is stored as scopedKey in jobs/tenants.ts builds it. While perTenant is being turned on or
+-- A key of a perTenant job is stored as scopedKey in jobs/rules/tenants.ts builds it. While perTenant is being turned on or
 -- off, a tenant's calls use both the scoped and the bare form.
 create or replace function "ratchet".twin_key(key text, tenant text)
 returns text language sql immutable return case when starts_with(key, 'tenant'::text) then substr(key, (length(tenant) + 10)) else ((('tenant'::text || tenant) || ''::text) || key) end;
@@ -4321,7 +4321,7 @@ $ratchet$;
 -- - A JSON null counts as an absent option.
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
--- - The option orderKey follows statedPermits and placedPermits in jobs/permits.ts.
+-- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
 create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare

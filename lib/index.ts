@@ -36,7 +36,7 @@ export type {
   RatchetTypes,
   TransactionHandles,
   TransactionOption,
-} from './jobs/transaction-types.js';
+} from './jobs/definition/transaction-types.js';
 export type {
   HandlerTransactionOptions,
   HandlerTransactionSource,
@@ -68,24 +68,24 @@ export {
   type RecurringPayloadHandler,
   type RecurringPayloadOptions,
 } from './nest/handlers/recurring.decorator.js';
-export type { Backoff, ResolvedBackoff } from './jobs/backoff.js';
+export type { Backoff, ResolvedBackoff } from './jobs/definition/backoff.js';
 export {
   ChunkContext,
   type ChunkDecorator,
   type ChunkItem,
   type ChunkKey,
   type ChunkOptions,
-} from './jobs/chunks.js';
-export type { DebounceOptions, DebounceTimes } from './jobs/debounce.js';
+} from './jobs/definition/chunks.js';
+export type { DebounceOptions, DebounceTimes } from './jobs/definition/debounce.js';
 export type {
   FailedAttempt,
   HookContext,
   JobContextHooks,
   JobContextOptions,
   JobErrorHook,
-} from './jobs/job-hooks.js';
-export type { JobTags } from './jobs/job-tags.js';
-export { defineJob } from './jobs/define-job.js';
+} from './jobs/definition/job-hooks.js';
+export type { JobTags } from './jobs/definition/job-tags.js';
+export { defineJob } from './jobs/definition/define-job.js';
 export {
   type ConcurrencyLimit,
   defineLimit,
@@ -98,8 +98,8 @@ export {
   type BreakerOptions,
   type LimitPolicy,
   type RateLimit,
-} from './jobs/limits.js';
-export type { TenantId } from './jobs/tenants.js';
+} from './jobs/definition/limits.js';
+export type { TenantId } from './jobs/rules/tenants.js';
 export {
   defineSignal,
   type SignalDefinition,
@@ -118,8 +118,8 @@ export {
   type Wait,
   type WaitAnswer,
   type WaitForSignalOptions,
-} from './jobs/steps.js';
-export type { Recorded, StoredResult } from './jobs/recorded.js';
+} from './jobs/definition/steps.js';
+export type { Recorded, StoredResult } from './jobs/values/recorded.js';
 export type {
   BatchCounts,
   BatchHandle,
@@ -131,7 +131,7 @@ export type {
   BatchProgress,
   BatchResult,
   EnqueueBatchOptions,
-} from './jobs/batches.js';
+} from './jobs/definition/batches.js';
 export type { Duration } from './support/input/values.js';
 export type {
   BufferedDurability,
@@ -148,7 +148,7 @@ export type {
   JobHandle,
   ResultOptions,
   SavedDurability,
-} from './jobs/enqueue-options.js';
+} from './jobs/definition/enqueue-options.js';
 export {
   type ContextFor,
   type ContextOf,
@@ -166,7 +166,7 @@ export {
   type ResultType,
   resultType,
   TransactionalJobContext,
-} from './jobs/job-definition.js';
+} from './jobs/definition/job-definition.js';
 export type {
   BulkOptions,
   BulkOutcome,
@@ -187,25 +187,25 @@ export type {
   JobFailureDecorator,
   JobFailureHandler,
   JobFailurePolicy,
-} from './jobs/job-failure.js';
+} from './jobs/definition/job-failure.js';
 export type { ExecutionOutcome, JobStatus, LiveJobStatus, TerminalJobStatus } from './jobs/job-status.js';
-export type { JsonPrimitive, JsonValue } from './jobs/json-payload.js';
-export type { JobOptions, Transactional, TransactionIsolation } from './jobs/transactional.js';
-export { JOB_PRIORITIES, type JobPriority, type PriorityRank } from './jobs/priority.js';
+export type { JsonPrimitive, JsonValue } from './jobs/values/json-payload.js';
+export type { JobOptions, Transactional, TransactionIsolation } from './jobs/definition/transactional.js';
+export { JOB_PRIORITIES, type JobPriority, type PriorityRank } from './jobs/definition/priority.js';
 export {
   type Misfire,
   type Overlap,
   type Recurrence,
   recurrenceOf,
   type RecurringScope,
-} from './jobs/recurrence.js';
+} from './jobs/definition/recurrence.js';
 export type { ScheduleOptions } from './schedules/schedule-options.js';
 export type { RuleSource } from './schedules/time/recurrence-rule.js';
 
 export type { ArchivedJob, ArchiveJobs } from './nest/archive-option.js';
 export type { JobInfo, JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
-export type { RemoveTenantOptions, TenantRemoval } from './client/tenant-remover.js';
+export type { RemoveTenantOptions, TenantRemoval } from './client/tenants/tenant-remover.js';
 export type { TenantScheduler } from './client/job-scheduler.js';
 export type {
   JobState,
@@ -240,14 +240,14 @@ export {
   type LaneInfo,
   type MoveLaneOptions,
   RatchetBuckets,
-} from './client/ratchet-buckets.js';
+} from './client/control/ratchet-buckets.js';
 export {
   type LimitChangeOptions,
   type LimitKeyOption,
   type LimitName,
   type LimitOverride,
   RatchetLimits,
-} from './client/ratchet-limits.js';
+} from './client/control/ratchet-limits.js';
 export type { EncryptionOptions } from './encryption/encryption-options.js';
 export {
   type KeyRotation,
@@ -280,7 +280,7 @@ export {
   RatchetMonitor,
   type RatchetSnapshot,
 } from './events/ratchet-monitor.js';
-export type { Explanation, Finding, FindingCode, Reason } from './client/reasons/explanation.js';
+export type { Explanation, Finding, FindingCode, Reason } from './diagnosis/explanation.js';
 export type {
   ExecutionEvent,
   FallbackEvent,
@@ -332,7 +332,7 @@ export type { Broker, BrokerLink, BrokerSend } from './cluster/brokers/broker.js
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
-export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
+export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/definition/retry-policy.js';
 export { type FencedLeases, LockStore } from './store/locks/lock-store.js';
 export type {
   ExecutionView,

@@ -9,7 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { isRatchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
 import { wrongValue } from '../errors/wording.js';
-import { DEFAULT_INSTANCE, readInstanceName } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, readInstanceName } from '../jobs/rules/instance-route.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject, readInput } from '../support/input/reader.js';

@@ -4,7 +4,7 @@
  * A command that changes something must never guess its instance, and a result that lacks an instance must say so.
  */
 import { listOf, showValue } from '../errors/wording.js';
-import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE } from '../jobs/rules/instance-route.js';
 import type { Command, CommandContext, CommandResult, Instance, Lookup } from './command.js';
 import { ACTION_APP_OPTIONS } from './commands/actions.js';
 import { type InstanceConfig, loadInstances } from './config-file.js';

@@ -1,7 +1,7 @@
 /** Says how to check whether an instance has a given id. The commands that take an id pass these checks to instances.ts. */
 import { Operator } from '../admin/operator/operator.js';
 import { JobScheduler } from '../client/job-scheduler.js';
-import { RatchetBuckets } from '../client/ratchet-buckets.js';
+import { RatchetBuckets } from '../client/control/ratchet-buckets.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { describeError } from '../errors/describe-error.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';

@@ -8,7 +8,7 @@ import { NestFactory } from '@nestjs/core';
 import { PassiveEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { isRatchetError } from '../errors/catalogue.js';
 import { shellWord } from '../errors/wording.js';
-import { instanceField } from '../jobs/instance-route.js';
+import { instanceField } from '../jobs/rules/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { accept } from '../support/input/reader.js';
 import {

@@ -17,18 +17,18 @@ import {
   type RulesFor,
 } from '../support/input/reader.js';
 import { idTime, isAbortSignal, isUuid } from '../support/input/values.js';
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import { isErrorGroup } from '../jobs/error-group.js';
-import type { InstanceRoute } from '../jobs/instance-route.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import { batchIdOf } from '../jobs/batches.js';
+import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
+import { isErrorGroup } from '../jobs/rules/error-group.js';
+import type { InstanceRoute } from '../jobs/rules/instance-route.js';
+import type { JobDefinition } from '../jobs/definition/job-definition.js';
+import { batchIdOf } from '../jobs/definition/batches.js';
 import type { JobFilter } from '../jobs/job-filter.js';
-import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
+import { JOB_LIMITS, JOB_RULES } from '../jobs/rules/job-rules.js';
 import { type JobAction, LIVE_STATUSES, statusesFor, TERMINAL_STATUSES } from '../jobs/job-status.js';
-import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
-import { rankOf } from '../jobs/priority.js';
-import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { readTenant, refuseUnsetTenant } from '../jobs/tenants.js';
+import { LIMIT_RULES, readLimitKey } from '../jobs/definition/limits.js';
+import { rankOf } from '../jobs/definition/priority.js';
+import { RECURRING_SUFFIX } from '../jobs/definition/recurrence.js';
+import { readTenant, refuseUnsetTenant } from '../jobs/rules/tenants.js';
 import {
   narrowedTo,
   type JobQuery,
@@ -37,7 +37,7 @@ import {
   type TimeRange,
 } from '../store/jobs/job-control.js';
 import type { KnownJob } from './results/lane-waits.js';
-import { transactionRule } from './transaction-option.js';
+import { transactionRule } from './enqueue/transaction-option.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
 const UNSTARTED_STATUSES = ['pending', 'waiting', 'paused'] as const;

@@ -1,12 +1,12 @@
 /** The public types in which `JobScheduler`, the admin services and the test kit return a job or a page of jobs. */
-import { cancelReasonOf } from '../jobs/cancel-reason.js';
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import { extrasOf, ownMetadata } from '../jobs/job-extras.js';
-import type { StoredFailure } from '../jobs/job-failure.js';
-import { type JobPriority, priorityOf } from '../jobs/priority.js';
+import { cancelReasonOf } from '../jobs/values/cancel-reason.js';
+import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
+import { extrasOf, ownMetadata } from '../jobs/values/job-extras.js';
+import type { StoredFailure } from '../jobs/definition/job-failure.js';
+import { type JobPriority, priorityOf } from '../jobs/definition/priority.js';
 import type { JobView } from '../store/jobs/job-control.js';
 import { defined } from '../support/collections/defined.js';
-import { bareKey } from '../jobs/job-rules.js';
+import { bareKey } from '../jobs/rules/job-rules.js';
 
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {

@@ -1,5 +1,5 @@
 /** Helps `JobScheduler` to read jobs: pages through the matches of `findAll`, and completes the records of `steps`. */
-import type { StepInfo } from '../jobs/steps.js';
+import type { StepInfo } from '../jobs/definition/steps.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { ENQUEUED, NOTES } from '../store/steps/step-store.js';

@@ -1,22 +1,22 @@
 /** Declares what `JobScheduler` needs, and builds its `JobControl`. `nest/providers.ts` supplies these parts. */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import type { Intake } from './intake/intake.js';
+import type { Intake } from './enqueue/intake/intake.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
-import type { PlainJobRules } from './reasons/encryption-reasons.js';
+import type { PlainJobRules } from '../diagnosis/encryption-reasons.js';
 import type { BucketStore } from '../store/buckets/bucket-store.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { ReasonSource } from '../store/operations/reason-store.js';
-import { DebounceOrder } from './debounce-order.js';
-import { type ControlStore, JobControl } from './job-control.js';
-import type { StepParts } from './step-parts.js';
-import type { JobMaker } from './job-maker.js';
-import type { TenantRemover } from './tenant-remover.js';
+import { DebounceOrder } from './control/debounce-order.js';
+import { type ControlStore, JobControl } from './control/job-control.js';
+import type { StepParts } from './workflows/step-parts.js';
+import type { JobMaker } from './enqueue/job-maker.js';
+import type { TenantRemover } from './tenants/tenant-remover.js';
 import type { JobScope, Results } from './results/result-waiter.js';
-import type { Restorer } from './spool/restorer.js';
-import type { SpoolReasons } from './spool/spool-reasons.js';
-import type { KeyFilter } from './key-filter.js';
+import type { Restorer } from './enqueue/spool/restorer.js';
+import type { SpoolReasons } from './enqueue/spool/spool-reasons.js';
+import type { KeyFilter } from './control/key-filter.js';
 
 /** The dependencies of a `JobScheduler`. `RatchetModule` provides them. */
 export interface JobSchedulerParts {

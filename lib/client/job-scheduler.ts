@@ -3,7 +3,7 @@
  * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
  * the actions.
  */
-import type { TransactionOption } from '../jobs/transaction-types.js';
+import type { TransactionOption } from '../jobs/definition/transaction-types.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
@@ -16,11 +16,16 @@ import type {
   EnqueueNamedOptions,
   EnqueueOptions,
   JobHandle,
-} from '../jobs/enqueue-options.js';
-import type { BatchHandle, BatchPayloads, EnqueueBatchOptions } from '../jobs/batches.js';
-import { readStepInput, type SignalDefinition, type SignalOptions, type StepInfo } from '../jobs/steps.js';
+} from '../jobs/definition/enqueue-options.js';
+import type { BatchHandle, BatchPayloads, EnqueueBatchOptions } from '../jobs/definition/batches.js';
+import {
+  readStepInput,
+  type SignalDefinition,
+  type SignalOptions,
+  type StepInfo,
+} from '../jobs/definition/steps.js';
 import { accept } from '../support/input/reader.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
+import type { JobDefinition } from '../jobs/definition/job-definition.js';
 import type {
   BulkOptions,
   BulkOutcome,
@@ -33,8 +38,8 @@ import type {
   PreviewOptions,
   RescheduleTime,
 } from '../jobs/job-filter.js';
-import { diagnose, explain } from './reasons/examiner.js';
-import type { Explanation, Finding } from './reasons/explanation.js';
+import { diagnose, explain } from '../diagnosis/examiner.js';
+import type { Explanation, Finding } from '../diagnosis/explanation.js';
 import type { ExecutionView, JobQuery } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import {
@@ -50,18 +55,18 @@ import {
   readPage,
   readWhen,
 } from './job-arguments.js';
-import type { JobControl } from './job-control.js';
+import type { JobControl } from './control/job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
-import { sendSignal } from './signals.js';
+import { sendSignal } from './workflows/signals.js';
 import { controlOf, type JobSchedulerParts } from './job-scheduler-parts.js';
-import { AwaitableHandle, enqueueMany, enqueueOne } from './job-handle.js';
-import { NAMED_OPTIONS, optionOf } from './job-maker.js';
+import { AwaitableHandle, enqueueMany, enqueueOne } from './enqueue/job-handle.js';
+import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
-import type { TenantId } from '../jobs/tenants.js';
-import type { RemoveTenantOptions, TenantRemoval } from './tenant-remover.js';
-import { partsForTenant, tenantMethodsOf } from './tenant-scope.js';
-import { inAnyScope } from './key-filter.js';
+import type { TenantId } from '../jobs/rules/tenants.js';
+import type { RemoveTenantOptions, TenantRemoval } from './tenants/tenant-remover.js';
+import { partsForTenant, tenantMethodsOf } from './tenants/tenant-scope.js';
+import { inAnyScope } from './control/key-filter.js';
 
 export type { JobSchedulerParts };
 

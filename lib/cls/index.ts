@@ -12,8 +12,8 @@ import {
   type JobContextOptions,
   lastCapture,
   optionalTransactions,
-} from '../jobs/job-hooks.js';
-import type { DefaultAmbient } from '../jobs/transaction-types.js';
+} from '../jobs/definition/job-hooks.js';
+import type { DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
 import { jobStorage, loggerOfJob } from '../jobs/current-job.js';

@@ -3,7 +3,7 @@
  * the coordinator directly. It must never throw, even if a custom coordinator does: a lost message only delays a job.
  */
 import { describeError } from '../errors/describe-error.js';
-import type { PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../jobs/definition/priority.js';
 import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';

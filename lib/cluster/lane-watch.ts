@@ -5,7 +5,7 @@
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { counted, listFirst, listOf, nearest, showValue } from '../errors/wording.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
-import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
+import { JOB_PRIORITIES, priorityOf } from '../jobs/definition/priority.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { lanesOfNode } from '../settings/lanes.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';

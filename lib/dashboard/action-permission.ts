@@ -6,7 +6,7 @@
 import { type Action, type BulkAction, jobActionOf } from '../admin/operator/action.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import { statusesFor } from '../jobs/job-status.js';
 import { realTime } from '../support/timing/clock.js';
 import type { Api, Session } from './api.js';

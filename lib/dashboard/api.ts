@@ -13,7 +13,7 @@ import { readFilterText } from '../admin/operator/filter-text.js';
 import { Operator } from '../admin/operator/operator.js';
 import { timeOfCursor } from '../client/job-arguments.js';
 import { JobScheduler } from '../client/job-scheduler.js';
-import { RatchetBuckets } from '../client/ratchet-buckets.js';
+import { RatchetBuckets } from '../client/control/ratchet-buckets.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { QueryCache } from '../admin/statistics/query-cache.js';

@@ -7,7 +7,7 @@
  * the name was missing, and a guard that ignores jobs needs no database query.
  */
 import type { JobScheduler } from '../client/job-scheduler.js';
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import { type DashboardAction, type DashboardJob, type Gate, GuardFailure, type Question } from './guard.js';
 import { type Call, Refusal } from './http.js';
 import { pick } from '../support/collections/pick.js';

@@ -4,7 +4,7 @@
  * so an answer is copied and never changed in place.
  */
 import { USER_DATA_KEYS } from '../admin/operator/redaction.js';
-import type { Explanation, Finding } from '../client/reasons/explanation.js';
+import type { Explanation, Finding } from '../diagnosis/explanation.js';
 import type { DeadLetterGroup } from '../store/operations/statistics-store.js';
 import { isDate, isPlainObject } from '../support/input/reader.js';
 import type { Api, ReadAnswers } from './api.js';

@@ -5,7 +5,7 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
-import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, instanceField } from '../jobs/rules/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { withInstanceLoggers } from '../support/logging/line-logger.js';
 import { realTime, within } from '../support/timing/clock.js';

@@ -3,7 +3,7 @@
  * the decrypted values, so a new nonce does not make a schedule look changed. The store copies the envelopes into the
  * schedule's jobs, so firing needs no key.
  */
-import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
+import { type JobTemplate, needsDataKey } from '../jobs/definition/recurrence.js';
 import type {
   OccurrenceOutcome,
   ScheduleRow,

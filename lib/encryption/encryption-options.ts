@@ -9,7 +9,7 @@ import type { OptionSection } from '../support/input/option-section.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { KEY_BYTES } from './aes-gcm.js';
-import { isObjectLiteral } from '../jobs/lazy-values.js';
+import { isObjectLiteral } from '../jobs/values/lazy-values.js';
 import { hasMethods } from '../support/input/shapes.js';
 
 /**

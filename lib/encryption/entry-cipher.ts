@@ -1,5 +1,5 @@
 /**
- * Encrypts the entries of the spool, for lib/client/spool. An entry carries its wrapped data key, because the database
+ * Encrypts the entries of the spool, for lib/client/enqueue/spool. An entry carries its wrapped data key, because the database
  * that holds the data keys is away. A process that has no data key yet generates one for its entries.
  */
 import { ratchetError } from '../errors/catalogue.js';

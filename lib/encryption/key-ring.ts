@@ -8,7 +8,7 @@
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { ratchetError } from '../errors/catalogue.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
-import { ENCRYPTION_FEATURE } from '../jobs/features.js';
+import { ENCRYPTION_FEATURE } from '../jobs/rules/features.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';

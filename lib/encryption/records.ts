@@ -2,10 +2,10 @@
  * Lists, for each record of the `Store` interface, the fields that hold users' data, and converts them. The wrappers of
  * the store call these functions. A new field with users' data must be added here, or it is stored plain.
  */
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import type { StoredFailure } from '../jobs/job-failure.js';
-import type { JobTemplate } from '../jobs/recurrence.js';
-import type { StepInfo } from '../jobs/steps.js';
+import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
+import type { StoredFailure } from '../jobs/definition/job-failure.js';
+import type { JobTemplate } from '../jobs/definition/recurrence.js';
+import type { StepInfo } from '../jobs/definition/steps.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import type { EndedAnswer, ExecutionView, JobView } from '../store/jobs/job-control.js';
 import type { NewJob } from '../store/jobs/new-job.js';

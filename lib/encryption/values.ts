@@ -12,8 +12,8 @@
 import { createHmac } from 'node:crypto';
 import { ratchetError } from '../errors/catalogue.js';
 import { isDecryptionFailure } from '../errors/encryption-error.js';
-import { ERROR_GROUP } from '../jobs/error-group.js';
-import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/job-extras.js';
+import { ERROR_GROUP } from '../jobs/rules/error-group.js';
+import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/values/job-extras.js';
 import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
 import type { KeyRing } from './key-ring.js';
 

@@ -4,7 +4,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { EngineLogger, type JobWarnings } from '../support/logging/engine-logger.js';
 import type { StepsAwareContext } from './handler-registry.js';
-import type { JobContext } from './job-definition.js';
+import type { JobContext } from './definition/job-definition.js';
 
 /**
  * Holds the job and the step that the current code runs in. Both share one `AsyncLocalStorage`, because up to Node 22

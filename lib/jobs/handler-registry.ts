@@ -2,15 +2,15 @@
  * Declares what the worker needs from other folders to run a job: the job's handler, and a way to enqueue child jobs.
  * `nest/handlers/` and `client/` implement these types, so the worker does not import those folders.
  */
-import type { TransactionOption } from './transaction-types.js';
-import type { BatchCounts, BatchResult } from './batches.js';
-import type { ChunkSettings } from './chunks.js';
-import type { ChildEnqueueOptions, JobHandle } from './enqueue-options.js';
-import type { JobContext, JobDefinition } from './job-definition.js';
-import type { JobExtras } from './job-extras.js';
-import type { AnnotatedSchedule } from './recurrence.js';
-import type { TransactionSettings } from './transactional.js';
-import type { Permit } from './permits.js';
+import type { TransactionOption } from './definition/transaction-types.js';
+import type { BatchCounts, BatchResult } from './definition/batches.js';
+import type { ChunkSettings } from './definition/chunks.js';
+import type { ChildEnqueueOptions, JobHandle } from './definition/enqueue-options.js';
+import type { JobContext, JobDefinition } from './definition/job-definition.js';
+import type { JobExtras } from './values/job-extras.js';
+import type { AnnotatedSchedule } from './definition/recurrence.js';
+import type { TransactionSettings } from './definition/transactional.js';
+import type { Permit } from './rules/permits.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 
 /** A decorated method, or a function from `RatchetHandlers`, that is ready to be called. */

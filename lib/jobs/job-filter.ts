@@ -3,11 +3,11 @@
  * `JobScheduler` takes these types, and `client/job-arguments.ts` validates them.
  */
 import type { Duration } from '../support/input/values.js';
-import type { JobDefinition } from './job-definition.js';
+import type { JobDefinition } from './definition/job-definition.js';
 import type { JobStatus } from './job-status.js';
-import type { JobPriority } from './priority.js';
-import type { TenantId } from './tenants.js';
-import type { TransactionOption } from './transaction-types.js';
+import type { JobPriority } from './definition/priority.js';
+import type { TenantId } from './rules/tenants.js';
+import type { TransactionOption } from './definition/transaction-types.js';
 
 /** A single value, or a list of 1 to 10 000 values. */
 export type OneOrMore<T> = T | readonly T[];

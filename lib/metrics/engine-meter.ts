@@ -4,7 +4,7 @@
  * The number of label values must stay bounded. Lanes, job names and limits beyond `maxLanes` or `maxNames` share the
  * label value `_other`.
  */
-import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/priority.js';
+import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/definition/priority.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { EngineEvent, EngineEventMap, EngineEvents } from '../events/engine-events.js';
 import type { JobMeter, MeasuredJob } from '../events/instrumentation.js';

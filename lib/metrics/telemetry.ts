@@ -13,7 +13,7 @@ import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
 import type * as Api from '@opentelemetry/api';
 import { ratchetError } from '../errors/catalogue.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE } from '../jobs/rules/instance-route.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { OPEN_STORE, RESOLVED_OPTIONS } from '../nest/ports.js';

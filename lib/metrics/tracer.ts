@@ -7,7 +7,7 @@
  */
 import type * as Api from '@opentelemetry/api';
 import { describeError, errorText } from '../errors/describe-error.js';
-import { tenantInText, tenantOf } from '../jobs/job-extras.js';
+import { tenantInText, tenantOf } from '../jobs/values/job-extras.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';

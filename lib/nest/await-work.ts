@@ -3,7 +3,7 @@
  * jobs afterwards, so a value such as an unsubscribed Observable must not count as success.
  */
 import { ratchetError } from '../errors/catalogue.js';
-import { runLazy } from '../jobs/lazy-values.js';
+import { runLazy } from '../jobs/values/lazy-values.js';
 import type { OptionSection } from '../support/input/option-section.js';
 
 /** The warnings of `runLazy` are about handlers. Here, the option's timeout reports an Observable that stays open. */

@@ -6,7 +6,7 @@ import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { type EncryptionSettings, warnOfWeakKeys } from '../encryption/encryption-options.js';
 import { counted, escapeControls, listFirst, showValue } from '../errors/wording.js';
-import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
+import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/definition/recurrence.js';
 import type { ConnectionCounts } from '../store/store.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { servedOnlyLine, warnOfSimilarLanes } from '../settings/lanes.js';

@@ -9,7 +9,7 @@ import { KeyRing } from '../encryption/key-ring.js';
 import { EncryptionOptionCheck } from '../encryption/option-check.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { InstanceRoute } from '../jobs/instance-route.js';
+import { InstanceRoute } from '../jobs/rules/instance-route.js';
 import type { StoreConnection } from '../store/store.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { realTime } from '../support/timing/clock.js';

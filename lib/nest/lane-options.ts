@@ -1,5 +1,5 @@
 /** Declares the options of one lane as users write them. Like those of options.ts, the comments fill docs/configuration.md. */
-import type { JobPriority } from '../jobs/priority.js';
+import type { JobPriority } from '../jobs/definition/priority.js';
 
 /** The settings of one lane on this node. A lane is a separate queue. */
 export interface LaneOptions {

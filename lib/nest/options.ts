@@ -4,13 +4,13 @@
  * `npm run docs:tables` copies the first paragraph of each comment to docs/configuration.md.
  */
 import type { Observable } from 'rxjs';
-import type { DefaultAmbient } from '../jobs/transaction-types.js';
+import type { DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import type { Duration } from '../support/input/values.js';
 import type { RatchetWarningCode } from '../support/warnings/catalogue.js';
-import type { Backoff } from '../jobs/backoff.js';
+import type { Backoff } from '../jobs/definition/backoff.js';
 import type { EncryptionOptions } from '../encryption/encryption-options.js';
-import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
+import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/definition/job-hooks.js';
 import type { ScheduleOverride } from '../schedules/schedule-overrides.js';
 import type { JobOverride, ConfiguredLimit } from '../settings/job-overrides.js';
 import type { ArchiveJobs } from './archive-option.js';

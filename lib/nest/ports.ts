@@ -19,11 +19,11 @@ import { StartupCoordinator } from '../cluster/startup-coordinator.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
 import { hasMethods } from '../support/input/shapes.js';
-import { RetryPolicy } from '../jobs/retry-policy.js';
+import { RetryPolicy } from '../jobs/definition/retry-policy.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { RatchetStore } from '../store/ratchet-store.js';
 import { Clock } from '../support/timing/clock.js';
-import { DEFAULT_INSTANCE, type InstanceIdentity, readInstanceName } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, type InstanceIdentity, readInstanceName } from '../jobs/rules/instance-route.js';
 
 /**
  * Your replacement for a part of Ratchet: a class, or a Nest provider without its `provide` token. The replacement can

@@ -8,7 +8,7 @@ import {
   type DynamicModule,
   Module,
 } from '@nestjs/common';
-import type { AnyTransaction, DefaultAmbient } from '../jobs/transaction-types.js';
+import type { AnyTransaction, DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import type { RatchetOptions, RatchetOptionsInput } from './root-options.js';
 import { readingOptions, requireFactory, requireOptions } from './resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';

@@ -6,7 +6,7 @@ import { types } from 'node:util';
 import { isRatchetError, ratchetError } from '../errors/catalogue.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import type { SpoolSettings } from '../client/spool/spool.js';
+import type { SpoolSettings } from '../client/enqueue/spool/spool.js';
 import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { describeError } from '../errors/describe-error.js';
 import { showValue, nearest, wrongValue } from '../errors/wording.js';
@@ -20,9 +20,9 @@ import {
   readInput,
 } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
-import { readBackoff } from '../jobs/backoff.js';
-import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
-import { JOB_LIMITS } from '../jobs/job-rules.js';
+import { readBackoff } from '../jobs/definition/backoff.js';
+import type { JobContextOptions, JobErrorHook } from '../jobs/definition/job-hooks.js';
+import { JOB_LIMITS } from '../jobs/rules/job-rules.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import type { Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
@@ -37,7 +37,7 @@ import { refuseGenerator } from './await-work.js';
 import type { RatchetOptionsInput } from './root-options.js';
 import { EXTRAS, isStoreProvider } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
-import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/rules/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {

@@ -1,5 +1,5 @@
 /** Declares what `forRoot` and `forRootAsync` take: the choice of a database, together with the settings of options.ts. */
-import type { DefaultAmbient } from '../jobs/transaction-types.js';
+import type { DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import type { Store } from '../store/store.js';
 import type { PostgresStoreOptions } from '../stores/postgres/options.js';
 import type { WithStrings } from '../support/input/with-strings.js';

@@ -5,18 +5,18 @@
  */
 import type { FactoryProvider } from '@nestjs/common';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { Intake } from '../client/intake/intake.js';
-import { JobMaker } from '../client/job-maker.js';
+import { Intake } from '../client/enqueue/intake/intake.js';
+import { JobMaker } from '../client/enqueue/job-maker.js';
 import { JobScheduler } from '../client/job-scheduler.js';
-import { RatchetBuckets } from '../client/ratchet-buckets.js';
-import { RatchetLimits } from '../client/ratchet-limits.js';
+import { RatchetBuckets } from '../client/control/ratchet-buckets.js';
+import { RatchetLimits } from '../client/control/ratchet-limits.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
-import { Restorer } from '../client/spool/restorer.js';
-import { SpoolReasons } from '../client/spool/spool-reasons.js';
-import { Spool } from '../client/spool/spool.js';
-import { StepParts } from '../client/step-parts.js';
-import { TenantRemover } from '../client/tenant-remover.js';
+import { Restorer } from '../client/enqueue/spool/restorer.js';
+import { SpoolReasons } from '../client/enqueue/spool/spool-reasons.js';
+import { Spool } from '../client/enqueue/spool/spool.js';
+import { StepParts } from '../client/workflows/step-parts.js';
+import { TenantRemover } from '../client/tenants/tenant-remover.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
@@ -24,7 +24,7 @@ import { KeyRing } from '../encryption/key-ring.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
-import { RetryPolicy } from '../jobs/retry-policy.js';
+import { RetryPolicy } from '../jobs/definition/retry-policy.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
 import { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { LimitStore } from '../store/limits/limit-store.js';
@@ -43,7 +43,7 @@ import { PlainInstanceCheck } from './instances/plain-instance.js';
 import { ENCRYPTED_STORE, NODE_ID, RESOLVED_OPTIONS, type Token, WORKER_PARTS } from './ports.js';
 import { SpareLink } from './spare-link.js';
 import type { ResolvedOptions } from './resolve-options.js';
-import { InstanceRoute } from '../jobs/instance-route.js';
+import { InstanceRoute } from '../jobs/rules/instance-route.js';
 
 const TOKENS = {
   options: RESOLVED_OPTIONS as Token<ResolvedOptions>,

@@ -3,10 +3,10 @@
  * link. The providers of the two instances are looked up only when needed, because neither is created before the other.
  */
 import type { OnModuleInit } from '@nestjs/common';
-import { Intake } from '../client/intake/intake.js';
-import { moverDefinition, moverHandler } from '../client/spool/mover.js';
-import { Restorer } from '../client/spool/restorer.js';
-import { SpareEntries } from '../client/spool/spare-entries.js';
+import { Intake } from '../client/enqueue/intake/intake.js';
+import { moverDefinition, moverHandler } from '../client/enqueue/spool/mover.js';
+import { Restorer } from '../client/enqueue/spool/restorer.js';
+import { SpareEntries } from '../client/enqueue/spool/spare-entries.js';
 import { ratchetError } from '../errors/catalogue.js';
 import type { StoreConnection } from '../store/store.js';
 import { EngineEvents } from '../events/engine-events.js';

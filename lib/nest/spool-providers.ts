@@ -1,12 +1,12 @@
 /** Lists the providers of the spool. `engineProviders` includes this list. */
 import type { Provider } from '@nestjs/common';
-import { Restorer } from '../client/spool/restorer.js';
-import { SpoolReasons } from '../client/spool/spool-reasons.js';
-import { Spool } from '../client/spool/spool.js';
+import { Restorer } from '../client/enqueue/spool/restorer.js';
+import { SpoolReasons } from '../client/enqueue/spool/spool-reasons.js';
+import { Spool } from '../client/enqueue/spool/spool.js';
 import { EntryCipher } from '../encryption/entry-cipher.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { describeError } from '../errors/describe-error.js';
-import { InstanceRoute } from '../jobs/instance-route.js';
+import { InstanceRoute } from '../jobs/rules/instance-route.js';
 import { awaitWork } from './await-work.js';
 import { InstanceDirectory, type InstanceEntry } from './instances/instance-directory.js';
 import { factoryProvider, RESOLVED_OPTIONS, type Token } from './ports.js';

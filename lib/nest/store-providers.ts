@@ -5,7 +5,7 @@
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../errors/catalogue.js';
-import { optionalTransactions } from '../jobs/job-hooks.js';
+import { optionalTransactions } from '../jobs/definition/job-hooks.js';
 import { withInstanceName } from '../errors/instance-error.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';

@@ -3,7 +3,7 @@
  * includes this list.
  */
 import type { Provider } from '@nestjs/common';
-import { Spool } from '../client/spool/spool.js';
+import { Spool } from '../client/enqueue/spool/spool.js';
 import { KeyRing } from '../encryption/key-ring.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';

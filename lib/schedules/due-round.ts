@@ -6,7 +6,7 @@
 import { setImmediate as nextTick } from 'node:timers/promises';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
-import type { JobTemplate } from '../jobs/recurrence.js';
+import type { JobTemplate } from '../jobs/definition/recurrence.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import type {
   BrokenSchedule,

@@ -4,8 +4,12 @@
  */
 import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
-import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
-import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/definition/job-attributes.js';
+import {
+  type AnnotatedSchedule,
+  type Recurrence,
+  recurrenceMetadata,
+} from '../jobs/definition/recurrence.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { MAX_WAITING_OCCURRENCES } from '../store/schedules/schedule-store.js';

@@ -3,7 +3,7 @@
  * schedules must keep running while the database is unreachable.
  */
 import { showValue } from '../errors/wording.js';
-import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { AnnotatedSchedule } from '../jobs/definition/recurrence.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import { Waiters, within } from '../support/timing/clock.js';
 import { faultDelayMs } from '../support/timing/retry.js';

@@ -4,7 +4,7 @@
  * the database.
  */
 
-import type { Misfire, ScheduleSpec } from '../jobs/recurrence.js';
+import type { Misfire, ScheduleSpec } from '../jobs/definition/recurrence.js';
 import { IF_BUSY } from '../store/rules/occurrences.js';
 import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';

@@ -2,7 +2,7 @@
  * Registers the `@Recurring` schedules that a node could not compare or write at its start, because a data key was
  * unavailable. `NodeRecurring` owns this class. Until the key is back, the stored schedules stay as they are.
  */
-import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { AnnotatedSchedule } from '../jobs/definition/recurrence.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import { Alarm, inOwnContext, realTime } from '../support/timing/clock.js';

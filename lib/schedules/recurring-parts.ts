@@ -4,7 +4,7 @@
  */
 
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import { rankOf } from '../jobs/priority.js';
+import { rankOf } from '../jobs/definition/priority.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import type { FaultLog } from '../store/faults/fault-log.js';

@@ -5,7 +5,7 @@
  * The stored settings stay while a deciding node (see `decidingVotes`) has them. Otherwise the newest deciding node
  * applies, and without such a node the schedule is suspended. All nodes compute the same result, so no write is undone.
  */
-import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/recurrence.js';
+import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/definition/recurrence.js';
 import type { NodeRef, NodeView } from '../store/nodes/membership.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { ScheduleRow } from '../store/schedules/schedule-store.js';

@@ -3,7 +3,7 @@
  * local time in the schedule's time zone. The time zone of the process must never matter, because nodes could then
  * disagree.
  */
-import type { ScheduleDates } from '../jobs/recurrence.js';
+import type { ScheduleDates } from '../jobs/definition/recurrence.js';
 import { accept, type Input, type InputRefusal, isDate } from '../support/input/reader.js';
 import { dayNumber, LAST_SECOND, monthLength } from './time/calendar.js';
 import { TimeZone } from './time/time-zone.js';

@@ -14,13 +14,13 @@ import {
   type RulesFor,
 } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
-import type { Backoff } from '../jobs/backoff.js';
-import { readJobName } from '../jobs/define-job.js';
-import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import { JOB_RULES } from '../jobs/job-rules.js';
-import { type JobPriority, rankOf } from '../jobs/priority.js';
-import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
+import type { Backoff } from '../jobs/definition/backoff.js';
+import { readJobName } from '../jobs/definition/define-job.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/definition/job-attributes.js';
+import type { JobDefinition } from '../jobs/definition/job-definition.js';
+import { JOB_RULES } from '../jobs/rules/job-rules.js';
+import { type JobPriority, rankOf } from '../jobs/definition/priority.js';
+import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/definition/recurrence.js';
 import { readScheduleDate, resolveDates } from './schedule-dates.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 

@@ -3,7 +3,7 @@
  * calls this at boot. An expression is only checked then, because a disabled schedule needs no valid expression.
  */
 import { isRatchetError, ratchetError } from '../errors/catalogue.js';
-import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
+import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/definition/recurrence.js';
 import type { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';

@@ -8,13 +8,13 @@ import { isDeepStrictEqual } from 'node:util';
 import { ratchetError } from '../errors/catalogue.js';
 import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { counted, showValue } from '../errors/wording.js';
-import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/definition/job-attributes.js';
 import {
   type AnnotatedSchedule,
   needsDataKey,
   NO_EXPRESSION,
   type ScheduleSpec,
-} from '../jobs/recurrence.js';
+} from '../jobs/definition/recurrence.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';

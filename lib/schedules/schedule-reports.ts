@@ -4,9 +4,9 @@
  */
 
 import { cleanText, counted, listFirst, showValue } from '../errors/wording.js';
-import { withTenant } from '../jobs/job-extras.js';
-import type { PriorityRank } from '../jobs/priority.js';
-import type { JobTemplate } from '../jobs/recurrence.js';
+import { withTenant } from '../jobs/values/job-extras.js';
+import type { PriorityRank } from '../jobs/definition/priority.js';
+import type { JobTemplate } from '../jobs/definition/recurrence.js';
 import { brokenScheduleLine } from '../store/rules/occurrences.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';

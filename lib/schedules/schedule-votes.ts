@@ -3,7 +3,7 @@
  * functions, so that both apply the same rule.
  */
 import { showValue } from '../errors/wording.js';
-import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { AnnotatedSchedule } from '../jobs/definition/recurrence.js';
 import { nodesNamed } from '../store/findings/words.js';
 import type { NodeView } from '../store/nodes/membership.js';
 import type { NodeFacts } from '../store/operations/reason-store.js';

@@ -5,12 +5,12 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import type { JobExtras } from '../jobs/job-extras.js';
-import type { AllTags } from '../jobs/job-tags.js';
-import { jsonText } from '../jobs/json-writer.js';
-import type { JobTemplate } from '../jobs/recurrence.js';
-import { needsTenant } from '../jobs/tenants.js';
+import type { JobDefinition } from '../jobs/definition/job-definition.js';
+import type { JobExtras } from '../jobs/values/job-extras.js';
+import type { AllTags } from '../jobs/definition/job-tags.js';
+import { jsonText } from '../jobs/values/json-writer.js';
+import type { JobTemplate } from '../jobs/definition/recurrence.js';
+import { needsTenant } from '../jobs/rules/tenants.js';
 
 export interface TemplateAdditions extends AllTags {
   readonly context?: unknown;

@@ -2,7 +2,7 @@
  * The only place that defines the defaults of the module's options. `resolveOptions` fills in missing options from
  * here. A test checks the doc comments of the options against these values.
  */
-import { DEFAULT_BACKOFF } from '../jobs/backoff.js';
+import { DEFAULT_BACKOFF } from '../jobs/definition/backoff.js';
 
 /** The default values of the options of `RatchetModule`. The object is frozen. */
 export const DEFAULTS = Object.freeze({

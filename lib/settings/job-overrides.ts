@@ -11,12 +11,17 @@ import {
   DEFAULT_BACKOFF,
   readBackoff,
   type ResolvedBackoff,
-} from '../jobs/backoff.js';
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import { JOB_RULES } from '../jobs/job-rules.js';
-import { LIMIT_RULES, type LimitDefinition, limitOf, MAX_BREAKER_FAILURES } from '../jobs/limits.js';
-import type { JobPriority } from '../jobs/priority.js';
+} from '../jobs/definition/backoff.js';
+import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
+import type { JobDefinition } from '../jobs/definition/job-definition.js';
+import { JOB_RULES } from '../jobs/rules/job-rules.js';
+import {
+  LIMIT_RULES,
+  type LimitDefinition,
+  limitOf,
+  MAX_BREAKER_FAILURES,
+} from '../jobs/definition/limits.js';
+import type { JobPriority } from '../jobs/definition/priority.js';
 import { defined } from '../support/collections/defined.js';
 import { type OptionSection, optionRefusal } from '../support/input/option-section.js';
 import { accept, Input, isPlainObject, type ReadFields, type RulesFor } from '../support/input/reader.js';

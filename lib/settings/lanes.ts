@@ -7,8 +7,8 @@ import type { OptionSection } from '../support/input/option-section.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { isPlainObject, textFault } from '../support/input/reader.js';
 import { parseInteger } from '../support/input/values.js';
-import { JOB_LIMITS } from '../jobs/job-rules.js';
-import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/priority.js';
+import { JOB_LIMITS } from '../jobs/rules/job-rules.js';
+import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/definition/priority.js';
 import { DEFAULTS } from './defaults.js';
 import type { LaneSettings, WorkerSettings } from './worker-settings.js';
 

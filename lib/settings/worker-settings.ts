@@ -2,9 +2,9 @@
  * The types of the settings that the worker runs on. `resolveOptions` in lib/nest builds them from the module's
  * options. The types live here so that lower layers can use them without importing lib/nest.
  */
-import type { ResolvedBackoff } from '../jobs/backoff.js';
-import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
-import type { JobPriority } from '../jobs/priority.js';
+import type { ResolvedBackoff } from '../jobs/definition/backoff.js';
+import type { JobContextOptions, JobErrorHook } from '../jobs/definition/job-hooks.js';
+import type { JobPriority } from '../jobs/definition/priority.js';
 
 /** The module options that the worker needs, with defaults filled in and durations in milliseconds. */
 export interface WorkerSettings {

@@ -5,12 +5,12 @@
  * On its first claim, this class registers as a node, and rescues the jobs that an earlier process with the same node
  * id left running. It opens a bucket for each lane that it searches.
  */
-import { unqueuedNames } from '../jobs/permits.js';
+import { unqueuedNames } from '../jobs/rules/permits.js';
 import { hostname } from 'node:os';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { featuresOf } from '../jobs/features.js';
-import { failureHandlersOf } from '../jobs/job-failure.js';
+import { featuresOf } from '../jobs/rules/features.js';
+import { failureHandlersOf } from '../jobs/definition/job-failure.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { ScheduleRegistration } from '../schedules/schedule-registration.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';

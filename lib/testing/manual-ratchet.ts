@@ -3,8 +3,8 @@
  * module's providers. Users call `manualRatchet` in tests that have a database.
  */
 import type { FactoryProvider } from '@nestjs/common';
-import { Intake } from '../client/intake/intake.js';
-import { StepParts } from '../client/step-parts.js';
+import { Intake } from '../client/enqueue/intake/intake.js';
+import { StepParts } from '../client/workflows/step-parts.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';
 import { providerWithServices } from '../nest/services.js';
 import { LimitStore } from '../store/limits/limit-store.js';

@@ -6,7 +6,7 @@
 import { types } from 'node:util';
 import { ratchetError } from '../errors/catalogue.js';
 import { jobStorage } from '../jobs/current-job.js';
-import type { EntityManager } from '../jobs/transaction-types.js';
+import type { EntityManager } from '../jobs/definition/transaction-types.js';
 import type { Settlement } from '../store/queue/exchange.js';
 import { TransactionEnd } from '../store/transactions/transaction-end.js';
 import type { NumbersOverride } from '../store/limits/limit-store.js';

@@ -5,8 +5,8 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
-import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
-import type { Buffered } from '../client/intake/save-buffer.js';
+import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/enqueue/intake/intake.js';
+import type { Buffered } from '../client/enqueue/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
@@ -28,8 +28,8 @@ import { type Treatments, withMembers, withTreatments } from '../support/with-me
 import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
 import { registerSchedules } from './job-source.js';
 import type { MockTransaction, MockTransactions } from './mock-transactions.js';
-import { bareKey } from '../jobs/job-rules.js';
-import { tenantInText } from '../jobs/job-extras.js';
+import { bareKey } from '../jobs/rules/job-rules.js';
+import { tenantInText } from '../jobs/values/job-extras.js';
 
 /**
  * Wraps the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules

@@ -6,7 +6,7 @@ import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { defined } from '../support/collections/defined.js';
 import { accept, type InputRefusal, isDate, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
+import type { JobDefinition } from '../jobs/definition/job-definition.js';
 import { jobInfo } from '../client/job-info.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import type { TestChunks } from './test-chunks.js';

@@ -7,11 +7,11 @@ import { type DynamicModule, type FactoryProvider, Module, type Provider } from 
 import { ModulesContainer } from '@nestjs/core';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { ratchetError } from '../errors/catalogue.js';
-import { optionalTransactions } from '../jobs/job-hooks.js';
-import { JobMaker } from '../client/job-maker.js';
-import { Intake } from '../client/intake/intake.js';
+import { optionalTransactions } from '../jobs/definition/job-hooks.js';
+import { JobMaker } from '../client/enqueue/job-maker.js';
+import { Intake } from '../client/enqueue/intake/intake.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
-import { RatchetLimits } from '../client/ratchet-limits.js';
+import { RatchetLimits } from '../client/control/ratchet-limits.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';

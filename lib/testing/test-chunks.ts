@@ -5,7 +5,7 @@
 import { endWaitsAtFullLimits } from '../worker/chunks/full-limits.js';
 import { hasChunk, type Chunk, Gathering, keyedOf } from '../worker/chunks/gathering.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { alignTenant } from '../jobs/tenants.js';
+import { alignTenant } from '../jobs/rules/tenants.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { Clock } from '../support/timing/clock.js';

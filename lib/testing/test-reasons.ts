@@ -3,7 +3,7 @@
  * slots. So the store's own view of the cluster would blame a missing node, and this process stands in as the only node.
  */
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { tenantOf } from '../jobs/job-extras.js';
+import { tenantOf } from '../jobs/values/job-extras.js';
 import type { Services } from '../nest/services.js';
 import type { JobFacts, NodeFacts, ReasonSource } from '../store/operations/reason-store.js';
 import { findCycleOf } from '../store/steps/wait-graph.js';

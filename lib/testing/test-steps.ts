@@ -3,7 +3,7 @@
  * move by itself. It also wakes suspended jobs, which a real node does in the background.
  */
 
-import type { StepParts } from '../client/step-parts.js';
+import type { StepParts } from '../client/workflows/step-parts.js';
 import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**

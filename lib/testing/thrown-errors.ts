@@ -6,7 +6,7 @@
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
-import type { RetryPolicy } from '../jobs/retry-policy.js';
+import type { RetryPolicy } from '../jobs/definition/retry-policy.js';
 import type { Settlement } from '../store/queue/exchange.js';
 
 export class ThrownErrors {

@@ -3,8 +3,8 @@
  * share the store. By default, the tester runs only the recorded jobs, and erases only the recorded data. The recording
  * is done by wrappers, so it works with any store.
  */
-import { Intake, type Submitted } from '../client/intake/intake.js';
-import type { Buffered } from '../client/intake/save-buffer.js';
+import { Intake, type Submitted } from '../client/enqueue/intake/intake.js';
+import type { Buffered } from '../client/enqueue/intake/save-buffer.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';

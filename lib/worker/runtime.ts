@@ -35,7 +35,7 @@ import {
 import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
 import { NodeStopping } from './basics/store-retries.js';
-import { instanceField } from '../jobs/instance-route.js';
+import { instanceField } from '../jobs/rules/instance-route.js';
 
 /**
  * The state of a {@link RatchetRuntime}. It becomes `draining` as soon as a drain begins, and never returns to an

@@ -5,7 +5,7 @@
 import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { statusesFor } from '../../lib/jobs/job-status.js';
-import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
+import { JOB_PRIORITIES } from '../../lib/jobs/definition/priority.js';
 import type {
   Action,
   ActionOutcome,

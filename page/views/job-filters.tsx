@@ -1,7 +1,7 @@
 /** The filter form of the Jobs view. The filter is stored in the URL, so submitting the form navigates to a new URL. */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { isUuid } from '../../lib/support/input/values.js';
-import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
+import { JOB_PRIORITIES } from '../../lib/jobs/definition/priority.js';
 import type { FilterKey } from '../../lib/admin/operator/filter-text.js';
 import { refresh } from '../api.js';
 import { withOffsets } from '../local-time.js';

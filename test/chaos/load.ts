@@ -1,7 +1,7 @@
 import { type INestApplicationContext, Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { type EnqueueOptions, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
-import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
+import { JOB_PRIORITIES } from '../../lib/jobs/definition/priority.js';
 import { type ChaosApp, type ChaosStore, countAllLive } from './chaos-store.js';
 import { type Random } from '../support/random.js';
 

@@ -5,8 +5,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Collection, MongoClient, MongoServerError } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
-import { DEBOUNCE_SUFFIX } from '../../lib/jobs/job-rules.js';
+import { FAILURE_SUFFIX } from '../../lib/jobs/definition/define-job.js';
+import { DEBOUNCE_SUFFIX } from '../../lib/jobs/rules/job-rules.js';
 import type { ClaimedJob, ClaimRef } from '../../lib/store/queue/exchange.js';
 import { NOTES } from '../../lib/store/steps/step-store.js';
 import type { AppTransaction, AppTransactions } from '../../lib/store/transactions/transactions.js';

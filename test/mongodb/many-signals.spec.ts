@@ -4,7 +4,7 @@ import { type ClientSession } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { type ClaimedJob } from '../../lib/store/queue/exchange.js';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
-import { SIGNAL_RETENTION_MS } from '../../lib/jobs/steps.js';
+import { SIGNAL_RETENTION_MS } from '../../lib/jobs/definition/steps.js';
 import { SignalCursors } from '../../lib/stores/mongodb/steps/signal-cursors.js';
 import { identityOf, type SignalDocument, topicOf } from '../../lib/stores/mongodb/steps/step-documents.js';
 import { keyOf } from '../../lib/testing/contract/store/jobs/bench.js';

@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { enqueueError } from '../../lib/client/intake/insert-retry.js';
+import { enqueueError } from '../../lib/client/enqueue/intake/insert-retry.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
+import { DEFAULT_BACKOFF } from '../../lib/jobs/definition/backoff.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { PLAIN_ATTRIBUTES, type PlainAttributes } from '../../lib/jobs/job-attributes.js';
+import { PLAIN_ATTRIBUTES, type PlainAttributes } from '../../lib/jobs/definition/job-attributes.js';
 import { EXAMPLES } from '../../lib/testing/contract/store/attribute-examples.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';

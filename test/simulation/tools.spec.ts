@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, it, jest } from '@jest/globals';
-import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
+import { DefaultRetryPolicy } from '../../lib/jobs/definition/retry-policy.js';
 import { explainFailure, explainSavedFailure } from './explain-failure.js';
 import { readSavedWorkloads, SEEDS } from './saved-workloads.js';
 import { simulate } from './simulate.js';

@@ -1,5 +1,5 @@
 /** An `Intake` and a `JobScheduler` without a Nest module. A test gives the parts that it looks at, and the others are inert. */
-import { Intake, type IntakeOptions } from '../../lib/client/intake/intake.js';
+import { Intake, type IntakeOptions } from '../../lib/client/enqueue/intake/intake.js';
 import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-scheduler.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { DEFAULTS } from '../../lib/settings/defaults.js';

@@ -3,12 +3,12 @@ import { NoCoordinator } from '../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
 import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';
-import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
-import { makeDefinition } from '../../lib/jobs/define-job.js';
+import { DEFAULT_BACKOFF } from '../../lib/jobs/definition/backoff.js';
+import { makeDefinition } from '../../lib/jobs/definition/define-job.js';
 import { ChildIntake, HandlerRegistry, type RegisteredHandler } from '../../lib/jobs/handler-registry.js';
-import { type JobContext } from '../../lib/jobs/job-definition.js';
-import { type AnnotatedSchedule } from '../../lib/jobs/recurrence.js';
-import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
+import { type JobContext } from '../../lib/jobs/definition/job-definition.js';
+import { type AnnotatedSchedule } from '../../lib/jobs/definition/recurrence.js';
+import { DefaultRetryPolicy } from '../../lib/jobs/definition/retry-policy.js';
 import {
   type DebugPoint,
   DebugPoints,

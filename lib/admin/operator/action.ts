@@ -5,10 +5,10 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
-import { JOB_RULES } from '../../jobs/job-rules.js';
+import { JOB_RULES } from '../../jobs/rules/job-rules.js';
 import type { JobAction } from '../../jobs/job-status.js';
-import type { JobPriority } from '../../jobs/priority.js';
-import type { Overlap } from '../../jobs/recurrence.js';
+import type { JobPriority } from '../../jobs/definition/priority.js';
+import type { Overlap } from '../../jobs/definition/recurrence.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';

@@ -9,7 +9,7 @@ import { accept, type Input, type InputRule, readInput } from '../../support/inp
 import { durationMs } from '../../support/input/values.js';
 import type { JobFilter, TimeWindow } from '../../jobs/job-filter.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
-import { JOB_PRIORITIES } from '../../jobs/priority.js';
+import { JOB_PRIORITIES } from '../../jobs/definition/priority.js';
 import { readBatchId, readFilter } from '../../client/job-arguments.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 

@@ -4,9 +4,9 @@
  */
 import type { Input } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
-import { LIMIT_RULES, readLimitKey } from '../../jobs/limits.js';
+import { LIMIT_RULES, readLimitKey } from '../../jobs/definition/limits.js';
 import type { LimitNumbers } from '../../store/limits/limit-store.js';
-import { readTenant } from '../../jobs/tenants.js';
+import { readTenant } from '../../jobs/rules/tenants.js';
 
 export const LIMIT_KINDS = [
   'pause_limit',

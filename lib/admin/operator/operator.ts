@@ -10,21 +10,21 @@ import type {
 } from '../../encryption/ratchet-encryption.js';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { cleanText, counted, showValue } from '../../errors/wording.js';
-import type { BatchProgress } from '../../jobs/batches.js';
-import type { EnqueueNamedOptions } from '../../jobs/enqueue-options.js';
+import type { BatchProgress } from '../../jobs/definition/batches.js';
+import type { EnqueueNamedOptions } from '../../jobs/definition/enqueue-options.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
-import type { StepInfo } from '../../jobs/steps.js';
+import type { StepInfo } from '../../jobs/definition/steps.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Redact } from '../../support/logging/redact-secrets.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import type { NodeInfo } from '../../events/ratchet-monitor.js';
-import { ARCHIVE_OPTION } from '../../jobs/features.js';
+import { ARCHIVE_OPTION } from '../../jobs/rules/features.js';
 import type { ArchiveStore } from '../../store/upkeep/archive-store.js';
 import type { Examination, NodeFacts } from '../../store/operations/reason-store.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import type { Explanation, Finding } from '../../client/reasons/explanation.js';
-import { describeMissedHeartbeats } from '../../client/reasons/nodes.js';
+import type { Explanation, Finding } from '../../diagnosis/explanation.js';
+import { describeMissedHeartbeats } from '../../diagnosis/nodes.js';
 import { firstLine } from '../../store/findings/words.js';
 import { readFilter, readPage } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
@@ -34,7 +34,7 @@ import type {
   RecurringSchedulePage,
 } from '../../client/schedules/schedule-info.js';
 import type { ListSchedulesOptions, OccurrencesOptions } from '../../client/schedules/schedule-types.js';
-import { explainHeldJob } from '../../client/spool/spool-reasons.js';
+import { explainHeldJob } from '../../client/enqueue/spool/spool-reasons.js';
 import { newId } from '../../support/randomness.js';
 import type { SearchPage } from '../statistics/ratchet-statistics.js';
 import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
@@ -53,8 +53,8 @@ import {
   type Services,
 } from './perform-action.js';
 import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
-import type { TenantRemoval, TenantRemover } from '../../client/tenant-remover.js';
-import { tenantField, type TenantId, tenantText } from '../../jobs/tenants.js';
+import type { TenantRemoval, TenantRemover } from '../../client/tenants/tenant-remover.js';
+import { tenantField, type TenantId, tenantText } from '../../jobs/rules/tenants.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';

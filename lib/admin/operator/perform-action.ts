@@ -14,21 +14,21 @@ import type {
   WorkflowCounts,
 } from '../../jobs/job-filter.js';
 import { leavesOutWaiting, statusesFor } from '../../jobs/job-status.js';
-import { defineSignal } from '../../jobs/steps.js';
+import { defineSignal } from '../../jobs/definition/steps.js';
 import { readActionFilter } from '../../client/job-arguments.js';
-import { ChildRedrives, type WorkflowStore } from '../../client/child-redrives.js';
-import { forecastRedrive } from '../../client/reasons/redrive-reasons.js';
+import { ChildRedrives, type WorkflowStore } from '../../store/steps/child-redrives.js';
+import { forecastRedrive } from '../../diagnosis/redrive-reasons.js';
 import type { JobScheduler } from '../../client/job-scheduler.js';
-import { mayReorder, REORDER_ADVICE } from '../../client/debounce-order.js';
-import type { RatchetBuckets } from '../../client/ratchet-buckets.js';
-import type { RatchetLimits } from '../../client/ratchet-limits.js';
+import { mayReorder, REORDER_ADVICE } from '../../client/control/debounce-order.js';
+import type { RatchetBuckets } from '../../client/control/ratchet-buckets.js';
+import type { RatchetLimits } from '../../client/control/ratchet-limits.js';
 import type { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { narrowedTo } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { ReasonStore } from '../../store/operations/reason-store.js';
 import type { JobCount } from '../../store/operations/statistics-store.js';
-import { statedScopes } from '../../client/signals.js';
+import { statedScopes } from '../../client/workflows/signals.js';
 import {
   type Action,
   type ActionOutcome,

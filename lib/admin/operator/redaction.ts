@@ -6,7 +6,7 @@ import { REDACTED, withoutUrlCredentials } from '../../errors/credentials.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isDate, isPlainObject } from '../../support/input/reader.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
 import { type Redact, type RedactContext, redactSecrets } from '../../support/logging/redact-secrets.js';

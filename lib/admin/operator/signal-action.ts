@@ -3,8 +3,8 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import { findInexactNumber } from '../../support/input/json-numbers.js';
 import type { Input } from '../../support/input/reader.js';
-import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
-import { readTenant } from '../../jobs/tenants.js';
+import { readStepName, SIGNAL_RULES } from '../../jobs/definition/steps.js';
+import { readTenant } from '../../jobs/rules/tenants.js';
 import { OPERATOR, type SignalScope, type StepStore } from '../../store/steps/step-store.js';
 
 export type AwaitedSignals = Pick<StepStore, 'isAwaited' | 'isAwaitedPerTenant'>;

@@ -2,7 +2,7 @@
  * Labels and formatting for steps, shared by the command line and the dashboard page.
  * The page bundles this file for the browser, so only `import type` is allowed here.
  */
-import type { BatchCounts } from '../../jobs/batches.js';
+import type { BatchCounts } from '../../jobs/definition/batches.js';
 
 /**
  * Returns the step name for an entry of a job's timeline. If the entry is a compensation, returns the name of the step

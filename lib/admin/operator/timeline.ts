@@ -2,8 +2,8 @@
  * Turns the step records of a job into the timeline that the command line and the dashboard show. Called by `Operator`.
  * Internal records are left out, and a wait for a retry or a batch is shown as part of its step.
  */
-import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
-import type { StepInfo, StepKind } from '../../jobs/steps.js';
+import type { BatchCounts, BatchProgress } from '../../jobs/definition/batches.js';
+import type { StepInfo, StepKind } from '../../jobs/definition/steps.js';
 import type { JobInfo } from '../../client/job-info.js';
 import type { StepWait } from '../../store/jobs/job-control.js';
 import { NOTES, type WaitBranch } from '../../store/steps/step-store.js';

@@ -4,11 +4,11 @@
  */
 import { accept } from '../../support/input/reader.js';
 import type { Duration } from '../../support/input/values.js';
-import type { InstanceRoute } from '../../jobs/instance-route.js';
+import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
-import { JOB_RULES } from '../../jobs/job-rules.js';
+import { JOB_RULES } from '../../jobs/rules/job-rules.js';
 import { ACTS_ON, type JobAction } from '../../jobs/job-status.js';
-import { type JobPriority, priorityOf } from '../../jobs/priority.js';
+import { type JobPriority, priorityOf } from '../../jobs/definition/priority.js';
 import {
   cursorAfter,
   readActionFilter,

@@ -8,7 +8,7 @@ import { defined } from '../../support/collections/defined.js';
 import { accept } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobFilter } from '../../jobs/job-filter.js';
-import { JOB_RULES } from '../../jobs/job-rules.js';
+import { JOB_RULES } from '../../jobs/rules/job-rules.js';
 import { statusesFor } from '../../jobs/job-status.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import {
@@ -22,7 +22,7 @@ import { readPriority } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import { readActionFilter } from '../../client/job-arguments.js';
-import { RatchetBuckets } from '../../client/ratchet-buckets.js';
+import { RatchetBuckets } from '../../client/control/ratchet-buckets.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';

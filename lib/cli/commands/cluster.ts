@@ -6,7 +6,7 @@ import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import { statesOf } from '../../admin/operator/limit-words.js';
 import { Operator, type ShownNode } from '../../admin/operator/operator.js';
 import { roundedDuration } from '../../store/findings/words.js';
-import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/ratchet-buckets.js';
+import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/control/ratchet-buckets.js';
 import { type BacklogInfo, RatchetStatistics } from '../../admin/statistics/ratchet-statistics.js';
 import type { Command } from '../command.js';
 import { paragraphs, section, table } from '../text.js';

@@ -4,7 +4,7 @@
  */
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
-import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
+import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { CAUSE_LABELS, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
@@ -12,8 +12,8 @@ import { dueTime } from '../../admin/operator/step-words.js';
 import { cursorAfter, readPage, timeOfCursor } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
-import { RatchetBuckets } from '../../client/ratchet-buckets.js';
-import { explainHeldJob } from '../../client/spool/spool-reasons.js';
+import { RatchetBuckets } from '../../client/control/ratchet-buckets.js';
+import { explainHeldJob } from '../../client/enqueue/spool/spool-reasons.js';
 import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { CommandResult, CommandContext, Command, List } from '../command.js';

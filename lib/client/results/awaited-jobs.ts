@@ -6,8 +6,8 @@ import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import { JobCanceledError, JobFailedError } from '../../errors/result-errors.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
-import { cancelReasonOf } from '../../jobs/cancel-reason.js';
-import { whyNotKept } from '../../jobs/payload-codec.js';
+import { cancelReasonOf } from '../../jobs/values/cancel-reason.js';
+import { whyNotKept } from '../../jobs/values/payload-codec.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 

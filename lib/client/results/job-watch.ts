@@ -5,11 +5,11 @@
 import type { Observable, Observer } from 'rxjs';
 import { ratchetError } from '../../errors/catalogue.js';
 import type { Duration } from '../../support/input/values.js';
-import type { ResultOptions } from '../../jobs/enqueue-options.js';
+import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobStatus } from '../../jobs/job-status.js';
-import { keptResult } from '../../jobs/payload-codec.js';
-import type { StoredResult } from '../../jobs/recorded.js';
+import { keptResult } from '../../jobs/values/payload-codec.js';
+import type { StoredResult } from '../../jobs/values/recorded.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';

@@ -22,9 +22,9 @@ import {
   MAX_DURATION_MS,
 } from '../../support/input/values.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
-import type { ResultOptions } from '../../jobs/enqueue-options.js';
+import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { JobContext, TransactionalJobContext } from '../../jobs/job-definition.js';
+import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-definition.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';

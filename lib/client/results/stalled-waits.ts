@@ -3,7 +3,7 @@
  * long waits. An obstacle counts only if two checks in a row find it, so that a restart of the workers causes no warning.
  */
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import type { Explanation } from '../reasons/explanation.js';
+import type { Explanation } from '../../diagnosis/explanation.js';
 
 export const STALL_CHECK_MS = 30_000;
 /** Each checked job costs a query, so only the longest waits are checked. */

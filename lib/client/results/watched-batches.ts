@@ -3,7 +3,7 @@
  * Counting a batch reads its unfinished jobs, so a large batch is counted less often. While no watched job has a
  * batch, this file sends no query.
  */
-import type { BatchProgress } from '../../jobs/batches.js';
+import type { BatchProgress } from '../../jobs/definition/batches.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { LiveJob } from '../../store/jobs/watched-jobs.js';
 import type { Clock } from '../../support/timing/clock.js';

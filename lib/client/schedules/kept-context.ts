@@ -3,13 +3,13 @@
  * has saved it, so its jobs must not carry that request's id or user for ever.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import type { JobContextOptions } from '../../jobs/job-hooks.js';
-import { derivedTags } from '../../jobs/job-tags.js';
-import { jsonText } from '../../jobs/json-writer.js';
-import { decodePayloadNow } from '../../jobs/payload-codec.js';
-import { permitsOf } from '../../jobs/permits.js';
-import { tenantField, tenantText } from '../../jobs/tenants.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
+import { derivedTags } from '../../jobs/definition/job-tags.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
+import { decodePayloadNow } from '../../jobs/values/payload-codec.js';
+import { permitsOf } from '../../jobs/rules/permits.js';
+import { tenantField, tenantText } from '../../jobs/rules/tenants.js';
 import { isPlainObject } from '../../support/input/reader.js';
 
 /** @throws `INVALID_RECURRING_OPTION` if the keys or tags of the job depend on a field that is not kept. */

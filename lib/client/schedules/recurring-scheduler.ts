@@ -2,10 +2,10 @@
  * The public service for recurring schedules, which apps, the dashboard and the command line use.
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
-import { JOB_LIMITS } from '../../jobs/job-rules.js';
+import { JOB_LIMITS } from '../../jobs/rules/job-rules.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
-import type { TenantId } from '../../jobs/tenants.js';
-import type { TransactionOption } from '../../jobs/transaction-types.js';
+import type { TenantId } from '../../jobs/rules/tenants.js';
+import type { TransactionOption } from '../../jobs/definition/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
 import { SCHEDULE_LIMITS, scheduleRefusal } from '../../schedules/schedule-options.js';
 import { preview } from '../../schedules/time/occurrences.js';
@@ -19,10 +19,10 @@ import {
 import { parsed } from '../../store/rules/claims.js';
 import type { ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { accept } from '../../support/input/reader.js';
-import type { Intake } from '../intake/intake.js';
-import { AwaitableHandle } from '../job-handle.js';
+import type { Intake } from '../enqueue/intake/intake.js';
+import { AwaitableHandle } from '../enqueue/job-handle.js';
 import type { Results } from '../results/result-waiter.js';
-import { transactionRule } from '../transaction-option.js';
+import { transactionRule } from '../enqueue/transaction-option.js';
 import {
   FILTER_RULES,
   labelOf,

@@ -9,9 +9,9 @@ import {
   readInput,
   type RulesFor,
 } from '../../support/input/reader.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { JOB_RULES } from '../../jobs/job-rules.js';
-import { readTenant, refuseUnsetTenant, type TenantId } from '../../jobs/tenants.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { JOB_RULES } from '../../jobs/rules/job-rules.js';
+import { readTenant, refuseUnsetTenant, type TenantId } from '../../jobs/rules/tenants.js';
 import type { GivenDates } from '../../schedules/schedule-dates.js';
 import {
   readScheduleId,
@@ -22,7 +22,7 @@ import {
 } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 import type { ListSchedulesFilter } from './schedule-types.js';
-import { transactionRule } from '../transaction-option.js';
+import { transactionRule } from '../enqueue/transaction-option.js';
 
 const MAX_SEARCH_LENGTH = 1_000;
 

@@ -1,9 +1,9 @@
 /** The public view of a schedule, and the conversion from the store's row. Used by `RecurringScheduler`. */
-import type { ResolvedBackoff } from '../../jobs/backoff.js';
-import { SCHEDULE_ATTRIBUTES, type ScheduleAttribute } from '../../jobs/job-attributes.js';
-import { type JobPriority, priorityOf } from '../../jobs/priority.js';
-import type { Misfire, Overlap, RecurringScope } from '../../jobs/recurrence.js';
-import { unscoped } from '../../jobs/tenants.js';
+import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
+import { SCHEDULE_ATTRIBUTES, type ScheduleAttribute } from '../../jobs/definition/job-attributes.js';
+import { type JobPriority, priorityOf } from '../../jobs/definition/priority.js';
+import type { Misfire, Overlap, RecurringScope } from '../../jobs/definition/recurrence.js';
+import { unscoped } from '../../jobs/rules/tenants.js';
 import type { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { OccurrenceRow, ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { pick } from '../../support/collections/pick.js';

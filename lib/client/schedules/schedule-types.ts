@@ -1,11 +1,11 @@
 /** The public argument and result types of the methods of `RecurringScheduler`. */
-import type { AnyTransaction } from '../../jobs/transaction-types.js';
+import type { AnyTransaction } from '../../jobs/definition/transaction-types.js';
 import type { Duration } from '../../support/input/values.js';
-import type { Backoff } from '../../jobs/backoff.js';
-import type { JobHandle } from '../../jobs/enqueue-options.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import type { Overlap } from '../../jobs/recurrence.js';
-import type { TenantId } from '../../jobs/tenants.js';
+import type { Backoff } from '../../jobs/definition/backoff.js';
+import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { Overlap } from '../../jobs/definition/recurrence.js';
+import type { TenantId } from '../../jobs/rules/tenants.js';
 import type { ScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 

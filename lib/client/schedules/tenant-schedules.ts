@@ -3,8 +3,8 @@
  * module option `context.tenant` has its tenant only in its context, which may be encrypted. So the stores cannot decide.
  * In this file, `field` is the value of that option.
  */
-import type { ScheduleSpec } from '../../jobs/recurrence.js';
-import { tenantField, tenantText } from '../../jobs/tenants.js';
+import type { ScheduleSpec } from '../../jobs/definition/recurrence.js';
+import { tenantField, tenantText } from '../../jobs/rules/tenants.js';
 import { parseExtras } from '../../schedules/template-extras.js';
 import type { ListSchedules, ScheduleRow, SchedulesWithin } from '../../store/schedules/schedule-store.js';
 

@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto';
 import { defined } from '../../support/collections/defined.js';
 import { EngineLogger } from '../../support/logging/engine-logger.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import {

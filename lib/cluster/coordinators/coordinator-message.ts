@@ -5,8 +5,8 @@
  * The SQL function `enqueue` writes a wakeup in this format. That function is part of a released migration, so nodes must
  * keep reading the format.
  */
-import { JOB_LIMITS } from '../../jobs/job-rules.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import { JOB_LIMITS } from '../../jobs/rules/job-rules.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type {
   Availability,
   ClusterSignal,

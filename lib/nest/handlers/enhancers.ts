@@ -13,7 +13,7 @@ import {
 } from '@nestjs/core';
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
 import { subscribingCreator } from './interception.js';
 import {

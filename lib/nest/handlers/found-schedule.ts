@@ -6,18 +6,18 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { RatchetError } from '../../errors/ratchet-error.js';
 import type { InputRefusal } from '../../support/input/reader.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { combineTags, derivedTags } from '../../jobs/job-tags.js';
-import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/payload-codec.js';
-import { permitsOf } from '../../jobs/permits.js';
-import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
+import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/values/payload-codec.js';
+import { permitsOf } from '../../jobs/rules/permits.js';
+import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/definition/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
 import { resolveRule } from '../../schedules/schedule-overrides.js';
 import { pick } from '../../support/collections/pick.js';
 import type { ResolvedOptions } from '../resolve-options.js';
 import type { RecurringDeclaration } from './marks.js';
-import { instanceField } from '../../jobs/instance-route.js';
+import { instanceField } from '../../jobs/rules/instance-route.js';
 
 /** The module options that apply to all schedules. */
 export interface ScheduleDefaults {

@@ -3,8 +3,8 @@
  * A handler or schedule that no instance would run must fail the boot.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/instance-route.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
+import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/rules/instance-route.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { MarkedMethod } from './job-metadata.accessor.js';
 
 /**

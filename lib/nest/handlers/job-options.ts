@@ -1,8 +1,8 @@
 /** Validates the arguments of `@Job` and of `RatchetHandlers.register`, so that both accept the same options. */
-import { readChunk, type ChunkOptions } from '../../jobs/chunks.js';
-import { definitionRefusal, makeDefinition } from '../../jobs/define-job.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { type JobOptions, readTransactional } from '../../jobs/transactional.js';
+import { readChunk, type ChunkOptions } from '../../jobs/definition/chunks.js';
+import { definitionRefusal, makeDefinition } from '../../jobs/definition/define-job.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { type JobOptions, readTransactional } from '../../jobs/definition/transactional.js';
 import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { JobMark } from './marks.js';
 

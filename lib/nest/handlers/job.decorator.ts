@@ -2,20 +2,20 @@
  * Defines the decorators `@Job` and `@OnJobFailure`. Both validate the arguments when the class is loaded, and store
  * metadata that `JobExplorer` finds at boot.
  */
-import type { ChunkDecorator, ChunkOptions } from '../../jobs/chunks.js';
+import type { ChunkDecorator, ChunkOptions } from '../../jobs/definition/chunks.js';
 import type {
   DefinitionOption,
   JobDecorator,
   JobDefinition,
   JobPolicy,
   OfferedContext,
-} from '../../jobs/job-definition.js';
+} from '../../jobs/definition/job-definition.js';
 import {
   failureDefinition,
   type JobFailureDecorator,
   type JobFailurePolicy,
-} from '../../jobs/job-failure.js';
-import type { JobOptions, Transactional } from '../../jobs/transactional.js';
+} from '../../jobs/definition/job-failure.js';
+import type { JobOptions, Transactional } from '../../jobs/definition/transactional.js';
 import { readJob } from './job-options.js';
 import { markMethod } from './marks.js';
 

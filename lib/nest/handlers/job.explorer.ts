@@ -24,8 +24,8 @@ import {
 } from './invoker.js';
 import { classNameOf, type JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
-import { InstanceRoute } from '../../jobs/instance-route.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
+import { InstanceRoute } from '../../jobs/rules/instance-route.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { marksOfInstance } from './instance-marks.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 

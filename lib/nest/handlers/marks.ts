@@ -5,10 +5,10 @@
 import 'reflect-metadata';
 import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
-import type { ChunkSettings } from '../../jobs/chunks.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import type { RecurringScope } from '../../jobs/recurrence.js';
-import type { TransactionSettings } from '../../jobs/transactional.js';
+import type { ChunkSettings } from '../../jobs/definition/chunks.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { RecurringScope } from '../../jobs/definition/recurrence.js';
+import type { TransactionSettings } from '../../jobs/definition/transactional.js';
 import type { ReadScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 

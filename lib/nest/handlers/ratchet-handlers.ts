@@ -3,9 +3,9 @@
  * arguments. A function is then built and registered by the same code as a decorated method.
  */
 import type { JobFailedError } from '../../errors/result-errors.js';
-import type { ChunkContext, ChunkItem, ChunkOptions, ChunkResults } from '../../jobs/chunks.js';
-import { makeDefinition, reservedSuffixOf } from '../../jobs/define-job.js';
-import { instanceField, type InstanceRoute } from '../../jobs/instance-route.js';
+import type { ChunkContext, ChunkItem, ChunkOptions, ChunkResults } from '../../jobs/definition/chunks.js';
+import { makeDefinition, reservedSuffixOf } from '../../jobs/definition/define-job.js';
+import { instanceField, type InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type {
   DefinitionOption,
   JobContext,
@@ -13,11 +13,15 @@ import type {
   JobPolicy,
   PayloadOf,
   TransactionalJobContext,
-} from '../../jobs/job-definition.js';
-import { failureDefinition, type JobFailure, type JobFailurePolicy } from '../../jobs/job-failure.js';
-import type { Observed } from '../../jobs/lazy-values.js';
-import type { DeclaredTransaction } from '../../jobs/transaction-types.js';
-import type { JobOptions, Transactional } from '../../jobs/transactional.js';
+} from '../../jobs/definition/job-definition.js';
+import {
+  failureDefinition,
+  type JobFailure,
+  type JobFailurePolicy,
+} from '../../jobs/definition/job-failure.js';
+import type { Observed } from '../../jobs/values/lazy-values.js';
+import type { DeclaredTransaction } from '../../jobs/definition/transaction-types.js';
+import type { JobOptions, Transactional } from '../../jobs/definition/transactional.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import type { DiscoveredHandlers, HandlerSpec } from './invoker.js';
 import { readJob } from './job-options.js';

@@ -4,17 +4,21 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
-import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
-import { readSharedLimits } from '../../jobs/define-job.js';
+import type { ChunkContext, ChunkItem } from '../../jobs/definition/chunks.js';
+import { readSharedLimits } from '../../jobs/definition/define-job.js';
 import type {
   JobDefinition,
   OfferedContext,
   RecurringContext,
   TransactionalJobContext,
-} from '../../jobs/job-definition.js';
-import type { LimitDefinition } from '../../jobs/limits.js';
-import { NO_EXPRESSION, type RecurringScope } from '../../jobs/recurrence.js';
-import { type JobOptions, readTransactional, type Transactional } from '../../jobs/transactional.js';
+} from '../../jobs/definition/job-definition.js';
+import type { LimitDefinition } from '../../jobs/definition/limits.js';
+import { NO_EXPRESSION, type RecurringScope } from '../../jobs/definition/recurrence.js';
+import {
+  type JobOptions,
+  readTransactional,
+  type Transactional,
+} from '../../jobs/definition/transactional.js';
 import {
   readScheduleId,
   refuseLongJitter,
@@ -26,7 +30,7 @@ import {
 import { parseRule, type RuleSource } from '../../schedules/time/recurrence-rule.js';
 import { zoneName } from '../../support/input/zone-name.js';
 import { decoratedMethod, RECURRING_MARK, type RecurringDeclaration, type RecurringMark } from './marks.js';
-import { readInstanceName } from '../../jobs/instance-route.js';
+import { readInstanceName } from '../../jobs/rules/instance-route.js';
 
 /** The options of `@Recurring`. */
 export interface RecurringOptions extends ScheduleOptions {

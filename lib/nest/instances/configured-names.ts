@@ -2,7 +2,7 @@
  * Remembers the names that this process has passed to `forRoot`. `manualRatchet` needs them to override the providers
  * of every instance, and Nest offers no hook between scanning an app and applying its overrides.
  */
-import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
+import { DEFAULT_INSTANCE } from '../../jobs/rules/instance-route.js';
 
 type Listener = (name: string) => void;
 

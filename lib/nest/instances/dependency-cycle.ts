@@ -5,7 +5,7 @@
 import type { InjectionToken } from '@nestjs/common';
 import type { ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeInstance, type InstanceIdentity } from '../../jobs/instance-route.js';
+import { describeInstance, type InstanceIdentity } from '../../jobs/rules/instance-route.js';
 import { INSTANCE_IDENTITY } from './instance-directory.js';
 import { dependenciesOfClass, getRatchetToken, isForwardReference } from './instance-tokens.js';
 import { JointShutdown } from './joint-shutdown.js';

@@ -4,7 +4,7 @@
  * URLs can lead to the same database. No other member needs a wrapper, because the engine sends no request before `open`.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
+import { DEFAULT_INSTANCE } from '../../jobs/rules/instance-route.js';
 import type { StoreConnection } from '../../store/store.js';
 import { withMembers } from '../../support/with-members.js';
 import type { ResolvedOptions } from '../resolve-options.js';

@@ -12,7 +12,7 @@ import {
   type InstanceIdentity,
   InstanceRoute,
   knownNames,
-} from '../../jobs/instance-route.js';
+} from '../../jobs/rules/instance-route.js';
 import { nestLogger } from '../../support/logging/line-logger.js';
 import { EngineLogger } from '../../support/logging/engine-logger.js';
 import { EngineEvents } from '../../events/engine-events.js';

@@ -12,7 +12,7 @@ import {
   type Type,
 } from '@nestjs/common';
 import { JobScheduler } from '../../client/job-scheduler.js';
-import { DEFAULT_INSTANCE, readInstanceName } from '../../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, readInstanceName } from '../../jobs/rules/instance-route.js';
 import { readInput } from '../../support/input/reader.js';
 import { withInstanceLoggers } from '../../support/logging/line-logger.js';
 import { argumentRefusal } from '../../support/input/option-section.js';

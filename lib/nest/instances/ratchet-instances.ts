@@ -4,7 +4,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import type { RatchetEventName } from '../../events/ratchet-event-map.js';
 import { type RatchetEventListener, RatchetEvents } from '../../events/ratchet-events.js';
-import { DEFAULT_INSTANCE, knownNames } from '../../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, knownNames } from '../../jobs/rules/instance-route.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { type DrainOptions, RatchetRuntime } from '../../worker/runtime.js';
 import type { InstanceDirectory, InstanceEntry } from './instance-directory.js';

@@ -9,7 +9,7 @@ import { describeError } from '../../errors/describe-error.js';
 import { counted, escapeControls, nearest, showValue } from '../../errors/wording.js';
 import { requireCronParser } from '../../support/input/require-parsers.cjs';
 import { durationMs } from '../../support/input/values.js';
-import { jsonText } from '../../jobs/json-writer.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
 import {
   type CronField,
   DAY_OF_MONTH,

@@ -7,8 +7,8 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { type Duration, durationMs, TIME_UNITS } from '../../support/input/values.js';
 import { zoneName } from '../../support/input/zone-name.js';
-import { jsonText } from '../../jobs/json-writer.js';
-import type { ScheduleDates, ScheduleSpec } from '../../jobs/recurrence.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
+import type { ScheduleDates, ScheduleSpec } from '../../jobs/definition/recurrence.js';
 import { LAST_SECOND, millisecondsOf } from './calendar.js';
 import { wallPattern } from './cron-text.js';
 import { TimeZone, type ZoneSpan } from './time-zone.js';

@@ -1,5 +1,5 @@
 /** Declares the part of a store behind `RatchetBuckets`, and the types that its methods use. */
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { BucketKind, BucketStatus, NodeRef } from '../nodes/membership.js';
 
 /**

@@ -2,7 +2,7 @@
  * Finds waiting workflows that have blocked their ordered key for an hour, for `diagnose` and for the warning of
  * `Maintenance`. The search starts at the overdue jobs, because those are rare, while millions of workflows may wait.
  */
-import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import type { JobsFacts, ReasonStore } from '../operations/reason-store.js';
 import type { FindingDraft } from './finding.js';
 import { msBetween, quoted, roundedDuration } from './words.js';

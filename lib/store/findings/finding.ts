@@ -1,6 +1,6 @@
 /**
- * Declares the findings that `diagnose` returns. `client/reasons/` checks nodes and jobs, and each store checks its own
- * schema and server. The check for clock skew is in this file, because both `client/reasons/` and the stores use it.
+ * Declares the findings that `diagnose` returns. `diagnosis/` checks nodes and jobs, and each store checks its own
+ * schema and server. The check for clock skew is in this file, because both `diagnosis/` and the stores use it.
  */
 import { roundedDuration } from './words.js';
 

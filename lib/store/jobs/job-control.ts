@@ -1,10 +1,10 @@
 /**
  * Declares the queries, actions and results of `JobRecords`, which `client/` uses to read and change jobs.
  */
-import type { BatchProgress } from '../../jobs/batches.js';
-import type { ShownAttributes } from '../../jobs/job-attributes.js';
+import type { BatchProgress } from '../../jobs/definition/batches.js';
+import type { ShownAttributes } from '../../jobs/definition/job-attributes.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { StepRecord } from '../steps/step-store.js';
 
 /** A job as the store returns it. The job may be live, in the history or in the dead letter. */

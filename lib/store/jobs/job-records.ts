@@ -3,7 +3,7 @@
  * and the worker calls it for job logs and retention.
  */
 import type { RowHolder } from '../../errors/control-errors.js';
-import type { BatchProgress } from '../../jobs/batches.js';
+import type { BatchProgress } from '../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import type {
   Canceled,

@@ -1,14 +1,14 @@
 /** Declares the input and the result of `JobRecords.insert`. `client/` builds a `NewJob` for each enqueue. */
-import type { ResolvedBackoff } from '../../jobs/backoff.js';
-import type { DebounceTimes } from '../../jobs/debounce.js';
-import { reservedFor } from '../../jobs/features.js';
-import type { PlainAttributes } from '../../jobs/job-attributes.js';
-import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
+import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
+import type { DebounceTimes } from '../../jobs/definition/debounce.js';
+import { reservedFor } from '../../jobs/rules/features.js';
+import type { PlainAttributes } from '../../jobs/definition/job-attributes.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import type { JobStatus } from '../../jobs/job-status.js';
-import type { PriorityRank } from '../../jobs/priority.js';
-import { type JobPermits, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
-import { scopedKey } from '../../jobs/tenants.js';
-import { tenantInText } from '../../jobs/job-extras.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import { type JobPermits, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
+import { scopedKey } from '../../jobs/rules/tenants.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
 
 /** A validated job that is ready to be inserted. */
 export interface NewJob extends Readonly<PlainAttributes> {

@@ -2,10 +2,10 @@
  * Computes the `waitingFor` field of a job: the limit, signal, timer or child jobs that it is waiting for. The
  * PostgreSQL store and the memory store read the data and pass it to this file, which does no I/O.
  */
-import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
-import type { LimitOrder } from '../../jobs/limits.js';
-import { holdKeyOf, type Permit, shownKey } from '../../jobs/permits.js';
-import { SCOPE_PREFIX } from '../../jobs/tenants.js';
+import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
+import type { LimitOrder } from '../../jobs/definition/limits.js';
+import { holdKeyOf, type Permit, shownKey } from '../../jobs/rules/permits.js';
+import { SCOPE_PREFIX } from '../../jobs/rules/tenants.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from '../steps/step-store.js';
 

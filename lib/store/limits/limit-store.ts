@@ -4,10 +4,10 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
-import type { PriorityRank } from '../../jobs/priority.js';
-import { type QueueRule, queueRuleOf, sharedKeysOf, type Permit } from '../../jobs/permits.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/definition/limits.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import { type QueueRule, queueRuleOf, sharedKeysOf, type Permit } from '../../jobs/rules/permits.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamCursor } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 

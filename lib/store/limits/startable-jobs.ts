@@ -3,7 +3,7 @@
  * jobs as due. The PostgreSQL store and the memory store read the due jobs and the free permits, and pass them to this
  * file, which does no I/O.
  */
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 
 /**
  * A group of due jobs that all need the same permits, and that nothing else holds back. None of their limits is paused

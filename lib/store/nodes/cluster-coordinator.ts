@@ -2,7 +2,7 @@
  * Declares `ClusterCoordinator`, which carries wakeups and signals between nodes, and the types of those messages.
  * `cluster/cluster-messages.ts` is its main caller. Any message may be lost, so correctness must never depend on one.
  */
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 
 /** Optional details of a wakeup. Times are relative, so the clocks of different nodes are never compared. */
 export interface WakeupHint {

@@ -3,7 +3,7 @@
  * dead nodes. The worker is the main caller.
  */
 
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 
 /**
  * Identifies one run of a node. The epoch increases with each registration, and is never reused. The id alone is not
@@ -46,7 +46,7 @@ export interface NodeRegistration {
    */
   readonly graceMs?: number;
   /**
-   * The features of the node (jobs/features.ts). A store must reject the
+   * The features of the node (jobs/rules/features.ts). A store must reject the
    * registration if an active feature is missing here. See `NodeRegistry.activateFeatures`.
    */
   readonly features?: readonly string[];

@@ -2,7 +2,7 @@
  * Declares the part of a store that tracks nodes and their buckets, and rescues the jobs of dead nodes. The worker is
  * its main caller.
  */
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type {
   BeatAnswer,
   BeatRequest,

@@ -1,10 +1,10 @@
 /**
  * Declares the part of a store that reads the state of jobs and nodes for `explain` and `diagnose`.
- * `client/reasons/` turns that data into explanations and findings.
+ * `diagnosis/` turns that data into explanations and findings.
  */
 import type { RowHolder } from '../../errors/control-errors.js';
-import type { BatchProgress } from '../../jobs/batches.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { BatchProgress } from '../../jobs/definition/batches.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { ArchiveState } from '../upkeep/archive-store.js';
 import type { ExecutionView, JobView, WaitingForLimit } from '../jobs/job-control.js';
 import type { FindingDraft } from '../findings/finding.js';

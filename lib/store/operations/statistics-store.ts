@@ -3,7 +3,7 @@
  * and workers write their counters to `TallyStore`.
  */
 import type { JobAction } from '../../jobs/job-status.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { JobQuery, JobView, PageRequest } from '../jobs/job-control.js';
 
 /**

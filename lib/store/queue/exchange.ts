@@ -5,10 +5,10 @@
  * jobs of one lane and one priority, sorted by due time.
  */
 
-import type { JobAttributes } from '../../jobs/job-attributes.js';
+import type { JobAttributes } from '../../jobs/definition/job-attributes.js';
 import type { ExecutionOutcome } from '../../jobs/job-status.js';
-import type { PriorityRank } from '../../jobs/priority.js';
-import type { JobPermits, Permit } from '../../jobs/permits.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import type { JobPermits, Permit } from '../../jobs/rules/permits.js';
 import type { BucketRef } from '../nodes/membership.js';
 
 /** A handler of a node. It can run jobs called `name` whose version is at most `version`. */

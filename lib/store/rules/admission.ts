@@ -6,8 +6,8 @@
  * PostgreSQL has the same rules in the SQL functions `choose_in_fair_order`, `rate_room` and `look_at_lines`.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
-import { holdKeyOf, type JobPermits, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
+import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/definition/priority.js';
+import { holdKeyOf, type JobPermits, LOOP_EXECUTIONS, type Permit } from '../../jobs/rules/permits.js';
 import type { AdmissionRequest, DeclaredLimit, HeldPermit, LimitNumbers } from '../limits/limit-store.js';
 
 /**

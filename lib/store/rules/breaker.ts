@@ -5,7 +5,7 @@
  * A closed breaker counts failures. When it opens, it puts its key on hold. After the hold, one job at a time may start
  * as a trial. Only the report of that trial changes an open breaker.
  */
-import type { Permit } from '../../jobs/permits.js';
+import type { Permit } from '../../jobs/rules/permits.js';
 import type { ClaimedJob, ClaimRef } from '../queue/exchange.js';
 import type { BreakerChange, BreakerReport, BreakerState, DeclaredBreaker } from '../limits/limit-store.js';
 

@@ -2,8 +2,12 @@
  * Decides which job a claim takes first, how the claim changes the job, and what the worker receives. The memory store
  * calls these rules, and PostgreSQL has the same rules in SQL.
  */
-import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
-import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
+import {
+  PLAIN_ATTRIBUTES,
+  type PlainAttributes,
+  type ShownAttributes,
+} from '../../jobs/definition/job-attributes.js';
+import { claimOrder, type PriorityRank } from '../../jobs/definition/priority.js';
 import type { ClaimedJob, ExchangeRequest, HandlerFilter } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 import { type EnqueuedJob, type JobState, started } from './job-state.js';

@@ -3,7 +3,7 @@
  * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
  */
 import type { DeadLetteredJob, RescueReport } from '../nodes/membership.js';
-import { withTenant } from '../../jobs/job-extras.js';
+import { withTenant } from '../../jobs/values/job-extras.js';
 import { ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
 import { postponed } from './outcomes.js';
 

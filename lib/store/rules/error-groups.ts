@@ -3,7 +3,7 @@
  * PostgreSQL store, but the hash values differ. MongoDB stores the hash, so it must not change.
  */
 import { createHash } from 'node:crypto';
-import { ERROR_GROUP } from '../../jobs/error-group.js';
+import { ERROR_GROUP } from '../../jobs/rules/error-group.js';
 
 const HEADLINE_LENGTH = 500;
 

@@ -1,11 +1,11 @@
 /** Builds the facts about one job for `explain` and `diagnose`. The memory store and the MongoDB store call these functions. */
 import { HELD_PREFIX } from '../../errors/step-errors.js';
-import { reservedFor } from '../../jobs/features.js';
-import { extrasOf, tenantOf } from '../../jobs/job-extras.js';
-import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
-import { statedKeyOf } from '../../jobs/permits.js';
-import { claimOrder, MAX_BOOSTS } from '../../jobs/priority.js';
-import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
+import { reservedFor } from '../../jobs/rules/features.js';
+import { extrasOf, tenantOf } from '../../jobs/values/job-extras.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
+import { statedKeyOf } from '../../jobs/rules/permits.js';
+import { claimOrder, MAX_BOOSTS } from '../../jobs/definition/priority.js';
+import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
 import { debounceKeyIn } from '../jobs/new-job.js';

@@ -2,12 +2,12 @@
  * Builds the job that runs an `@OnJobFailure` handler. The memory store calls this rule. A store must insert that job
  * in the same write that moves the failed job to the dead letter.
  */
-import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
-import { FAILURE_ATTRIBUTES } from '../../jobs/job-attributes.js';
-import { extrasOf } from '../../jobs/job-extras.js';
-import type { StoredFailure } from '../../jobs/job-failure.js';
-import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
+import { FAILURE_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
+import type { StoredFailure } from '../../jobs/definition/job-failure.js';
+import { isoText, jsonText } from '../../jobs/values/json-writer.js';
+import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../jobs/definition/recurrence.js';
 import type { NewJob } from '../jobs/new-job.js';
 import { parsed } from './claims.js';
 import type { EnqueuedJob, JobState } from './job-state.js';

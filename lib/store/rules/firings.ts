@@ -3,9 +3,13 @@
  * The memory store and the MongoDB store call these pure functions when they fire, promote or trigger a schedule. A store
  * must write all parts of a `FiringPlan` atomically.
  */
-import { SCHEDULE_ATTRIBUTES } from '../../jobs/job-attributes.js';
-import { type JobExtras, withTenant } from '../../jobs/job-extras.js';
-import { recurrenceMetadata, type ScheduleDates, type ScheduleSpec } from '../../jobs/recurrence.js';
+import { SCHEDULE_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
+import { type JobExtras, withTenant } from '../../jobs/values/job-extras.js';
+import {
+  recurrenceMetadata,
+  type ScheduleDates,
+  type ScheduleSpec,
+} from '../../jobs/definition/recurrence.js';
 import type { NewJob } from '../jobs/new-job.js';
 import type {
   FiredJob,

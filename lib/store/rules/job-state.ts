@@ -3,10 +3,10 @@
  * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
  * is still unchanged. PostgreSQL has the same rules in SQL, and `test/postgres/store/rules/` checks that the two agree.
  */
-import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
+import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
-import type { JobPermits } from '../../jobs/permits.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { JobPermits } from '../../jobs/rules/permits.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { ExecutionView } from '../jobs/job-control.js';
 import type { NewJob } from '../jobs/new-job.js';
 

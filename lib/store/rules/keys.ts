@@ -3,15 +3,15 @@
  * MongoDB call these rules. PostgreSQL has the same rules in SQL.
  */
 import type { JobStatus } from '../../jobs/job-status.js';
-import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
+import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
 import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
 import { compareIds } from './claims.js';
 import { ended, type JobState } from './job-state.js';
-import { tenantInText } from '../../jobs/job-extras.js';
-import { bareKey } from '../../jobs/job-rules.js';
-import { areOtherTenants, contextTenant, needsTenant, scopedKey } from '../../jobs/tenants.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
+import { areOtherTenants, contextTenant, needsTenant, scopedKey } from '../../jobs/rules/tenants.js';
 import type { DeclaredScope } from '../jobs/job-records.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 
 export interface KeyOwner {
   readonly id: string;

@@ -2,7 +2,7 @@
  * Counts the jobs of limits, chooses the keys that `LimitStore.keys` lists, and describes the jobs for `queueFronts`. The
  * memory store and MongoDB call this file, and PostgreSQL has the same rules in SQL.
  */
-import type { Permit } from '../../jobs/permits.js';
+import type { Permit } from '../../jobs/rules/permits.js';
 import type { LimitStore, LimitUse, QueuedEntry } from '../limits/limit-store.js';
 import { orderedPositionMs } from './admission.js';
 import type { JobState } from './job-state.js';

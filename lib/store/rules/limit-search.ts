@@ -2,8 +2,8 @@
  * Contains what the memory store and the MongoDB store share when they search for jobs with limits: how many jobs they
  * read, and when they look again. `admission.ts` then chooses among the jobs that were found.
  */
-import { FAIR_ROUND_EVERY, type Permit } from '../../jobs/permits.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import { FAIR_ROUND_EVERY, type Permit } from '../../jobs/rules/permits.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../limits/limit-store.js';
 import type { Quota } from './admission.js';
 import { canRun } from './claims.js';

@@ -3,8 +3,8 @@
  * see. The memory store and the MongoDB store extend `LimitView`, and supply only the stored state. PostgreSQL has the
  * same rules in `stores/postgres/limits/`.
  */
-import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
-import { holdKeyOf, type JobPermits, type Permit } from '../../jobs/permits.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
+import { holdKeyOf, type JobPermits, type Permit } from '../../jobs/rules/permits.js';
 import { pick } from '../../support/collections/pick.js';
 import type { JobView } from '../jobs/job-control.js';
 import { type PermitFacts, waitingForOf } from '../jobs/waiting-for.js';

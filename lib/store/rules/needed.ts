@@ -2,7 +2,7 @@
  * Decides which expired jobs retention keeps, because they are still needed. The memory store and the MongoDB store call this rule, for
  * retention and for `diagnose`. It must match `stores/postgres/history/needed.ts`.
  */
-import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import type { KeptFacts } from '../operations/reason-store.js';
 import type { JobState } from './job-state.js';
 

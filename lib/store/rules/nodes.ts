@@ -1,5 +1,5 @@
 /** Contains the rules about nodes that the memory store and the MongoDB store share. */
-import { PRIORITY_RANKS, type PriorityRank, rankOf } from '../../jobs/priority.js';
+import { PRIORITY_RANKS, type PriorityRank, rankOf } from '../../jobs/definition/priority.js';
 import type { LaneView } from '../buckets/bucket-store.js';
 import type { NodeRef, NodeRegistration } from '../nodes/membership.js';
 import { StoreError } from '../faults/store-fault.js';

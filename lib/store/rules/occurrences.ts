@@ -4,8 +4,8 @@
  * rules as SQL in `fire.ts`, `promote.ts` and `trigger.ts`.
  */
 import { showValue } from '../../errors/wording.js';
-import type { JobExtras } from '../../jobs/job-extras.js';
-import type { ScheduleSpec } from '../../jobs/recurrence.js';
+import type { JobExtras } from '../../jobs/values/job-extras.js';
+import type { ScheduleSpec } from '../../jobs/definition/recurrence.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { MAX_WAITING_OCCURRENCES, type PlannedRun } from '../schedules/schedule-store.js';
 

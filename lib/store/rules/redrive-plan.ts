@@ -1,6 +1,6 @@
 /**
  * Decides from a failed job's step records what a redrive runs again. `Records.takeRedrive` applies the plan, and
- * `client/child-redrives.ts` reads the same plan to redrive the job's children and to explain the redrive.
+ * `store/steps/child-redrives.ts` reads the same plan to redrive the job's children and to explain the redrive.
  */
 import { NOTES, type StepRecord } from '../steps/step-store.js';
 

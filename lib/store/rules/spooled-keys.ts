@@ -18,8 +18,8 @@ import {
   seenBy,
   twinKeyOf,
 } from './keys.js';
-import { tenantInText } from '../../jobs/job-extras.js';
-import { bareKey } from '../../jobs/job-rules.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
 import { keyConflictError } from '../../errors/tenant-error.js';
 
 export interface KeyRow extends KeyOwner {

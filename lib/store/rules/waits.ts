@@ -3,7 +3,7 @@
  * MongoDB store call these rules, and PostgreSQL has the same rules in `stores/postgres/steps/`. For every store, `worker/steps/match-waits.ts`
  * then picks among the signals and timers that have arrived.
  */
-import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
+import type { BatchCounts, BatchProgress } from '../../jobs/definition/batches.js';
 import type {
   BatchState,
   Moment,

@@ -3,7 +3,7 @@
  * MongoDB store call these rules. They must match `stores/postgres/control/workflows.ts`, and must predict what
  * `planRedrive` decides.
  */
-import type { BatchProgress } from '../../jobs/batches.js';
+import type { BatchProgress } from '../../jobs/definition/batches.js';
 import { defined } from '../../support/collections/defined.js';
 import type { FailedWorkflow } from '../jobs/job-control.js';
 import { NOTES, type StepRecord } from '../steps/step-store.js';

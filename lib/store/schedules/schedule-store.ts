@@ -3,12 +3,12 @@
  * schedules, and `client/schedules/` to change schedules. The store must guarantee that one due time of a schedule
  * never creates two jobs.
  */
-import type { PriorityRank } from '../../jobs/priority.js';
-import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import type { JobTemplate, ScheduleSpec } from '../../jobs/definition/recurrence.js';
 import type { StoreTransaction } from '../transactions/sql-transaction.js';
 import type { NodeRef } from '../nodes/membership.js';
 
-export type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
+export type { JobTemplate, ScheduleSpec } from '../../jobs/definition/recurrence.js';
 
 /** The name of the lease that lets one node fire the due schedules. {@link ScheduleStore.due} takes this lease. */
 export const RECURRING_LEASE = 'ratchet:recurring';

@@ -3,9 +3,9 @@
  * waiting for. The code in `worker/steps/` saves the steps, and `client/` sends signals and batches. A worker's write
  * takes effect only while the worker still holds its claim on the job.
  */
-import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
-import type { PriorityRank } from '../../jobs/priority.js';
-import type { StepInfo, StepKind, StepState } from '../../jobs/steps.js';
+import type { BatchCounts, BatchProgress } from '../../jobs/definition/batches.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import type { StepInfo, StepKind, StepState } from '../../jobs/definition/steps.js';
 import type { ClaimRef } from '../queue/exchange.js';
 
 /** The names of internal entries that are saved among a job's steps. A store writes or reads these entries itself. */

@@ -4,8 +4,8 @@
  * only passes it back to the store's other parts.
  */
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
-import type { TransactionIsolation } from '../../jobs/transactional.js';
-import type { EntityManager } from '../../jobs/transaction-types.js';
+import type { TransactionIsolation } from '../../jobs/definition/transactional.js';
+import type { EntityManager } from '../../jobs/definition/transaction-types.js';
 import type { ClaimRef, Settlement } from '../queue/exchange.js';
 import type { Inserted, NewJob } from '../jobs/new-job.js';
 import type { TransactionEnd } from './transaction-end.js';

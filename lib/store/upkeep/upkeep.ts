@@ -3,7 +3,7 @@
  * find lanes that no node serves. They also open a fallback bucket if no other bucket would claim certain due jobs
  * (`NodeRegistry`).
  */
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { BucketRef, NodeRef } from '../nodes/membership.js';
 
 /** A lane that has due jobs, but that no running node serves. */

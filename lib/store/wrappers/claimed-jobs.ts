@@ -3,8 +3,8 @@
  * request that can return a claimed job.
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { JobContextOptions } from '../../jobs/job-hooks.js';
-import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
+import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
+import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
 import { withMembers } from '../../support/with-members.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { DefinitionTags } from './definition-tags.js';
@@ -12,8 +12,8 @@ import type { JobRecords } from '../jobs/job-records.js';
 import type { LimitStore } from '../limits/limit-store.js';
 import type { ClaimedJob } from '../queue/exchange.js';
 import type { JobQueue } from '../queue/job-queue.js';
-import { tenantOf } from '../../jobs/job-extras.js';
-import { needsTenant, alignTenant } from '../../jobs/tenants.js';
+import { tenantOf } from '../../jobs/values/job-extras.js';
+import { needsTenant, alignTenant } from '../../jobs/rules/tenants.js';
 
 /** Gives claimed jobs their tenant's context, the tags of their definition, and the successor that they give way to. */
 export class ClaimedJobs {

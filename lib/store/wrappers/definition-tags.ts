@@ -7,15 +7,15 @@
  */
 import { counted, showValue } from '../../errors/wording.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { extrasOf, withInheritedTags } from '../../jobs/job-extras.js';
-import type { StoredFailure } from '../../jobs/job-failure.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { extrasOf, withInheritedTags } from '../../jobs/values/job-extras.js';
+import type { StoredFailure } from '../../jobs/definition/job-failure.js';
 import { ACTS_ON, type JobStatus } from '../../jobs/job-status.js';
-import { combineTags, derivedTags } from '../../jobs/job-tags.js';
-import { jsonText } from '../../jobs/json-writer.js';
-import { decodePayload } from '../../jobs/payload-codec.js';
-import { payloadVersion } from '../../jobs/steps.js';
-import { alignTenant } from '../../jobs/tenants.js';
+import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
+import { decodePayload } from '../../jobs/values/payload-codec.js';
+import { payloadVersion } from '../../jobs/definition/steps.js';
+import { alignTenant } from '../../jobs/rules/tenants.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { throwIfAborted } from '../../support/input/values.js';

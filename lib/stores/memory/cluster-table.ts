@@ -2,7 +2,7 @@
  * Holds the nodes, buckets and paused lanes of one schema in the memory store. The other parts of the store reach this
  * table through `MemoryData`. A cluster has few nodes and buckets, so lookups simply scan them.
  */
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { AdmissionRequest } from '../../store/limits/limit-store.js';
 import type {
   BeatRequest,

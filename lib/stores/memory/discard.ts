@@ -2,7 +2,7 @@
  * Deletes ended jobs from the memory store, for `MemoryJobRecords.discard`. A job's executions, steps and logs are part
  * of the `MemoryJob`, so they go with it.
  */
-import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import type { TerminalJobStatus } from '../../jobs/job-status.js';
 import type { DiscardStep, JobQuery } from '../../store/jobs/job-control.js';
 import { isStillNeeded } from '../../store/rules/discard.js';

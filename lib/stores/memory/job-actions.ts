@@ -3,8 +3,8 @@
  * `MemorySchedules` are the callers. The functions must stay synchronous, so that several calls can form one atomic
  * request.
  */
-import { dueAfterMerge } from '../../jobs/debounce.js';
-import { tenantInText, withTenant } from '../../jobs/job-extras.js';
+import { dueAfterMerge } from '../../jobs/definition/debounce.js';
+import { tenantInText, withTenant } from '../../jobs/values/job-extras.js';
 import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
 import { allOrNothing, inDeclaredQueues, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';

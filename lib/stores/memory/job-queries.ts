@@ -2,16 +2,16 @@
  * Finds the jobs in the memory store that match a `JobQuery`, for job searches, bulk actions, statistics and
  * `diagnose`. A query by ids, by batch or for live statuses uses an index instead of scanning all jobs.
  */
-import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
-import { extrasOf, tenantInText } from '../../jobs/job-extras.js';
+import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/definition/batches.js';
+import { extrasOf, tenantInText } from '../../jobs/values/job-extras.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/jobs/job-control.js';
 import { compareIds, parentIdOf, parsed } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
-import { bareKey } from '../../jobs/job-rules.js';
-import { shownKey } from '../../jobs/permits.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
+import { shownKey } from '../../jobs/rules/permits.js';
 
 /**
  * Yields the matching jobs whose ids are lower than `before`, newest first. The caller must not change any job until

@@ -5,8 +5,8 @@
  * Jobs that are not running are indexed in streams, which are groups of similar jobs in due order. Jobs that were
  * running in two or more crashes (`suspect`) have separate streams.
  */
-import type { PriorityRank } from '../../jobs/priority.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
 import { debounceKeyIn, mergeGroup, type NewJob } from '../../store/jobs/new-job.js';

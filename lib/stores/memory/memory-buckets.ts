@@ -2,7 +2,7 @@
  * Implements `BucketStore` for the memory store. `RatchetBuckets` uses it to list buckets and lanes, to pause lanes, to
  * drain buckets, lanes and nodes, and to move jobs between lanes.
  */
-import { PRIORITY_RANKS } from '../../jobs/priority.js';
+import { PRIORITY_RANKS } from '../../jobs/definition/priority.js';
 import {
   BucketStore,
   type BucketView,

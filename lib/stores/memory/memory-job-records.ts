@@ -3,7 +3,7 @@
  * actions such as cancel or redrive. Workers call the methods for job logs and retention.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { type BatchProgress, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
+import { type BatchProgress, childId, MAX_BATCH_JOBS } from '../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import type {
@@ -30,8 +30,8 @@ import { canceledOf, endedJobOf } from '../../store/rules/views.js';
 import { RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/jobs/watched-jobs.js';
-import { withInheritedTags } from '../../jobs/job-extras.js';
-import { combineTags } from '../../jobs/job-tags.js';
+import { withInheritedTags } from '../../jobs/values/job-extras.js';
+import { combineTags } from '../../jobs/definition/job-tags.js';
 import { discardJobs } from './discard.js';
 import { actOn, insertJobs, restoreJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';

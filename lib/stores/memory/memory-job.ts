@@ -3,8 +3,8 @@
  * payload, result and progress are stored as JSON strings, and parsed again each time the job is read.
  */
 import type { JobStatus } from '../../jobs/job-status.js';
-import { LogTail } from '../../jobs/log-tail.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import { LogTail } from '../../jobs/values/log-tail.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { ExecutionView, JobView } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
@@ -21,7 +21,7 @@ import {
 import { executionViewOf, jobViewOf } from '../../store/rules/views.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobSteps } from './steps/job-steps.js';
-import { tenantInText } from '../../jobs/job-extras.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
 
 export interface StoredExecution extends Execution {
   late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };

@@ -3,10 +3,10 @@
  * close buckets, and rescue the jobs of dead nodes.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { tenantInText } from '../../jobs/job-extras.js';
-import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
-import { ENCRYPTION_FEATURE, reservedFor } from '../../jobs/features.js';
-import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
+import { ENCRYPTION_FEATURE, reservedFor } from '../../jobs/rules/features.js';
+import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/definition/priority.js';
 import type {
   BeatAnswer,
   BeatRequest,

@@ -3,7 +3,7 @@
  * and claims new jobs in one request. Pending jobs are grouped by name and version, and a claim reads only the groups
  * that the node has handlers for. So this store does not need the request's scan cursors, and ignores them.
  */
-import { PRIORITY_RANKS } from '../../jobs/priority.js';
+import { PRIORITY_RANKS } from '../../jobs/definition/priority.js';
 import type {
   ClaimedJob,
   ClaimRef,

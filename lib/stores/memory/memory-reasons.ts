@@ -3,7 +3,7 @@
  * database schema and no server, so the checks for those never report anything.
  */
 import { readStoppedLimits } from '../../store/limits/stopped-limits.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
+import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { ENVELOPE_PREFIX } from '../../store/data-keys/data-key-store.js';
 import type { JobView } from '../../store/jobs/job-control.js';
 import type { LimitStore } from '../../store/limits/limit-store.js';

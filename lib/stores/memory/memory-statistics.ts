@@ -3,7 +3,7 @@
  * `RatchetStatistics` reads the backlog, time series and dead-letter summary. All numbers are exact.
  */
 import type { JobAction } from '../../jobs/job-status.js';
-import { tenantOf, withTenant } from '../../jobs/job-extras.js';
+import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import type { JobQuery, PageRequest } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { DeclaredLimit } from '../../store/limits/limit-store.js';

@@ -3,8 +3,8 @@
  * keeps its name and meaning. A field whose value is `undefined` is absent, because partial indexes depend on that.
  * Users' text is only ever a value, and never the name of a field.
  */
-import type { PlainAttributes } from '../../jobs/job-attributes.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PlainAttributes } from '../../jobs/definition/job-attributes.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type {
   BeatVitals,
   BucketKind,

@@ -4,8 +4,8 @@
  */
 import type { AnyBulkWriteOperation, Filter } from 'mongodb';
 import { showValue } from '../../errors/wording.js';
-import { tenantInText } from '../../jobs/job-extras.js';
-import { bareKey } from '../../jobs/job-rules.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
 import { StoreError } from '../../store/faults/store-fault.js';
 import { isStale } from '../../store/rules/nodes.js';
 import { abandonBuckets } from './cluster/bucket-documents.js';

@@ -4,7 +4,7 @@
  */
 import type { InjectionToken } from '@nestjs/common';
 import { clientOf } from './clients/any-client.js';
-import type { DataSource } from '../../jobs/transaction-types.js';
+import type { DataSource } from '../../jobs/definition/transaction-types.js';
 import { defined } from '../../support/collections/defined.js';
 import type { OptionSection } from '../../support/input/option-section.js';
 import { accept, type Input, isPlainObject } from '../../support/input/reader.js';

@@ -7,7 +7,7 @@ import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import pg, { type ClientConfig } from 'pg';
 import { ratchetError } from '../../errors/catalogue.js';
-import type { DataSource } from '../../jobs/transaction-types.js';
+import type { DataSource } from '../../jobs/definition/transaction-types.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { StoreContext } from '../../store/store.js';
 import { type DatabaseChoice, isDataSource, missingUrlProblem } from './database-choice.js';

@@ -1,6 +1,6 @@
 /** Declares the public options that say how to connect to PostgreSQL. database-choice.ts validates them. */
 import type { InjectionToken } from '@nestjs/common';
-import type { DataSource } from '../../jobs/transaction-types.js';
+import type { DataSource } from '../../jobs/definition/transaction-types.js';
 
 /** Says how Ratchet connects to PostgreSQL. Set exactly one of `dataSource`, `connection` and `database`. */
 export type PostgresStoreOptions =

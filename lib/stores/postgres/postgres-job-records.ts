@@ -3,7 +3,7 @@
  * postgres-job-store.ts calls this file.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { tenantInText } from '../../jobs/job-extras.js';
+import { tenantInText } from '../../jobs/values/job-extras.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { hasStatedKey } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';

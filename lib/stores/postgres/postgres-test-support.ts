@@ -3,8 +3,8 @@
  * compares timestamps with the database's real clock. A row with a creation time in the future must come from a test
  * that moved the clock forward.
  */
-import { jsonText } from '../../jobs/json-writer.js';
-import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
+import { RECURRENCE_KEYS } from '../../jobs/definition/recurrence.js';
 import type { TestSupport } from '../../store/upkeep/test-support.js';
 import { permitText } from './sql/stored-permits.js';
 import type { PostgresJobStore } from './postgres-job-store.js';

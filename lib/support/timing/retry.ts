@@ -1,6 +1,6 @@
 /**
  * Retry loops and backoff delays for Ratchet's own operations, such as database statements and reconnects. The backoff
- * of failed jobs is in jobs/backoff.ts.
+ * of failed jobs is in jobs/definition/backoff.ts.
  */
 import { chance } from '../randomness.js';
 import { type Clock, sleep } from './clock.js';

@@ -4,7 +4,7 @@
  */
 
 import type { ClusterCoordinator, ClusterSignal, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import { contractRunner } from './contract-runner.js';
 import { ContractParty, CoordinatorBench, type CoordinatorSubject } from './coordinator/subject.js';
 

@@ -1,11 +1,11 @@
 /** Declares the public types of `createJobContext` and `createChunk`, with which a unit test calls a handler directly. */
 import type { AbortKind } from '../../errors/execution-errors.js';
-import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
-import type { ChildEnqueueOptions } from '../../jobs/enqueue-options.js';
-import type { ContextAttribute } from '../../jobs/job-attributes.js';
-import type { JobDefinition, RecurringContext } from '../../jobs/job-definition.js';
-import type { SignalDefinition } from '../../jobs/steps.js';
-import type { TenantId } from '../../jobs/tenants.js';
+import type { ChunkContext, ChunkItem } from '../../jobs/definition/chunks.js';
+import type { ChildEnqueueOptions } from '../../jobs/definition/enqueue-options.js';
+import type { ContextAttribute } from '../../jobs/definition/job-attributes.js';
+import type { JobDefinition, RecurringContext } from '../../jobs/definition/job-definition.js';
+import type { SignalDefinition } from '../../jobs/definition/steps.js';
+import type { TenantId } from '../../jobs/rules/tenants.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 
 /** The fields of a context that a test can set. */

@@ -4,23 +4,23 @@
  */
 import { setMaxListeners } from 'node:events';
 import type { LoggerService } from '@nestjs/common';
-import { JobMaker, transactionOf } from '../../client/job-maker.js';
+import { JobMaker, transactionOf } from '../../client/enqueue/job-maker.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
-import type { BatchResult } from '../../jobs/batches.js';
+import type { BatchResult } from '../../jobs/definition/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
-import type { JobHandle } from '../../jobs/enqueue-options.js';
-import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
-import { JobContext, type JobDefinition } from '../../jobs/job-definition.js';
-import { JOB_RULES } from '../../jobs/job-rules.js';
-import { combineTags, derivedTags } from '../../jobs/job-tags.js';
-import { readTenant, tenantText } from '../../jobs/tenants.js';
-import { runLazy } from '../../jobs/lazy-values.js';
-import type { JobLimit, LimitDefinition } from '../../jobs/limits.js';
-import { encodeProgress } from '../../jobs/payload-codec.js';
-import type { JobPriority } from '../../jobs/priority.js';
-import type { Recurrence } from '../../jobs/recurrence.js';
-import type { TimerWait } from '../../jobs/steps.js';
+import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
+import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
+import { JobContext, type JobDefinition } from '../../jobs/definition/job-definition.js';
+import { JOB_RULES } from '../../jobs/rules/job-rules.js';
+import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
+import { readTenant, tenantText } from '../../jobs/rules/tenants.js';
+import { runLazy } from '../../jobs/values/lazy-values.js';
+import type { JobLimit, LimitDefinition } from '../../jobs/definition/limits.js';
+import { encodeProgress } from '../../jobs/values/payload-codec.js';
+import type { JobPriority } from '../../jobs/definition/priority.js';
+import type { Recurrence } from '../../jobs/definition/recurrence.js';
+import type { TimerWait } from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import {

@@ -6,12 +6,17 @@ import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { BatchFailedError, StepFailedError, usedTwice } from '../../errors/step-errors.js';
 import { showValue } from '../../errors/wording.js';
-import { type BatchItem, type BatchOptions, type BatchResult, newBatchId } from '../../jobs/batches.js';
+import {
+  type BatchItem,
+  type BatchOptions,
+  type BatchResult,
+  newBatchId,
+} from '../../jobs/definition/batches.js';
 import { jobStorage, warningsOf } from '../../jobs/current-job.js';
-import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
-import { runLazy } from '../../jobs/lazy-values.js';
-import { encodeResult } from '../../jobs/payload-codec.js';
-import { readStepInput, readStepName, type StepContext } from '../../jobs/steps.js';
+import type { JobContext, JobDefinition } from '../../jobs/definition/job-definition.js';
+import { runLazy } from '../../jobs/values/lazy-values.js';
+import { encodeResult } from '../../jobs/values/payload-codec.js';
+import { readStepInput, readStepName, type StepContext } from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 import { wallClockMs, isolated } from '../../support/timing/clock.js';
 import {

@@ -14,8 +14,8 @@ import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../.
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { OwnedBucket } from './owned-bucket.js';
 import type { WakeupHint } from '../../store/nodes/cluster-coordinator.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { rankOf } from '../../jobs/priority.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { rankOf } from '../../jobs/definition/priority.js';
 import { FailureStreak } from '../../store/faults/fault-log.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
 import { inOwnContext, Waiters } from '../../support/timing/clock.js';

@@ -4,12 +4,12 @@
  *
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
-import type { JobContextOptions } from '../../jobs/job-hooks.js';
-import { tenantOf, withTenant } from '../../jobs/job-extras.js';
+import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
+import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import { defined } from '../../support/collections/defined.js';
 import { RenewedMap } from '../../support/collections/renewed-map.js';
-import { cancelReasonOf } from '../../jobs/cancel-reason.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
+import { cancelReasonOf } from '../../jobs/values/cancel-reason.js';
+import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { ExecutionEvent } from '../../events/ratchet-event-map.js';
 import type { BucketRef } from '../../store/nodes/membership.js';

@@ -8,7 +8,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import type { PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type {
   ClaimedJob,
   ExchangeRequest,

@@ -5,17 +5,17 @@
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
-import type { ChunkItem } from '../../jobs/chunks.js';
+import type { ChunkItem } from '../../jobs/definition/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { JobContext } from '../../jobs/job-definition.js';
-import type { JobContextOptions } from '../../jobs/job-hooks.js';
+import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { ExecutionContext, runInJob } from '../execution/context.js';
 import { copyOf, runInSavedContext } from '../execution/hooks.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { sharedPart, WholeChunkContext } from './chunk-context.js';
 import { loggerOfJob } from '../../jobs/current-job.js';
-import { contextAs, tenantField, type TenantId } from '../../jobs/tenants.js';
+import { contextAs, tenantField, type TenantId } from '../../jobs/rules/tenants.js';
 import { chunkKeyOf, type HandlerWithChunk } from './gathering.js';
 
 /** One job of the call. `resolve` and `reject` settle the promise that the job's execution awaits. */

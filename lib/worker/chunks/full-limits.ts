@@ -4,8 +4,8 @@
  *
  * The store is asked, because other nodes hold permits too, and a concurrency can be changed at run time.
  */
-import { isInternalLimit } from '../../jobs/limits.js';
-import type { Permit } from '../../jobs/permits.js';
+import { isInternalLimit } from '../../jobs/definition/limits.js';
+import type { Permit } from '../../jobs/rules/permits.js';
 import type { HeldPermit, LimitStore } from '../../store/limits/limit-store.js';
 import type { Chunk, Gathering } from './gathering.js';
 

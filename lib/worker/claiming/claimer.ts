@@ -7,7 +7,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { STEP_IN_MS, type WakeupOrder } from '../../cluster/wakeup-order.js';
-import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
+import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
 import type { Availability, Wakeup, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
 import type { ClaimSource } from '../../store/wrappers/claimed-jobs.js';
 import {

@@ -3,7 +3,7 @@
  * it, so a part that only some jobs need is created only for those jobs.
  */
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { ClaimedJob, ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
 import {

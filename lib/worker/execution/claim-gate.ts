@@ -7,22 +7,28 @@
  */
 import { errorText } from '../../errors/describe-error.js';
 import { cleanText } from '../../errors/wording.js';
-import { supersededText } from '../../jobs/cancel-reason.js';
-import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor, TENANT_OPTION } from '../../jobs/features.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { extrasOf } from '../../jobs/job-extras.js';
-import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
-import type { LimitOrder } from '../../jobs/limits.js';
+import { supersededText } from '../../jobs/values/cancel-reason.js';
+import {
+  CONTEXT_OPTION,
+  hasRealLimit,
+  reservedFor,
+  reserveFor,
+  TENANT_OPTION,
+} from '../../jobs/rules/features.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
+import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
+import type { LimitOrder } from '../../jobs/definition/limits.js';
 import {
   type JobPermits,
   lacksPermits,
   permitsOfStored,
   statedKeyOf,
   wrongStatedKey,
-} from '../../jobs/permits.js';
-import { rankOf } from '../../jobs/priority.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
-import { payloadVersion } from '../../jobs/steps.js';
+} from '../../jobs/rules/permits.js';
+import { rankOf } from '../../jobs/definition/priority.js';
+import { recurrenceOf } from '../../jobs/definition/recurrence.js';
+import { payloadVersion } from '../../jobs/definition/steps.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';

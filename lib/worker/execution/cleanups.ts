@@ -6,7 +6,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { errorText } from '../../errors/describe-error.js';
-import { runLazy } from '../../jobs/lazy-values.js';
+import { runLazy } from '../../jobs/values/lazy-values.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { realTime, within } from '../../support/timing/clock.js';

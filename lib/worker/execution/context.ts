@@ -8,35 +8,39 @@ import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
 import { ratchetError } from '../../errors/catalogue.js';
 import type { AppTransaction, TransactionContext } from '../../store/transactions/transactions.js';
-import type { TransactionOption, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
+import type {
+  TransactionOption,
+  DeclaredTransaction,
+  EntityManager,
+} from '../../jobs/definition/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Duration } from '../../support/input/values.js';
-import type { BatchResult } from '../../jobs/batches.js';
+import type { BatchResult } from '../../jobs/definition/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
-import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/enqueue-options.js';
+import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/definition/enqueue-options.js';
 import type { ChildIntake, ParentClaim, SavedChild, StepsAwareContext } from '../../jobs/handler-registry.js';
 import {
   JobContext,
   type JobDefinition,
   type RecurringContext,
   type TransactionalJobContext,
-} from '../../jobs/job-definition.js';
-import { extrasOf, ownMetadata, tenantOf } from '../../jobs/job-extras.js';
-import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/limits.js';
-import { encodeProgress } from '../../jobs/payload-codec.js';
-import { type JobPriority, priorityOf } from '../../jobs/priority.js';
-import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
-import type { TimerWait } from '../../jobs/steps.js';
+} from '../../jobs/definition/job-definition.js';
+import { extrasOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
+import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/definition/limits.js';
+import { encodeProgress } from '../../jobs/values/payload-codec.js';
+import { type JobPriority, priorityOf } from '../../jobs/definition/priority.js';
+import { type Recurrence, recurrenceOf } from '../../jobs/definition/recurrence.js';
+import type { TimerWait } from '../../jobs/definition/steps.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import {
   CONTEXT_ATTRIBUTES,
   type ContextAttribute,
   type PlainContextAttribute,
-} from '../../jobs/job-attributes.js';
+} from '../../jobs/definition/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
 import { ChildCall, keysOf, MAX_CHILDREN } from '../steps/enqueued-children.js';
@@ -59,8 +63,8 @@ import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 import type { ExecutionProgress } from './progress.js';
-import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/instance-route.js';
-import { bareKey } from '../../jobs/job-rules.js';
+import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/rules/instance-route.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
 
 /**
  * Pauses one key of a limit, such as one customer, for `forMs` milliseconds. During that time, the limit lets no job

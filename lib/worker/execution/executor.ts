@@ -3,7 +3,7 @@
  * `Executor`.
  */
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { MAX_PAUSE_MS } from '../../jobs/verdict.js';
+import { MAX_PAUSE_MS } from '../../jobs/rules/verdict.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { Execution, type ExecutionListener } from './execution.js';

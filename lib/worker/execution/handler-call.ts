@@ -6,8 +6,8 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { decodePayload } from '../../jobs/payload-codec.js';
-import { HASHED_KEYS_MARK, payloadVersion } from '../../jobs/steps.js';
+import { decodePayload } from '../../jobs/values/payload-codec.js';
+import { HASHED_KEYS_MARK, payloadVersion } from '../../jobs/definition/steps.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { JobSteps } from '../steps/job-steps.js';

@@ -6,9 +6,9 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { DebugPoints } from '../../events/engine-events.js';
-import { outageOf } from '../../jobs/outage.js';
+import { outageOf } from '../../jobs/rules/outage.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
-import { isUnrecoverable } from '../../jobs/retry-policy.js';
+import { isUnrecoverable } from '../../jobs/definition/retry-policy.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';

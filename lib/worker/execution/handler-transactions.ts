@@ -7,7 +7,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { TransactionSettings } from '../../jobs/transactional.js';
+import type { TransactionSettings } from '../../jobs/definition/transactional.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type {
   AppTransaction,

@@ -5,7 +5,7 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
-import { hasRealLimit } from '../../jobs/features.js';
+import { hasRealLimit } from '../../jobs/rules/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';

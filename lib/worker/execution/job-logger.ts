@@ -5,11 +5,11 @@
 import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import type { KeptLog } from './log-keeper.js';
 import { logAbout, type LoggedJob } from './outcome.js';
-import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
+import { DEFAULT_INSTANCE } from '../../jobs/rules/instance-route.js';
 
 type LogArguments = [message: unknown, ...more: unknown[]];
 

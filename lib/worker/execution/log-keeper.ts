@@ -6,8 +6,8 @@
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { cleanText, counted } from '../../errors/wording.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { LogTail } from '../../jobs/log-tail.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { LogTail } from '../../jobs/values/log-tail.js';
 import { redactedMessage, redactErrorText } from '../../support/logging/redact-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { FaultLog } from '../../store/faults/fault-log.js';

@@ -6,8 +6,8 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { tenantOf, withTenant } from '../../jobs/job-extras.js';
-import { MAX_STEPS_VERSION, payloadVersion } from '../../jobs/steps.js';
+import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
+import { MAX_STEPS_VERSION, payloadVersion } from '../../jobs/definition/steps.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
 import type { BreakerWatch } from '../limits/breakers.js';

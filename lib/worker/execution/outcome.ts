@@ -6,14 +6,14 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import { tenantOf, withTenant } from '../../jobs/job-extras.js';
+import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import { failedStepPrefix, HELD_PREFIX, heldText, type StepsChange } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import type { RatchetWarningCode } from '../../support/warnings/catalogue.js';
-import type { ResolvedBackoff } from '../../jobs/backoff.js';
-import { cancelText } from '../../jobs/cancel-reason.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
+import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
+import { cancelText } from '../../jobs/values/cancel-reason.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import {
   DATABASE_FAULT,
   hasRetryAfter,
@@ -21,15 +21,15 @@ import {
   outageDelayMs,
   outageOf,
   UNTIMED_OUTAGE,
-} from '../../jobs/outage.js';
-import { encodeResult } from '../../jobs/payload-codec.js';
-import { RETRIES_CAPPED } from '../../jobs/recurrence.js';
+} from '../../jobs/rules/outage.js';
+import { encodeResult } from '../../jobs/values/payload-codec.js';
+import { RETRIES_CAPPED } from '../../jobs/definition/recurrence.js';
 import {
   DefaultRetryPolicy,
   type FailedExecution,
   isUnrecoverable,
   type RetryPolicy,
-} from '../../jobs/retry-policy.js';
+} from '../../jobs/definition/retry-policy.js';
 import {
   type Cause,
   type Facts,
@@ -37,10 +37,10 @@ import {
   type Trouble,
   type Verdict,
   verdictOn,
-} from '../../jobs/verdict.js';
+} from '../../jobs/rules/verdict.js';
 import { at } from '../../support/input/shapes.js';
 import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
-import { hasMethod } from '../../jobs/lazy-values.js';
+import { hasMethod } from '../../jobs/values/lazy-values.js';
 import type { Details, EngineLogger } from '../../support/logging/engine-logger.js';
 import { withLogFields } from '../../support/logging/log-fields.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';

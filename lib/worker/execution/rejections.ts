@@ -4,7 +4,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { describeError, errorText } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { currentJob } from '../../jobs/current-job.js';

@@ -4,7 +4,7 @@
  * and before an attempt that may need it for `ctx.isLastAttempt`.
  * If the schedule cannot be read, the job is retried, and its next failure checks again.
  */
-import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
+import { type Recurrence, recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { MISFIRE_AFTER_MS } from '../../schedules/occurrence-planner.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';

@@ -4,7 +4,7 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { roundedDuration } from '../../store/findings/words.js';
 

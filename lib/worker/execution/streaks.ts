@@ -2,7 +2,7 @@
  * Counts how many times in a row each job has had a kind of trouble, so that `verdictOn` can keep the job from repeating
  * for ever. The count does not need to be exact, so each node counts separately.
  */
-import type { Trouble } from '../../jobs/verdict.js';
+import type { Trouble } from '../../jobs/rules/verdict.js';
 import type { Clock } from '../../support/timing/clock.js';
 
 /** A cap is needed because this node never learns that a job has ended on another node. */

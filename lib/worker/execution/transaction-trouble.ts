@@ -5,7 +5,7 @@
 import { describeError } from '../../errors/describe-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import { MAX_PAUSE_MS } from '../../jobs/verdict.js';
+import { MAX_PAUSE_MS } from '../../jobs/rules/verdict.js';
 import { faultKindOf } from '../../store/faults/store-fault.js';
 import type { Clock } from '../../support/timing/clock.js';
 

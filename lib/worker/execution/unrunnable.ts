@@ -1,5 +1,5 @@
 /** Handles what a node cannot run: a job without a handler, and steps in a handler that cannot have them. */
-import { makeDefinition } from '../../jobs/define-job.js';
+import { makeDefinition } from '../../jobs/definition/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { ExecutionLog } from './outcome.js';

@@ -6,8 +6,8 @@
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { counted, showValue } from '../../errors/wording.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { isUnrecoverable } from '../../jobs/retry-policy.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { isUnrecoverable } from '../../jobs/definition/retry-policy.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { roundedDuration } from '../../store/findings/words.js';
 import {
@@ -20,7 +20,7 @@ import { breakerKeyOf, claimedAtMs } from '../../store/rules/breaker.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { LocalSteps } from './local-steps.js';
-import { shownKey } from '../../jobs/permits.js';
+import { shownKey } from '../../jobs/rules/permits.js';
 
 /** A node warns when this many trials of one job name have succeeded or snoozed in a row without closing their breaker. */
 const MAX_EMPTY_TRIALS = 5;

@@ -2,7 +2,7 @@
  * Warns if another live node has other numbers for a limit that this node overrides. The store keeps the latest
  * declaration of each limit, so `NodeLimits` calls this just before it repeats its own declaration.
  */
-import type { BreakerNumbers } from '../../jobs/limits.js';
+import type { BreakerNumbers } from '../../jobs/definition/limits.js';
 import type { DeclaredLimit, LimitNumbers, LimitStore } from '../../store/limits/limit-store.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 

@@ -7,8 +7,8 @@
  * wakeup leads to an admission that finds the permit free. If the request to the store fails, all nodes are woken.
  */
 import { STEP_IN_MS } from '../../cluster/wakeup-order.js';
-import type { Permit } from '../../jobs/permits.js';
-import { rankOf } from '../../jobs/priority.js';
+import type { Permit } from '../../jobs/rules/permits.js';
+import { rankOf } from '../../jobs/definition/priority.js';
 import { type AdmissionAnswer, LIMITS_LANE, type LimitStore } from '../../store/limits/limit-store.js';
 import { FEW_JOBS } from '../../store/queue/exchange.js';
 import { Alarm, inOwnContext } from '../../support/timing/clock.js';

@@ -5,9 +5,9 @@
  * sends no admissions.
  */
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { rankOf } from '../../jobs/priority.js';
-import { orderLaneOf, type Permit, shownKey, unqueuedNames } from '../../jobs/permits.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { rankOf } from '../../jobs/definition/priority.js';
+import { orderLaneOf, type Permit, shownKey, unqueuedNames } from '../../jobs/rules/permits.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../../store/queue/exchange.js';
 import {

@@ -1,5 +1,5 @@
 /**
- * Tracks whether a node must look for reserved jobs, which only nodes with certain features may run (jobs/features.ts).
+ * Tracks whether a node must look for reserved jobs, which only nodes with certain features may run (jobs/rules/features.ts).
  * Such jobs wait like jobs with limits, so a node without limits would never claim them. `NodeLimits` owns this class.
  * Looking for reserved jobs makes each claim a little slower, so a node does so only while such jobs are likely.
  */

@@ -3,9 +3,9 @@
  * wait in two key queues, the global queue and the tenant's, which are each other's twin. `NodeLimits` calls this after
  * each admission. A job that would overtake a job of its twin queue is released behind that job, and returns with it.
  */
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { tenantOf } from '../../jobs/job-extras.js';
-import { type JobPermits, lacksPermits, queueRuleOf, shownKey, tenantKey } from '../../jobs/permits.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { tenantOf } from '../../jobs/values/job-extras.js';
+import { type JobPermits, lacksPermits, queueRuleOf, shownKey, tenantKey } from '../../jobs/rules/permits.js';
 import type { LimitStore, QueuedEntry } from '../../store/limits/limit-store.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { byPosition } from '../../store/rules/admission.js';

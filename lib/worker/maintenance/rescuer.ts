@@ -4,7 +4,7 @@
  * bucket to a single node.
  */
 import { counted } from '../../errors/wording.js';
-import { withTenant } from '../../jobs/job-extras.js';
+import { withTenant } from '../../jobs/values/job-extras.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';

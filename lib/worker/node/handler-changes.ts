@@ -13,7 +13,7 @@
 import { setImmediate } from 'node:timers';
 import { counted } from '../../errors/wording.js';
 import { currentJob } from '../../jobs/current-job.js';
-import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
 import type { ClaimSource } from '../../store/wrappers/claimed-jobs.js';

@@ -1,10 +1,10 @@
 /** Describes a node for its registration. Other nodes, `explain` and `diagnose` know only this about the node's code. */
-import { featuresOf } from '../../jobs/features.js';
+import { featuresOf } from '../../jobs/rules/features.js';
 import { plainNamesOf, type RegisteredHandler } from '../../jobs/handler-registry.js';
-import { failureHandlersOf } from '../../jobs/job-failure.js';
-import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
-import { rankOf } from '../../jobs/priority.js';
-import { needsTenant } from '../../jobs/tenants.js';
+import { failureHandlersOf } from '../../jobs/definition/job-failure.js';
+import type { AnnotatedSchedule } from '../../jobs/definition/recurrence.js';
+import { rankOf } from '../../jobs/definition/priority.js';
+import { needsTenant } from '../../jobs/rules/tenants.js';
 import { settingsOf } from '../../schedules/schedule-votes.js';
 import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';

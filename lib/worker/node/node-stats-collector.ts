@@ -4,7 +4,7 @@
  */
 import { describeError } from '../../errors/describe-error.js';
 import type { EncryptionSource, EncryptionStatus } from '../../events/encryption-status.js';
-import { jsonText } from '../../jobs/json-writer.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClusterCoordinator } from '../../store/nodes/cluster-coordinator.js';
 import type { StoreConnection } from '../../store/store.js';

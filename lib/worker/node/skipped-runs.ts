@@ -3,8 +3,8 @@
  * may wait, sleep or be paused, and is then on no node. Nothing is read while no run is skipped.
  */
 import type { StuckJob } from '../../events/ratchet-monitor.js';
-import { tenantOf } from '../../jobs/job-extras.js';
-import { areOtherTenants } from '../../jobs/tenants.js';
+import { tenantOf } from '../../jobs/values/job-extras.js';
+import { areOtherTenants } from '../../jobs/rules/tenants.js';
 import { parseExtras } from '../../schedules/template-extras.js';
 import { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';

@@ -5,7 +5,7 @@
 
 import type { NodeIdentityProvider } from '../../cluster/node-identity.js';
 import { describeError } from '../../errors/describe-error.js';
-import { priorityOf } from '../../jobs/priority.js';
+import { priorityOf } from '../../jobs/definition/priority.js';
 import type { BucketSnapshot, LaneSnapshot, RatchetSnapshot } from '../../events/ratchet-monitor.js';
 import type { ServedLane } from '../../settings/lanes.js';
 import type { ClusterCoordinator } from '../../store/nodes/cluster-coordinator.js';

@@ -3,7 +3,7 @@
  * A job is only reported and never stopped, because a slow job looks the same.
  */
 import type { StuckJob } from '../../events/ratchet-monitor.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
+import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { freeStuckJob } from '../../store/findings/fixes.js';
 import { mayBeStuck } from '../../store/findings/words.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';

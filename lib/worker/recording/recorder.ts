@@ -10,7 +10,7 @@ import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { StoreConnection } from '../../store/store.js';
 import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
-import { tenantOf } from '../../jobs/job-extras.js';
+import { tenantOf } from '../../jobs/values/job-extras.js';
 import type { ExchangeAnswer, Settlement } from '../../store/queue/exchange.js';
 import { faultKindOf, isServerFault, mayBeOneRow } from '../../store/faults/store-fault.js';
 import type { Repair } from '../../store/upkeep/store-upkeep.js';

@@ -3,9 +3,9 @@
  * the counts. `JobSteps` calls this to run a batch, and `Undo` calls it to stop a batch.
  */
 import { BatchFailedError } from '../../errors/step-errors.js';
-import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
+import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/definition/batches.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import { BATCH_END, type StepRecord } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import type { OpenWaits } from './open-waits.js';

@@ -5,10 +5,10 @@
  * The children are stored in internal notes. A note is a page of many children, so that a job has few records.
  */
 import { propertyOf } from '../../errors/describe-error.js';
-import type { JobHandle } from '../../jobs/enqueue-options.js';
+import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
 import type { CallersTenant, SavedChild } from '../../jobs/handler-registry.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { hashOfJson, hashOfPayload } from '../../jobs/payload-hash.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { hashOfJson, hashOfPayload } from '../../jobs/values/payload-hash.js';
 import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
 import type { Replay } from './replay.js';
 import type { StepsContext, TrackedCall } from './step.js';

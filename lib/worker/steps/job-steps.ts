@@ -8,9 +8,9 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { propertyOf } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { usedTwice } from '../../errors/step-errors.js';
-import type { BatchResult } from '../../jobs/batches.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
-import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
+import type { BatchResult } from '../../jobs/definition/batches.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { readStepInput, readStepName, type StepKind } from '../../jobs/definition/steps.js';
 import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
@@ -25,7 +25,7 @@ import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './r
 import { type Branch, readStep, requireTenantFor } from './step-arguments.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
-import { tenantOf } from '../../jobs/job-extras.js';
+import { tenantOf } from '../../jobs/values/job-extras.js';
 
 /** A warning is logged when a job has this many step records, because they are all read each time the job resumes. */
 const MANY_RECORDS = 1_000;

@@ -7,7 +7,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
-import { MAX_OUTAGE_MS } from '../../jobs/outage.js';
+import { MAX_OUTAGE_MS } from '../../jobs/rules/outage.js';
 import { groupBy } from '../../support/collections/group-by.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';

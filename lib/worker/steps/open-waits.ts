@@ -7,7 +7,7 @@
  * Before the job is suspended, it must save all of its waits and then check for signals once more. If that check misses
  * a signal, the signal's sender finds the saved wait in the database and wakes the job.
  */
-import { tenantOf } from '../../jobs/job-extras.js';
+import { tenantOf } from '../../jobs/values/job-extras.js';
 import {
   BATCH_END,
   type OpenBranch,

@@ -3,7 +3,7 @@
  * has not reached yet, which steps need a compensation, and which records a redrive deletes. `Replay` owns the
  * instance. This file does no I/O: its methods return the changes, and the caller must save them.
  */
-import type { StepKind } from '../../jobs/steps.js';
+import type { StepKind } from '../../jobs/definition/steps.js';
 import { planRedrive } from '../../store/rules/redrive-plan.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import {

@@ -15,7 +15,7 @@ import {
   type RulesFor,
 } from '../../support/input/reader.js';
 import { DURATION_WORDS, durationMs } from '../../support/input/values.js';
-import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
+import { JOB_LIMITS, JOB_RULES } from '../../jobs/rules/job-rules.js';
 import {
   readStepInput,
   SIGNAL_RULES,
@@ -24,12 +24,12 @@ import {
   type TimerWait,
   type TransactionalStepOptions,
   type WaitForSignalOptions,
-} from '../../jobs/steps.js';
-import { readTransactional } from '../../jobs/transactional.js';
+} from '../../jobs/definition/steps.js';
+import { readTransactional } from '../../jobs/definition/transactional.js';
 import { parseDate } from '../../schedules/schedule-dates.js';
 import type { WaitBranch } from '../../store/steps/step-store.js';
 import type { Step } from './step.js';
-import type { InstanceRoute } from '../../jobs/instance-route.js';
+import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 
 export type Branch = Omit<WaitBranch, 'step'>;
 

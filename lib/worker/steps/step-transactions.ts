@@ -4,7 +4,7 @@
  * job runs again later. If Ratchet's own statements hit a conflict, the attempt is repeated.
  */
 import { describeError } from '../../errors/describe-error.js';
-import type { TransactionSettings } from '../../jobs/transactional.js';
+import type { TransactionSettings } from '../../jobs/definition/transactional.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../store/steps/step-store.js';

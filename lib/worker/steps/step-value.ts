@@ -6,8 +6,14 @@
 import { types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
 import { withFullStop } from '../../errors/wording.js';
-import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '../../jobs/json-writer.js';
-import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
+import {
+  type JsonChange,
+  JsonFault,
+  JsonTooLarge,
+  JsonWriter,
+  pathText,
+} from '../../jobs/values/json-writer.js';
+import { hasMethod, isObservable } from '../../jobs/values/lazy-values.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
 export interface StepValueParts {

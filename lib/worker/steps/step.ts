@@ -2,14 +2,14 @@
  * The types that the files of the step engine share: a step with its validated options, and what the engine needs from
  * the execution that runs it. `worker/execution/` implements these interfaces, and this folder imports nothing from there.
  */
-import type { ResolvedBackoff } from '../../jobs/backoff.js';
-import type { JobHandle } from '../../jobs/enqueue-options.js';
+import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
+import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
 import type { SavedChild } from '../../jobs/handler-registry.js';
-import type { FailedAttempt } from '../../jobs/job-hooks.js';
+import type { FailedAttempt } from '../../jobs/definition/job-hooks.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
-import type { StepContext } from '../../jobs/steps.js';
-import type { TransactionSettings } from '../../jobs/transactional.js';
-import type { Trouble, Verdict } from '../../jobs/verdict.js';
+import type { StepContext } from '../../jobs/definition/steps.js';
+import type { TransactionSettings } from '../../jobs/definition/transactional.js';
+import type { Trouble, Verdict } from '../../jobs/rules/verdict.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { CommitEnd } from '../../store/transactions/transactions.js';
 import type { HandlerChildren } from './handler-children.js';

@@ -8,7 +8,7 @@ import { types } from 'node:util';
 import { isRatchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { requireMember } from '../../errors/private-member.js';
-import { isObjectLiteral } from '../../jobs/lazy-values.js';
+import { isObjectLiteral } from '../../jobs/values/lazy-values.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import { type StepStore, STOPPED } from '../../store/steps/step-store.js';
 import { isReadOnlyFault } from '../../store/faults/store-fault.js';

@@ -5,7 +5,7 @@
  */
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import type { Trouble } from '../../jobs/verdict.js';
+import type { Trouble } from '../../jobs/rules/verdict.js';
 import { faultKindOf, faultReasonOf, isServerFault } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 

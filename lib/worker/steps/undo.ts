@@ -9,7 +9,7 @@
 import { setImmediate } from 'node:timers';
 import { ratchetError } from '../../errors/catalogue.js';
 import { slowBranchAdvice } from '../../errors/step-errors.js';
-import { runLazy } from '../../jobs/lazy-values.js';
+import { runLazy } from '../../jobs/values/lazy-values.js';
 import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { AttemptParts, Attempts } from './attempts.js';

@@ -20,7 +20,7 @@ import {
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import { featuresOf } from '../../../lib/jobs/features.js';
+import { featuresOf } from '../../../lib/jobs/rules/features.js';
 import type { JobQueue } from '../../../lib/store/queue/job-queue.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';

@@ -11,8 +11,12 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { createJobContext } from 'nestjs-ratchet/testing';
-import { type EnqueueOverrides } from '../../../lib/jobs/enqueue-options.js';
-import { ATTRIBUTES, CONTEXT_ATTRIBUTES, PLAIN_ATTRIBUTES } from '../../../lib/jobs/job-attributes.js';
+import { type EnqueueOverrides } from '../../../lib/jobs/definition/enqueue-options.js';
+import {
+  ATTRIBUTES,
+  CONTEXT_ATTRIBUTES,
+  PLAIN_ATTRIBUTES,
+} from '../../../lib/jobs/definition/job-attributes.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { pick } from '../../../lib/support/collections/pick.js';
 import { EXAMPLES } from '../../../lib/testing/contract/store/attribute-examples.js';

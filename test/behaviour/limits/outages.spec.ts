@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, RatchetEvents, UnrecoverableError } from 'nestjs-ratchet';
-import { DEFAULT_BACKOFF } from '../../../lib/jobs/backoff.js';
-import { MAX_OUTAGE_MS, outageDelayMs, outageOf } from '../../../lib/jobs/outage.js';
+import { DEFAULT_BACKOFF } from '../../../lib/jobs/definition/backoff.js';
+import { MAX_OUTAGE_MS, outageDelayMs, outageOf } from '../../../lib/jobs/rules/outage.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 
 const NOW_MS = Date.parse('2030-01-01T00:00:00Z');

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type Misfire, type Overlap, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
+import { type Misfire, type Overlap, type ScheduleSpec } from '../../../lib/jobs/definition/recurrence.js';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred, type EngineNode } from '../../support/engine-node.js';

@@ -1,4 +1,4 @@
-import { type JobTemplate, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
+import { type JobTemplate, type ScheduleSpec } from '../../../lib/jobs/definition/recurrence.js';
 
 /** What every occurrence of a test's schedule runs. */
 export function jobTemplate(overrides: Partial<JobTemplate> = {}): JobTemplate {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
-import { diagnose } from '../../../lib/client/reasons/examiner.js';
+import { diagnose } from '../../../lib/diagnosis/examiner.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';

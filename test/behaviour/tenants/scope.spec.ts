@@ -8,7 +8,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { firstValueFrom, lastValueFrom } from 'rxjs';
-import { newBatchId } from '../../../lib/jobs/batches.js';
+import { newBatchId } from '../../../lib/jobs/definition/batches.js';
 import { newId } from '../../../lib/support/randomness.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';

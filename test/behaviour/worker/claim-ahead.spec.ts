@@ -1,7 +1,7 @@
 // @heartbeat-thread: Some of these tests keep the event loop busy.
 import { describe, expect, it, jest } from '@jest/globals';
-import { EXTRAS_KEY } from '../../../lib/jobs/job-extras.js';
-import { type PriorityRank } from '../../../lib/jobs/priority.js';
+import { EXTRAS_KEY } from '../../../lib/jobs/values/job-extras.js';
+import { type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import type { ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { JobBuffer } from '../../../lib/worker/buckets/buffer.js';

@@ -1,6 +1,6 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
-import { type JobPriority } from '../../../lib/jobs/priority.js';
+import { type JobPriority } from '../../../lib/jobs/definition/priority.js';
 import { type LaneSettings } from '../../../lib/settings/worker-settings.js';
 import { type BucketStore } from '../../../lib/store/buckets/bucket-store.js';
 import { deferred, laneOf } from '../../support/engine-node.js';

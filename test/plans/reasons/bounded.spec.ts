@@ -1,8 +1,8 @@
 import { expect, it } from '@jest/globals';
 import { PostgresReasonStore } from '../../../lib/stores/postgres/reasons/postgres-reason-store.js';
 import { type SqlClient } from '../../../lib/stores/postgres/sql/statements.js';
-import { diagnose, explain } from '../../../lib/client/reasons/examiner.js';
-import { STEPS_MARK } from '../../../lib/jobs/steps.js';
+import { diagnose, explain } from '../../../lib/diagnosis/examiner.js';
+import { STEPS_MARK } from '../../../lib/jobs/definition/steps.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';

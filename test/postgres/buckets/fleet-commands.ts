@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { type PriorityRank } from '../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 import { LANES, type Lane, type Outcome, OUTCOMES } from './fleet-model.js';
 
 /** What happens to a fleet. A number stands for one of those that there are, if there is one. */

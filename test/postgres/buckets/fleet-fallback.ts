@@ -1,5 +1,5 @@
 import { expect } from '@jest/globals';
-import { type PriorityRank } from '../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 import { LANES, ModelBucket, type ModelNode } from './fleet-model.js';
 import { type FleetWorld } from './fleet-world.js';
 

@@ -1,4 +1,4 @@
-import { type PriorityRank } from '../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 import { type BucketRef, type BucketStatus, type NodeRef } from '../../../lib/store/nodes/membership.js';
 
 /**

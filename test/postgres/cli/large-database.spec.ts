@@ -1,7 +1,7 @@
 /** Tests commands whose searches are slow or fail, as they can on a large database. */
 import { afterEach, beforeEach, expect, it, jest } from '@jest/globals';
 import { RatchetBuckets } from 'nestjs-ratchet';
-import { ChildRedrives } from '../../../lib/client/child-redrives.js';
+import { ChildRedrives } from '../../../lib/store/steps/child-redrives.js';
 import { PostgresStatisticsStore } from '../../../lib/stores/postgres/statistics/postgres-statistics-store.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import type { TestDatabase } from '../../support/database.js';

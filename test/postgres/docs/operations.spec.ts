@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { migrationSql } from '../../../lib/stores/postgres/migrations/migration-sql.js';
-import { FINDING_CODES } from '../../../lib/client/reasons/explanation.js';
+import { FINDING_CODES } from '../../../lib/diagnosis/explanation.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { readPage, snippetsOf } from '../../unit/docs/markdown.js';
 
@@ -75,9 +75,7 @@ describe('what explain and diagnose can say', () => {
   });
 
   it('has a row for each reason', () => {
-    const types = readPage('lib/client/reasons/explanation.ts').match(
-      /^export interface \w+Data\b[^]*?^}/gm,
-    )!;
+    const types = readPage('lib/diagnosis/explanation.ts').match(/^export interface \w+Data\b[^]*?^}/gm)!;
     const reasons = types.join('\n').match(/(?<=^ {2})\w+(?=:)/gm)!;
     expect(
       readPage('docs/troubleshooting.md')

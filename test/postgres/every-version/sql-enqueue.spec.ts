@@ -4,10 +4,10 @@ import { defineJob, defineLimit, type JobContext, RatchetBuckets } from 'nestjs-
 import type pg from 'pg';
 import { z } from 'zod';
 import { decode } from '../../../lib/cluster/coordinators/coordinator-message.js';
-import type { EnqueueItemOptions } from '../../../lib/jobs/enqueue-options.js';
-import { PLAIN_ATTRIBUTES } from '../../../lib/jobs/job-attributes.js';
-import { JOB_LIMITS } from '../../../lib/jobs/job-rules.js';
-import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
+import type { EnqueueItemOptions } from '../../../lib/jobs/definition/enqueue-options.js';
+import { PLAIN_ATTRIBUTES } from '../../../lib/jobs/definition/job-attributes.js';
+import { JOB_LIMITS } from '../../../lib/jobs/rules/job-rules.js';
+import { RECURRENCE_KEYS } from '../../../lib/jobs/definition/recurrence.js';
 import { DEFAULTS } from '../../../lib/settings/defaults.js';
 import { STATUS, UNDO } from '../../../lib/stores/postgres/sql/job-codes.js';
 import { MIGRATIONS } from '../../../lib/stores/postgres/migrations/index.js';

@@ -1,6 +1,6 @@
 // @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
-import { STEPS_MARK } from '../../../lib/jobs/steps.js';
+import { STEPS_MARK } from '../../../lib/jobs/definition/steps.js';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';

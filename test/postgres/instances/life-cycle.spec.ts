@@ -23,7 +23,7 @@ import {
   Recurring,
   RetryPolicy,
 } from '../../../lib/index.js';
-import { DefaultRetryPolicy } from '../../../lib/jobs/retry-policy.js';
+import { DefaultRetryPolicy } from '../../../lib/jobs/definition/retry-policy.js';
 import { memoryStore } from '../../../lib/stores/memory/index.js';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from '../../../lib/testing/index.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import type { RatchetErrorOf } from '../../../lib/errors/catalogue.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 

@@ -1,10 +1,10 @@
 // @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobHandle } from '../../../lib/jobs/enqueue-options.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobHandle } from '../../../lib/jobs/definition/enqueue-options.js';
 import { type JobScheduler } from '../../../lib/client/job-scheduler.js';
-import { JobMaker } from '../../../lib/client/job-maker.js';
+import { JobMaker } from '../../../lib/client/enqueue/job-maker.js';
 import { type Inserted, type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { testIntake, testScheduler } from '../../support/client-parts.js';

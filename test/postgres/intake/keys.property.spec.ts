@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, it } from '@jest/globals';
 import fc from 'fast-check';
 import assert from 'node:assert/strict';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobHandle } from '../../../lib/jobs/enqueue-options.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobHandle } from '../../../lib/jobs/definition/enqueue-options.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 
 const Note = defineJob('note');

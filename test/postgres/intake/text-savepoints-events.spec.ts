@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type EntityManager } from 'typeorm';
-import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { DataSourceTransactions } from '../../../lib/stores/postgres/transactions/data-source-transactions.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';

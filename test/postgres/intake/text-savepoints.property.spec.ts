@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { type DataSource, type QueryRunner } from 'typeorm';
-import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 

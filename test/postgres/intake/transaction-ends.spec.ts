@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource, type EntityManager, type QueryRunner } from 'typeorm';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type EnqueueOptions, type JobHandle } from '../../../lib/jobs/enqueue-options.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type EnqueueOptions, type JobHandle } from '../../../lib/jobs/definition/enqueue-options.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 

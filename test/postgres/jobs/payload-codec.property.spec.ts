@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { decodePayload, encodePayload, encodeResult } from '../../../lib/jobs/payload-codec.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { decodePayload, encodePayload, encodeResult } from '../../../lib/jobs/values/payload-codec.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 
 const Any: JobDefinition = defineJob<unknown>('any.job');

@@ -1,6 +1,6 @@
 /** The SQL function `claim_only_job` is a shortcut. Each case below is a reason for which it must not simply claim a new job. */
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { FEATURE_LIMIT } from '../../../lib/jobs/job-rules.js';
+import { FEATURE_LIMIT } from '../../../lib/jobs/rules/job-rules.js';
 import { LIMIT, Limited, type LimitShape } from '../../../lib/testing/contract/store/limits/helpers.js';
 import { HOUR_MS, idsOf, JOB_NAME, Scene } from '../../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../../lib/testing/contract/store/subject.js';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource, type EntityManager } from 'typeorm';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type EnqueueOptions } from '../../../lib/jobs/enqueue-options.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type EnqueueOptions } from '../../../lib/jobs/definition/enqueue-options.js';
 import { type JobCanceledEvent, type JobEnqueuedEvent } from '../../../lib/events/ratchet-event-map.js';
 import { RatchetEvents } from '../../../lib/events/ratchet-events.js';
 import { createRatchetDatabase, type RatchetDatabase } from '../intake/ratchet-database.js';

@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
+import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/definition/recurrence.js';
 import { type EngineEventMap, EngineEvents } from '../../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { createRatchetDatabase, type RatchetDatabase } from '../intake/ratchet-database.js';
 
 const Note = defineJob<{ text: string }>('note', { lane: 'notes', priority: 'high', maxRetries: 2 });

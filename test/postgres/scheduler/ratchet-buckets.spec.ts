@@ -4,7 +4,7 @@ import { uuidv7 } from 'uuidv7';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { RatchetBuckets } from '../../../lib/client/ratchet-buckets.js';
+import { RatchetBuckets } from '../../../lib/client/control/ratchet-buckets.js';
 import { type BucketStore } from '../../../lib/store/buckets/bucket-store.js';
 import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';

@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
+import { RECURRENCE_KEYS } from '../../../lib/jobs/definition/recurrence.js';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { ScheduleFixture } from './schedule-fixture.js';
 

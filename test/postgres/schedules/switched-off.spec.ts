@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { uuidv7 } from 'uuidv7';
 import { NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { type Overlap } from '../../../lib/jobs/recurrence.js';
+import { type Overlap } from '../../../lib/jobs/definition/recurrence.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { OccurrenceReport, createRefusedCounter } from '../../../lib/schedules/schedule-reports.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, OnJobFailure, UnrecoverableError } from 'nestjs-ratchet';
-import { HASHED_KEYS_MARK } from '../../../lib/jobs/steps.js';
+import { HASHED_KEYS_MARK } from '../../../lib/jobs/definition/steps.js';
 import { Scene } from '../reasons/scene.js';
 import { deferred } from '../../support/engine-node.js';
 

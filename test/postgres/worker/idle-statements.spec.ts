@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { type AnnotatedSchedule } from '../../../lib/jobs/recurrence.js';
+import { type AnnotatedSchedule } from '../../../lib/jobs/definition/recurrence.js';
 import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { annotated } from '../../support/recurring/recurring-fixture.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';

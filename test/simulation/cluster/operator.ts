@@ -7,7 +7,7 @@ import {
   RatchetLimits,
   RecurringScheduler,
 } from '../../../lib/index.js';
-import { batchIdOf } from '../../../lib/jobs/batches.js';
+import { batchIdOf } from '../../../lib/jobs/definition/batches.js';
 import { realTime, sleep, within } from '../../../lib/support/timing/clock.js';
 import { type AwaitedResult, type History, type JobHistory, type Request } from '../history.js';
 import { bareKey, otherTenant, TENANTS } from '../workload/tenancy.js';

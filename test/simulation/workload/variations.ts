@@ -2,7 +2,7 @@
  * Varies a generated workload: its table of defaults, and the ordinary code that is easy to get wrong. `generate.ts` calls this
  * last, so that these choices do not change which jobs and faults a seed has.
  */
-import { JOB_PRIORITIES } from '../../../lib/jobs/priority.js';
+import { JOB_PRIORITIES } from '../../../lib/jobs/definition/priority.js';
 import { Random } from '../../support/random.js';
 import { TENANTS, varyTenancy } from './tenancy.js';
 import {

@@ -1,6 +1,6 @@
 import { beforeEach } from '@jest/globals';
-import { type JobContext, type RecurringContext } from '../../../lib/jobs/job-definition.js';
-import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
+import { type JobContext, type RecurringContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/definition/recurrence.js';
 import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import {
   type OccurrenceRow,

@@ -16,8 +16,8 @@ const FILES = [
   'lib/nest/lane-options.ts',
   'lib/nest/ports.ts',
   'lib/stores/postgres/options.ts',
-  'lib/jobs/backoff.ts',
-  'lib/jobs/job-hooks.ts',
+  'lib/jobs/definition/backoff.ts',
+  'lib/jobs/definition/job-hooks.ts',
   'lib/metrics/metrics-options.ts',
 ];
 /** The keys of these options belong to another library. */

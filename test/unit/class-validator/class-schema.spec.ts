@@ -19,9 +19,9 @@ import {
 } from 'class-validator';
 import { classSchema, type ClassSchemaOptions } from 'nestjs-ratchet/class-validator';
 import { loadPeers } from '../../../lib/class-validator/peers.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { decodePayload, encodePayload } from '../../../lib/jobs/payload-codec.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { decodePayload, encodePayload } from '../../../lib/jobs/values/payload-codec.js';
 
 /** An asynchronous validator, as one that asks a database. */
 function IsFree(): PropertyDecorator {

@@ -3,9 +3,9 @@ import { describe, expect, it } from '@jest/globals';
 import { Transform, Type } from 'class-transformer';
 import { IsDate, IsInt } from 'class-validator';
 import { classSchema } from 'nestjs-ratchet/class-validator';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { encodePayload } from '../../../lib/jobs/payload-codec.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { encodePayload } from '../../../lib/jobs/values/payload-codec.js';
 import { WorkerFixture } from '../../behaviour/worker/worker-fixture.js';
 import { useVirtualTime } from '../../support/time.js';
 

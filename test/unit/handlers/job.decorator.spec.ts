@@ -2,8 +2,8 @@ import { describe, expect, it } from '@jest/globals';
 import { JobMetadataAccessor } from '../../../lib/nest/handlers/job-metadata.accessor.js';
 import { Job, OnJobFailure } from '../../../lib/nest/handlers/job.decorator.js';
 import { JOB_MARK } from '../../../lib/nest/handlers/marks.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { failureDefinition } from '../../../lib/jobs/job-failure.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { failureDefinition } from '../../../lib/jobs/definition/job-failure.js';
 
 const SendInvoice = defineJob<{ orderId: string }>('invoice.send', { maxRetries: 5 });
 

@@ -7,8 +7,8 @@ import { JobMetadataAccessor } from '../../../lib/nest/handlers/job-metadata.acc
 import { Job, OnJobFailure } from '../../../lib/nest/handlers/job.decorator.js';
 import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
 import { JOB_MARK } from '../../../lib/nest/handlers/marks.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobContext } from '../../../lib/jobs/job-definition.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
 import { testLogger } from '../../support/test-logger.js';
 
 let app: TestingModule | undefined;

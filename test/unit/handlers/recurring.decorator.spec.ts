@@ -4,8 +4,8 @@ import { JobMetadataAccessor } from '../../../lib/nest/handlers/job-metadata.acc
 import { Job } from '../../../lib/nest/handlers/job.decorator.js';
 import { RECURRING_MARK, type RecurringMark } from '../../../lib/nest/handlers/marks.js';
 import { Recurring, type RecurringOptions } from '../../../lib/nest/handlers/recurring.decorator.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { defineLimit } from '../../../lib/jobs/limits.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { defineLimit } from '../../../lib/jobs/definition/limits.js';
 import { type RuleSource } from '../../../lib/schedules/time/recurrence-rule.js';
 
 const refusal = (code: string, message: RegExp) =>

@@ -8,12 +8,12 @@ import { JobMetadataAccessor } from '../../../lib/nest/handlers/job-metadata.acc
 import { Job, OnJobFailure } from '../../../lib/nest/handlers/job.decorator.js';
 import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
 import { Recurring } from '../../../lib/nest/handlers/recurring.decorator.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import {
   type JobContext,
   type PayloadOf,
   type TransactionalJobContext,
-} from '../../../lib/jobs/job-definition.js';
+} from '../../../lib/jobs/definition/job-definition.js';
 import { testLogger } from '../../support/test-logger.js';
 
 let app: TestingModule | undefined;

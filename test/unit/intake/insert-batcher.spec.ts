@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { Backlog, InsertBatcher } from '../../../lib/client/intake/insert-batcher.js';
-import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
+import { Backlog, InsertBatcher } from '../../../lib/client/enqueue/intake/insert-batcher.js';
+import { InsertRetry } from '../../../lib/client/enqueue/intake/insert-retry.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
 import { testLogger } from '../../support/test-logger.js';

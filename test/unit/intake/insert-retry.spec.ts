@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
+import { InsertRetry } from '../../../lib/client/enqueue/intake/insert-retry.js';
 import { type Inserted } from '../../../lib/store/jobs/new-job.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { testLogger } from '../../support/test-logger.js';

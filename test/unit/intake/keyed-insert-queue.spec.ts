@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { KeyedInsertQueue } from '../../../lib/client/intake/insert-batcher.js';
+import { KeyedInsertQueue } from '../../../lib/client/enqueue/intake/insert-batcher.js';
 
 /** Work that is held until the test ends it, and tells when it began. */
 function held(log: string[], name: string) {

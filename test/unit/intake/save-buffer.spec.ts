@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
-import { type Buffered, SaveBuffer, UnsavedReport } from '../../../lib/client/intake/save-buffer.js';
+import { InsertRetry } from '../../../lib/client/enqueue/intake/insert-retry.js';
+import { type Buffered, SaveBuffer, UnsavedReport } from '../../../lib/client/enqueue/intake/save-buffer.js';
 import { type EngineEventMap, EngineEvents } from '../../../lib/events/engine-events.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { NoCoordinator, type Wakeup } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { wakeLanes } from '../../../lib/client/intake/intake.js';
+import { wakeLanes } from '../../../lib/client/enqueue/intake/intake.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { newJob } from './support.js';
 

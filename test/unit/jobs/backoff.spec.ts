@@ -5,7 +5,7 @@ import {
   nextBackoffMs,
   readBackoff,
   type ResolvedBackoff,
-} from '../../../lib/jobs/backoff.js';
+} from '../../../lib/jobs/definition/backoff.js';
 import { optionRefusal } from '../../../lib/support/input/option-section.js';
 import { Input } from '../../../lib/support/input/reader.js';
 

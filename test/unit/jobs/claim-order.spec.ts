@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { claimOrder, MAX_BOOSTS, type PriorityRank } from '../../../lib/jobs/priority.js';
+import { claimOrder, MAX_BOOSTS, type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 
 const ranks = fc.constantFrom<PriorityRank>(0, 1, 2, 3, 4);
 const overdue = fc.integer({ min: -1e12, max: 1e12 });

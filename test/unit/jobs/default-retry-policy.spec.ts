@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { UnrecoverableError } from '../../../lib/errors/execution-errors.js';
-import { DEFAULT_BACKOFF } from '../../../lib/jobs/backoff.js';
-import { DefaultRetryPolicy } from '../../../lib/jobs/retry-policy.js';
+import { DEFAULT_BACKOFF } from '../../../lib/jobs/definition/backoff.js';
+import { DefaultRetryPolicy } from '../../../lib/jobs/definition/retry-policy.js';
 
 const policy = new DefaultRetryPolicy();
 const failure = (

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { z } from 'zod';
-import { defineJob, differingKey, makeDefinition } from '../../../lib/jobs/define-job.js';
-import { resultType } from '../../../lib/jobs/job-definition.js';
+import { defineJob, differingKey, makeDefinition } from '../../../lib/jobs/definition/define-job.js';
+import { resultType } from '../../../lib/jobs/definition/job-definition.js';
 
 describe('defineJob', () => {
   it('fills in lane, priority, version and history, and leaves the rest to the engine', () => {

@@ -14,7 +14,7 @@ import {
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { z } from 'zod';
-import { encodePayload } from '../../../lib/jobs/payload-codec.js';
+import { encodePayload } from '../../../lib/jobs/values/payload-codec.js';
 import { ListKit } from '../../support/testing/app.js';
 
 class Line {

@@ -1,15 +1,15 @@
 import { describe, expect, it } from '@jest/globals';
 import { runInNewContext } from 'node:vm';
 import { z } from 'zod';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
 import {
   decodePayload,
   encodeMetadata,
   encodePayload,
   encodeProgress,
   encodeResult,
-} from '../../../lib/jobs/payload-codec.js';
+} from '../../../lib/jobs/values/payload-codec.js';
 
 const Any: JobDefinition = defineJob<unknown>('any.job');
 const MB = 1_000_000;

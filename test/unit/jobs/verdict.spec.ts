@@ -1,6 +1,6 @@
 /** The table of what each failure costs. docs/handlers.md shows the same table to users. */
 import { expect, it } from '@jest/globals';
-import { type Cause, type Facts, type Verdict, verdictOn } from '../../../lib/jobs/verdict.js';
+import { type Cause, type Facts, type Verdict, verdictOn } from '../../../lib/jobs/rules/verdict.js';
 
 const DAY_MS = 86_400_000;
 /** The policy waits a second for each failure, so that a delay shows which count the policy was given. */

@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
 import { type ArchiveJobs } from 'nestjs-ratchet';
 import { from, tap, throwError } from 'rxjs';
-import { archiveFindings } from '../../../lib/client/reasons/archive-findings.js';
+import { archiveFindings } from '../../../lib/diagnosis/archive-findings.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { EngineMeter } from '../../../lib/metrics/engine-meter.js';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';

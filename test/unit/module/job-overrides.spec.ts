@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobOverride, type JobPolicy, type RatchetOptionsInput } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
-import { permitsOf } from '../../../lib/jobs/permits.js';
+import { permitsOf } from '../../../lib/jobs/rules/permits.js';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { sleep, useVirtualTime } from '../../support/time.js';

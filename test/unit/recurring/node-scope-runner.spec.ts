@@ -1,5 +1,9 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { type AnnotatedSchedule, type Recurrence, recurrenceOf } from '../../../lib/jobs/recurrence.js';
+import {
+  type AnnotatedSchedule,
+  type Recurrence,
+  recurrenceOf,
+} from '../../../lib/jobs/definition/recurrence.js';
 import { NodeScopeRunner } from '../../../lib/schedules/node-scope-runner.js';
 import { type ClaimedJob, type Settlement } from '../../../lib/store/queue/exchange.js';
 import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';

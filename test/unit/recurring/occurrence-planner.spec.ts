@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { type Misfire, type Overlap } from '../../../lib/jobs/recurrence.js';
+import { type Misfire, type Overlap } from '../../../lib/jobs/definition/recurrence.js';
 import {
   type DueTimes,
   jitterOf,

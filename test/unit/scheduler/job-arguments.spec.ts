@@ -1,7 +1,7 @@
 import { runInNewContext } from 'node:vm';
 import { describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type FindOptions, type JobFilter } from '../../../lib/jobs/job-filter.js';
 import { ACTS_ON, type JobAction } from '../../../lib/jobs/job-status.js';
 import { type JobQuery, type PageRequest } from '../../../lib/store/jobs/job-control.js';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { z } from 'zod';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
 import { type Canceled, type JobView, type Redriven } from '../../../lib/store/jobs/job-control.js';
 import { listScheduler } from './support.js';
 

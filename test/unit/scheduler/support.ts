@@ -4,8 +4,8 @@ import {
   type Wakeup,
 } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { type Submitted } from '../../../lib/client/intake/intake.js';
-import { JobMaker, type JobMakerOptions } from '../../../lib/client/job-maker.js';
+import { type Submitted } from '../../../lib/client/enqueue/intake/intake.js';
+import { JobMaker, type JobMakerOptions } from '../../../lib/client/enqueue/job-maker.js';
 import { type JobSchedulerParts } from '../../../lib/client/job-scheduler.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { testScheduler } from '../../support/client-parts.js';

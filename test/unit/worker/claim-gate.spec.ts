@@ -1,12 +1,12 @@
 import { jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { CONTEXT_OPTION, TENANT_OPTION } from '../../../lib/jobs/features.js';
-import type { JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { EXTRAS_KEY } from '../../../lib/jobs/job-extras.js';
-import { FEATURE_LIMIT } from '../../../lib/jobs/job-rules.js';
-import type { JobPermits, Permit } from '../../../lib/jobs/permits.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { CONTEXT_OPTION, TENANT_OPTION } from '../../../lib/jobs/rules/features.js';
+import type { JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { EXTRAS_KEY } from '../../../lib/jobs/values/job-extras.js';
+import { FEATURE_LIMIT } from '../../../lib/jobs/rules/job-rules.js';
+import type { JobPermits, Permit } from '../../../lib/jobs/rules/permits.js';
 import type { ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { ClaimGate, type ClaimGateParts } from '../../../lib/worker/execution/claim-gate.js';
 import { FakeClock } from '../../support/fake-clock.js';

@@ -1,14 +1,14 @@
-import { DEFAULT_BACKOFF } from '../../../lib/jobs/backoff.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type ChildEnqueueOptions, type JobHandle } from '../../../lib/jobs/enqueue-options.js';
+import { DEFAULT_BACKOFF } from '../../../lib/jobs/definition/backoff.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type ChildEnqueueOptions, type JobHandle } from '../../../lib/jobs/definition/enqueue-options.js';
 import {
   ChildIntake,
   HandlerRegistry,
   type ParentClaim,
   type RegisteredHandler,
 } from '../../../lib/jobs/handler-registry.js';
-import { type JobContext, type JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { DefaultRetryPolicy } from '../../../lib/jobs/retry-policy.js';
+import { type JobContext, type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { DefaultRetryPolicy } from '../../../lib/jobs/definition/retry-policy.js';
 import { type ClaimedJob, type ProgressReport } from '../../../lib/store/queue/exchange.js';
 import type { ExecutorParts } from '../../../lib/worker/execution/executor-parts.js';
 import { Executor, type RunningExecution } from '../../../lib/worker/execution/executor.js';

@@ -4,9 +4,9 @@ import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals
 import { Logger } from '@nestjs/common';
 import { z } from 'zod';
 import { UnrecoverableError } from '../../../lib/errors/execution-errors.js';
-import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type JobContext, type JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { RetryPolicy } from '../../../lib/jobs/retry-policy.js';
+import { defineJob } from '../../../lib/jobs/definition/define-job.js';
+import { type JobContext, type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { RetryPolicy } from '../../../lib/jobs/definition/retry-policy.js';
 import { currentJob } from '../../../lib/jobs/current-job.js';
 import { settled } from '../../support/fake-clock.js';
 import { ExecutorFixture } from './executor-fixture.js';

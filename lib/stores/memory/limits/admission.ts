@@ -7,7 +7,7 @@
  * for a rival, which is called an offer.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import {
   type Admissions,

@@ -7,8 +7,8 @@
  * A queue that lacks a permit is set aside (parked) in a `Gate`, together with the other queues that wait for that
  * permit. A claim then checks each missing permit only once, however many queues are waiting.
  */
-import type { PriorityRank } from '../../../jobs/priority.js';
-import type { Permit } from '../../../jobs/permits.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import {
   byPosition,
   laterPosition,

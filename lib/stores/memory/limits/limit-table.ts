@@ -3,7 +3,7 @@
  * pauses (holds), its recent job starts, and the jobs that have its permits. `admission.ts`, `MemoryLimits` and the
  * statistics read this table.
  */
-import type { Permit, QueueRule } from '../../../jobs/permits.js';
+import type { Permit, QueueRule } from '../../../jobs/rules/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';

@@ -3,8 +3,8 @@
  * lists and changes limits here. All counts are exact.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { isInternalLimit } from '../../../jobs/limits.js';
-import type { Permit, QueueRule } from '../../../jobs/permits.js';
+import { isInternalLimit } from '../../../jobs/definition/limits.js';
+import type { Permit, QueueRule } from '../../../jobs/rules/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
@@ -37,7 +37,7 @@ import type { MemorySession } from '../memory-session.js';
 import { admit } from './admission.js';
 import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
-import { scopedKey } from '../../../jobs/tenants.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 
 export class MemoryLimits extends LimitStore {
   readonly #table: LimitTable;

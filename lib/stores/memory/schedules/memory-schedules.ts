@@ -4,7 +4,7 @@
  * skipped.
  */
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
-import type { ScheduleDates } from '../../../jobs/recurrence.js';
+import type { ScheduleDates } from '../../../jobs/definition/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import {
   type FiringPlan,

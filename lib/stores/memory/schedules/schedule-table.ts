@@ -2,7 +2,7 @@
  * Holds the recurring schedules of one schema in the memory store, with the occurrences and live jobs of each schedule.
  * `MemorySchedules` does most of the reads and writes.
  */
-import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
+import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/definition/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import type { FiringState, Occurrence, Run } from '../../../store/rules/firings.js';
 import { isLive } from '../../../store/rules/job-state.js';

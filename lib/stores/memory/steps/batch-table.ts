@@ -2,7 +2,7 @@
  * Holds the batches of one schema in the memory store, mainly for `MemorySteps`. The counts of a batch are updated
  * whenever a job of the batch changes, so checking a batch does not need to read any job.
  */
-import { batchIdOf, type BatchProgress } from '../../../jobs/batches.js';
+import { batchIdOf, type BatchProgress } from '../../../jobs/definition/batches.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { isLive, type JobState } from '../../../store/rules/job-state.js';
 import { batchAfterRedrive, batchProgressOf, type StoredBatch } from '../../../store/rules/waits.js';

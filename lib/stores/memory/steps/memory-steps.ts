@@ -3,8 +3,8 @@
  * client sends signals and enqueues batches of jobs. `store/rules/waits.ts` decides which signals a waiting job can
  * receive, and when a batch ends.
  */
-import type { BatchProgress } from '../../../jobs/batches.js';
-import { type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
+import type { BatchProgress } from '../../../jobs/definition/batches.js';
+import { type StepInfo, STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';

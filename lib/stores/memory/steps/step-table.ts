@@ -3,7 +3,7 @@
  * the main caller. This table also updates a job's step records and waits when the job ends, starts an undo, or is
  * rescheduled or redriven.
  */
-import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/definition/steps.js';
 import type { ControlAction } from '../../../store/jobs/job-control.js';
 import { reaches, type StoredSignal } from '../../../store/rules/waits.js';
 import { undoAfterRedrive } from '../../../store/rules/workflows.js';

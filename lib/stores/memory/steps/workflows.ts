@@ -2,7 +2,7 @@
  * Works out how a redrive or a cancel affects jobs with steps, and their child jobs, in the memory store. Job actions
  * and previews of bulk actions are the callers. The rules are in `store/rules/workflows.ts`.
  */
-import { batchIdOf } from '../../../jobs/batches.js';
+import { batchIdOf } from '../../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import type { FailedWorkflows, WorkflowPage } from '../../../store/jobs/job-control.js';
 import {

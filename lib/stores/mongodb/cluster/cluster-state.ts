@@ -4,7 +4,7 @@
  * `epochs` after it has written its document, and an activation only succeeds if `epochs` has not changed meanwhile.
  */
 import type { Collection } from 'mongodb';
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { ageMs, RESERVING_MS } from '../../../store/rules/nodes.js';
 import type { Database } from '../database.js';

@@ -4,7 +4,7 @@
  * of its entries for each lane, so their cost does not depend on the backlog.
  */
 import type { Filter } from 'mongodb';
-import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/priority.js';
+import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/definition/priority.js';
 import { ageMs, type LaneNode } from '../../../store/rules/nodes.js';
 import type {
   FallbackNeed,

@@ -3,8 +3,8 @@
  * an epoch. An epoch is never used twice, and a registration that arrives late never replaces a newer one.
  */
 import type { Filter } from 'mongodb';
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
+import { ENCRYPTION_FEATURE } from '../../../jobs/rules/features.js';
 import type { NodeProfile, NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
 import { type Departure, MAX_COUNTED } from '../../../store/operations/reason-store.js';
 import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';

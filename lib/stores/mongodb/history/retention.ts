@@ -5,7 +5,7 @@
  */
 import type { Document, Filter } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
-import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/definition/steps.js';
 import { type ArchiveSource, deletableBeforeMs } from '../../../store/upkeep/archive-store.js';
 import type { StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';

@@ -1,5 +1,5 @@
 /** Finds the jobs of an insert whose priority is disabled. The priority `normal` costs no request. */
-import { rankOf } from '../../../jobs/priority.js';
+import { rankOf } from '../../../jobs/definition/priority.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { disabledBy } from '../../../store/rules/nodes.js';
 import { readLaneNodes } from '../cluster/lanes.js';

@@ -1,6 +1,6 @@
 /** Stores which jobs are `perTenant`, for the inserts that lack a job's definition. `mongoJobRecords` calls this file. */
 import type { Collection } from 'mongodb';
-import { tenantInText } from '../../../jobs/job-extras.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
 import type { DeclaredScope } from '../../../store/jobs/job-records.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { inDeclaredScopes } from '../../../store/rules/keys.js';

@@ -17,8 +17,8 @@ import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
-import { tenantInText } from '../../../jobs/job-extras.js';
-import { SCOPE_PREFIX } from '../../../jobs/tenants.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
+import { SCOPE_PREFIX } from '../../../jobs/rules/tenants.js';
 
 /** Reads outside the transaction. A read with the concern `majority` could be older than the transaction's snapshot. */
 const LATEST = { readConcern: { level: 'local' } } as const;

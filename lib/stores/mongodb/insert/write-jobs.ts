@@ -4,8 +4,8 @@
  */
 import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
-import { dueAfterMerge } from '../../../jobs/debounce.js';
-import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
+import { dueAfterMerge } from '../../../jobs/definition/debounce.js';
+import { PLAIN_ATTRIBUTES } from '../../../jobs/definition/job-attributes.js';
 import { type Inserted, mergeGroupOf, type NewJob } from '../../../store/jobs/new-job.js';
 import { afterReplacement, type TakenKeys } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
@@ -16,8 +16,8 @@ import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
-import { scopedKey } from '../../../jobs/tenants.js';
-import { bareKey } from '../../../jobs/job-rules.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
+import { bareKey } from '../../../jobs/rules/job-rules.js';
 
 /** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
 const DEBOUNCE_LOCK_PREFIX = 'ratchet:debounce:';

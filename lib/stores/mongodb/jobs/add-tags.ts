@@ -1,6 +1,6 @@
 /** Adds tags to stored jobs, for `mongoJobRecords.addTags`. */
-import { withInheritedTags } from '../../../jobs/job-extras.js';
-import { combineTags } from '../../../jobs/job-tags.js';
+import { withInheritedTags } from '../../../jobs/values/job-extras.js';
+import { combineTags } from '../../../jobs/definition/job-tags.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';

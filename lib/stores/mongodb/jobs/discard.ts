@@ -3,7 +3,7 @@
  * failure jobs, after that transaction has found that nobody needs the job.
  */
 import type { ClientSession } from 'mongodb';
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import { TERMINAL_STATUSES, type TerminalJobStatus } from '../../../jobs/job-status.js';
 import {
   narrowedTo,

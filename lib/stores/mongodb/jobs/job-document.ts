@@ -4,8 +4,8 @@
  */
 import { randomBytes } from 'node:crypto';
 import type { Filter, UpdateFilter } from 'mongodb';
-import { tenantInText } from '../../../jobs/job-extras.js';
-import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
+import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/definition/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
 import { debounceKeyIn, mergeGroup, type NewJob } from '../../../store/jobs/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
@@ -21,7 +21,7 @@ import { MAX_WAITS } from '../../../store/jobs/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
 import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';
-import { bareKey } from '../../../jobs/job-rules.js';
+import { bareKey } from '../../../jobs/rules/job-rules.js';
 
 /** The projection that reads a `JobHead`. */
 export const HEAD = {

@@ -3,8 +3,8 @@
  * calls it. The condition for a status repeats the condition of a partial index, so that the server can use that index.
  */
 import type { Filter } from 'mongodb';
-import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { childId, MAX_BATCH_JOBS } from '../../../jobs/definition/batches.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import {
   ACTS_ON,
   type JobAction,
@@ -14,7 +14,7 @@ import {
 } from '../../../jobs/job-status.js';
 import { type JobQuery, narrowedTo, type TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
-import { scopedKey, SCOPE_PREFIX } from '../../../jobs/tenants.js';
+import { scopedKey, SCOPE_PREFIX } from '../../../jobs/rules/tenants.js';
 
 export type JobFilter = Filter<JobDocument>;
 

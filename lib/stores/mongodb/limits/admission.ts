@@ -5,8 +5,8 @@
  */
 import { createHash } from 'node:crypto';
 import type { Document } from 'mongodb';
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import type { Permit } from '../../../jobs/permits.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { type Admissions, chooseAdmissions, runsSameJobs } from '../../../store/rules/admission.js';
 import {

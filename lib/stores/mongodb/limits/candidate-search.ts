@@ -9,8 +9,8 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Document } from 'mongodb';
-import { reservedFor } from '../../../jobs/features.js';
-import type { Permit } from '../../../jobs/permits.js';
+import { reservedFor } from '../../../jobs/rules/features.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
 import {
   type Candidate,

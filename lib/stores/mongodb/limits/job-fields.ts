@@ -2,7 +2,7 @@
  * Computes the fields that limits add to a job: its position in a key queue, the flag that says that this queue has
  * changed, and its seats. `job-document.ts` stores them in the same write as the job's state. This file does no I/O.
  */
-import type { Permit } from '../../../jobs/permits.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import { orderedPositionMs } from '../../../store/rules/admission.js';
 import type { JobState } from '../../../store/rules/job-state.js';
 

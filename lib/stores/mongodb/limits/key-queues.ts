@@ -5,7 +5,7 @@
  * die between any two commands, and no job is forgotten.
  */
 import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
-import { reservedFor } from '../../../jobs/features.js';
+import { reservedFor } from '../../../jobs/rules/features.js';
 import { byPosition } from '../../../store/rules/admission.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { duplicatesOf, ONE_BATCH, ownValue, readAll, tolerate, writeInParts } from '../commands.js';

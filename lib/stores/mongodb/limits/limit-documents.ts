@@ -1,7 +1,7 @@
 /** Declares the collections of the MongoDB store's limits, and changes the documents of keys by compare-and-set. */
 import type { Collection, UpdateFilter } from 'mongodb';
-import type { PriorityRank } from '../../../jobs/priority.js';
-import type { Permit } from '../../../jobs/permits.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import type { Start } from '../../../store/rules/admission.js';
 import type { StoredKey, StoredLimit } from '../../../store/rules/limit-view.js';
 import { duplicatesOf } from '../commands.js';

@@ -3,8 +3,8 @@
  * read of `RatchetLimits`, has its own `LimitStates`. The state may be outdated by the time of a claim. The unique index
  * on seats and the revision of a key's document then refuse that claim.
  */
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
+import { holdKeyOf, type Permit } from '../../../jobs/rules/permits.js';
 import type { Start } from '../../../store/rules/admission.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { LimitView } from '../../../store/rules/limit-view.js';

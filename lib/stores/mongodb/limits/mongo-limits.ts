@@ -3,7 +3,7 @@
  * lists and changes limits here. Each change that may let a job start earlier ends by giving the limit a new version.
  */
 import type { Filter, UpdateFilter } from 'mongodb';
-import { isInternalLimit } from '../../../jobs/limits.js';
+import { isInternalLimit } from '../../../jobs/definition/limits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
@@ -50,7 +50,7 @@ import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';
 import { freeKeptSeats } from './seats.js';
 import { hasWaitingJobs } from './waiting-jobs.js';
-import { scopedKey } from '../../../jobs/tenants.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 import { queuedEntry, type WhichKeys } from '../../../store/rules/limit-keys.js';
 import type { JobHead } from '../documents.js';
 

@@ -2,8 +2,8 @@
  * Finds the pauses and holds that began after an admission had read its limits. An admission takes no lock, so without
  * this check it could claim a job after `pause` or `hold` has returned.
  */
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
+import { holdKeyOf, type Permit } from '../../../jobs/rules/permits.js';
 import type { JobDocument } from '../documents.js';
 import type { Veto } from '../queue/claims.js';
 import { limitKeyId } from './job-fields.js';

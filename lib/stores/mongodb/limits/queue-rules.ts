@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Collection } from 'mongodb';
-import type { QueueRule } from '../../../jobs/permits.js';
+import type { QueueRule } from '../../../jobs/rules/permits.js';
 import { hasStatedKey, inDeclaredQueues, type NewJob } from '../../../store/jobs/new-job.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';

@@ -2,8 +2,8 @@
  * Reads what operators see of limits: why a job waits, which jobs could start, and how busy each limit and key is. These
  * reads use the jobs themselves, because no admission may have refreshed the hints. Each reads a bounded number of jobs.
  */
-import type { PriorityRank } from '../../../jobs/priority.js';
-import type { JobPermits, Permit } from '../../../jobs/permits.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
+import type { JobPermits, Permit } from '../../../jobs/rules/permits.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo } from '../../../store/limits/limit-store.js';
 import { byPosition } from '../../../store/rules/admission.js';

@@ -7,7 +7,7 @@
  * the bucket may claim, two round trips are enough. Otherwise the claim goes on, and keeps the job only if it is chosen.
  */
 import type { AnyBulkWriteOperation, BulkWriteOptions, BulkWriteResult } from 'mongodb';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../../../store/queue/exchange.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import { byClaimOrder, claimable, compareDue } from '../../../store/rules/claims.js';

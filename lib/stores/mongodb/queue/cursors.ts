@@ -3,7 +3,7 @@
  * in ISO format. The worker moves its cursors by the answers of `probe` and `foreign`, which `MongoQueue` delegates here.
  */
 import type { Document } from 'mongodb';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type {
   ForeignRequest,
   ForeignStream,

@@ -3,7 +3,7 @@
  * `readWithBucket`. Each query reads one range of the index `queue` and no documents, so delayed and ended jobs cost nothing.
  */
 import type { Document } from 'mongodb';
-import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/priority.js';
+import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/definition/priority.js';
 import type { ExchangeRequest, HandlerFilter } from '../../../store/queue/exchange.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import type { JobDocument } from '../documents.js';

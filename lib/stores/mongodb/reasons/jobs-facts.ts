@@ -3,7 +3,7 @@
  * priority, so its cost does not grow with the number of jobs.
  */
 import { HELD_PREFIX } from '../../../errors/step-errors.js';
-import { HOLD_PACE } from '../../../jobs/outage.js';
+import { HOLD_PACE } from '../../../jobs/rules/outage.js';
 import { readStoppedLimits } from '../../../store/limits/stopped-limits.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
 import {

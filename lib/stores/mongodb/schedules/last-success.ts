@@ -3,7 +3,7 @@
  * each firing looks their jobs up. Code that deletes a succeeded job must call `noteSuccesses` first.
  */
 import type { ClientSession } from 'mongodb';
-import { recurrenceOf } from '../../../jobs/recurrence.js';
+import { recurrenceOf } from '../../../jobs/definition/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import type { FiringPlan } from '../../../store/rules/firings.js';
 import { findByIds } from '../commands.js';

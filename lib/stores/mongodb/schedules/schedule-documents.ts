@@ -5,9 +5,9 @@
  */
 import type { Collection, Filter, UpdateFilter } from 'mongodb';
 import { showValue } from '../../../errors/wording.js';
-import { SCHEDULE_ATTRIBUTES } from '../../../jobs/job-attributes.js';
-import { PRIORITY_RANKS, rankOf } from '../../../jobs/priority.js';
-import type { JobTemplate, ScheduleSpec } from '../../../jobs/recurrence.js';
+import { SCHEDULE_ATTRIBUTES } from '../../../jobs/definition/job-attributes.js';
+import { PRIORITY_RANKS, rankOf } from '../../../jobs/definition/priority.js';
+import type { JobTemplate, ScheduleSpec } from '../../../jobs/definition/recurrence.js';
 import type { Occurrence, Run } from '../../../store/rules/firings.js';
 import { defined } from '../../../support/collections/defined.js';
 import { pick } from '../../../support/collections/pick.js';

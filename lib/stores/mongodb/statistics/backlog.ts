@@ -4,7 +4,7 @@
  * that reach a maximum are estimated, so the count of a small lane stays exact even if another lane is huge.
  */
 import type { Document } from 'mongodb';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import type { BacklogView } from '../../../store/operations/statistics-store.js';
 import { readAll } from '../commands.js';

@@ -3,7 +3,7 @@
  * numbers, and workers add their counters. The work of each call is bounded, however long the history is.
  */
 import { ACTS_ON, type JobAction } from '../../../jobs/job-status.js';
-import { withTenant } from '../../../jobs/job-extras.js';
+import { withTenant } from '../../../jobs/values/job-extras.js';
 import { narrowedTo, type JobQuery, type PageRequest } from '../../../store/jobs/job-control.js';
 import { headlineOf } from '../../../store/rules/error-groups.js';
 import {

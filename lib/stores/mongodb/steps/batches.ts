@@ -4,7 +4,7 @@
  * A batch and its jobs are read from one snapshot, because a job that changes its status moves within that index.
  */
 import type { ClientSession, Document, Filter, UpdateFilter } from 'mongodb';
-import type { BatchProgress } from '../../../jobs/batches.js';
+import type { BatchProgress } from '../../../jobs/definition/batches.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import {
   batchAfterCheck,

@@ -3,7 +3,7 @@
  * the claim after its last read. Otherwise a node that was frozen could find no records for a job that has since been
  * deleted, and would run all of its steps again.
  */
-import type { StepInfo } from '../../../jobs/steps.js';
+import type { StepInfo } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import type { RecordPage, StepRecord, StepStore } from '../../../store/steps/step-store.js';

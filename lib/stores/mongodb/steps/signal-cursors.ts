@@ -3,7 +3,7 @@
  * A transaction can commit a signal behind a cursor. So a cursor is only valid while the number of signals behind it is
  * unchanged, which the server counts in the index. Cursors are not stored: without one, a check reads from the start.
  */
-import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/definition/steps.js';
 import type { SignalScope } from '../../../store/steps/step-store.js';
 import type { Database } from '../database.js';
 import { reaching, type SignalDocument, signalsOf } from './step-documents.js';

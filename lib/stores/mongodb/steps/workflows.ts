@@ -3,7 +3,7 @@
  * The actions in `jobs/job-actions.ts` call this file. The rules are in `store/rules/workflows.ts`.
  */
 import type { ClientSession } from 'mongodb';
-import { batchIdOf } from '../../../jobs/batches.js';
+import { batchIdOf } from '../../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import {
   type ControlAction,

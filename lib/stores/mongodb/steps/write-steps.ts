@@ -4,7 +4,7 @@
  * or that finds the log full, reads the job first. A large value is stored before the entry that points to it.
  */
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
-import { STEPS_MARK } from '../../../jobs/steps.js';
+import { STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { compareBranches } from '../../../store/rules/waits.js';

@@ -4,7 +4,7 @@
  */
 import type { ClientSession } from 'mongodb';
 import { ratchetError } from '../../../errors/catalogue.js';
-import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
+import type { MikroOrmHandle } from '../../../jobs/definition/transaction-types.js';
 import type {
   TransactionContext,
   TransactionFault,

@@ -4,7 +4,7 @@
  * payloads.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
-import type { DrizzleHandle } from '../../../jobs/transaction-types.js';
+import type { DrizzleHandle } from '../../../jobs/definition/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {

@@ -3,7 +3,7 @@
  * transaction. An example is the result of `executor.wrapTransaction(tx)` in `@nestjs/store-kit`. The shape of such an
  * object does not show whether a transaction is open, so only the database can check that.
  */
-import type { QueryHandle } from '../../../jobs/transaction-types.js';
+import type { QueryHandle } from '../../../jobs/definition/transaction-types.js';
 import type { Client, ClientRows } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 

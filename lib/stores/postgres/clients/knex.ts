@@ -4,7 +4,7 @@
  */
 import { ratchetError } from '../../../errors/catalogue.js';
 import { endedTransactionError } from '../../../errors/inactive-transaction.js';
-import type { KnexHandle } from '../../../jobs/transaction-types.js';
+import type { KnexHandle } from '../../../jobs/definition/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {

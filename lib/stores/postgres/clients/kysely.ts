@@ -3,7 +3,7 @@
  * `mikro-orm.ts`. Ratchet's statements bypass the app's plugins, because plugins can rename columns and parse strings
  * in the results.
  */
-import type { KyselyHandle } from '../../../jobs/transaction-types.js';
+import type { KyselyHandle } from '../../../jobs/definition/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {

@@ -3,7 +3,7 @@
  * Kysely transaction in MikroORM 7, so this adapter delegates to one of those two adapters.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
-import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
+import type { MikroOrmHandle } from '../../../jobs/definition/transaction-types.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,

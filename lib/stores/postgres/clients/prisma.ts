@@ -4,7 +4,7 @@
  */
 import { ratchetError } from '../../../errors/catalogue.js';
 import { endedTransactionError } from '../../../errors/inactive-transaction.js';
-import type { PrismaHandle } from '../../../jobs/transaction-types.js';
+import type { PrismaHandle } from '../../../jobs/definition/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
 import { accept, isPlainObject } from '../../../support/input/reader.js';
 import type { Duration } from '../../../support/input/values.js';

@@ -5,7 +5,7 @@
 import { ratchetError } from '../../../errors/catalogue.js';
 import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { requireMember } from '../../../errors/private-member.js';
-import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
+import type { SequelizeInstance } from '../../../jobs/definition/transaction-types.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {

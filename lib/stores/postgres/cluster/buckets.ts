@@ -6,7 +6,7 @@
 import { setImmediate } from 'node:timers';
 import { ratchetError } from '../../../errors/catalogue.js';
 import { defined } from '../../../support/collections/defined.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/buckets/bucket-transitions.js';
 import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/membership.js';
 import { newId } from '../../../support/randomness.js';

@@ -1,5 +1,5 @@
 /** Deletes the registration of an `@OnJobFailure` handler that no node has any more. postgres-nodes.ts calls this file. */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql/statements.js';
 

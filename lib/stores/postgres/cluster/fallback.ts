@@ -4,7 +4,7 @@
  * The code calls the pending jobs of one lane and priority a stream, and calls a stream starving if no bucket serves
  * it.
  */
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import type {
   FallbackNeed,

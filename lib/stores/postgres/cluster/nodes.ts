@@ -2,7 +2,7 @@
  * Registers, updates, removes and lists the rows of the table `node`, for `postgresNodes`. A node is identified by
  * its id and an epoch. Epochs come from a sequence, and must never repeat.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';

@@ -13,7 +13,7 @@ import type {
   RescueReport,
   RescueRequest,
 } from '../../../store/nodes/membership.js';
-import { withTenant } from '../../../jobs/job-extras.js';
+import { withTenant } from '../../../jobs/values/job-extras.js';
 import { faultKindOf, inHalves, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { withoutEmpty } from '../../../store/rules/crashes.js';
 import { failureJobs } from '../sql/failure-jobs.js';

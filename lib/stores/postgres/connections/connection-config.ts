@@ -4,7 +4,7 @@
  */
 import type { ClientConfig } from 'pg';
 import { ratchetError } from '../../../errors/catalogue.js';
-import type { DataSource } from '../../../jobs/transaction-types.js';
+import type { DataSource } from '../../../jobs/definition/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
 import { requirePostgresUrlParser } from '../../../support/input/require-parsers.cjs';
 import { type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';

@@ -5,7 +5,7 @@
 import type { ClientBase } from 'pg';
 import { ratchetError } from '../../../errors/catalogue.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
-import type { DataSource, QueryRunner } from '../../../jobs/transaction-types.js';
+import type { DataSource, QueryRunner } from '../../../jobs/definition/transaction-types.js';
 import { describeError } from '../../../errors/describe-error.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';

@@ -1,6 +1,6 @@
 /** Adds tags to stored jobs, for `JobRecords.addTags`. The metadata must change as it does in `withInheritedTags`. */
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { jsonText } from '../../../jobs/json-writer.js';
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql/statements.js';

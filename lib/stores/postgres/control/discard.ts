@@ -3,10 +3,10 @@
  * A job and its rows in other tables are deleted in one transaction, while the job's row is locked. So a redrive gets
  * either the whole job or none, and a crash leaves no data behind. No statement waits for the lock of a job.
  */
-import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { childId, MAX_BATCH_JOBS } from '../../../jobs/definition/batches.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import type { TerminalJobStatus } from '../../../jobs/job-status.js';
-import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 import type { ControlCursor, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
 import { isStillNeeded, type JobUses } from '../../../store/rules/discard.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';

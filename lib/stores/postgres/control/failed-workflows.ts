@@ -2,7 +2,7 @@
  * Implements `JobRecords.failedWorkflows`. The dead letter is scanned in the same windows as by a bulk action, and the
  * results of steps stay in the database.
  */
-import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import type {
   FailedWorkflow,
   FailedWorkflows,

@@ -6,8 +6,8 @@
 import { isUuid } from '../../../support/input/values.js';
 import { tenantIn } from '../sql/job-columns.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
-import { isoText } from '../../../jobs/json-writer.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import { isoText } from '../../../jobs/values/json-writer.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type {
   ControlAction,
   ControlledJob,

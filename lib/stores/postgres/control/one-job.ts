@@ -3,10 +3,10 @@
  * action has the same effect on one job as on many.
  */
 import type { RowHolder } from '../../../errors/control-errors.js';
-import { withTenant } from '../../../jobs/job-extras.js';
+import { withTenant } from '../../../jobs/values/job-extras.js';
 import { isUuid } from '../../../support/input/values.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
-import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
 import { notedKeyQueues } from '../insert/insert-jobs.js';
 import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../sql/job-columns.js';

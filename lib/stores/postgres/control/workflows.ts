@@ -6,7 +6,7 @@
  */
 import { defined } from '../../../support/collections/defined.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
-import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';

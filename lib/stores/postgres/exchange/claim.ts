@@ -3,7 +3,7 @@
  * So this file also builds the SQL that checks whether buffered jobs may still start. exchange.ts combines these parts
  * into one statement. The rules must match store/rules/claims.ts.
  */
-import { MAX_BOOSTS } from '../../../jobs/priority.js';
+import { MAX_BOOSTS } from '../../../jobs/definition/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../sql/generation.js';
 import { runnable } from '../sql/statements.js';
 import { claimedJob, claimedJobs, largePayload } from '../sql/claimed-job.js';

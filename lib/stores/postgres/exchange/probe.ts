@@ -4,7 +4,7 @@
  * position. `foreign` finds jobs behind a long run of jobs that this node has no handler for. The worker calls both
  * through `postgresQueue`.
  */
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type {
   ForeignRequest,
   ForeignStream,

@@ -2,7 +2,7 @@
  * Contains the two statements that failover-check.ts runs after a failover. The first checks whether the recent writes
  * of this process still exist. The second releases the jobs that may depend on lost writes.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { NodeRef } from '../../../store/nodes/membership.js';
 import { discardedKey } from '../sql/derived-ids.js';

@@ -2,8 +2,8 @@
  * Contains the SQL that says which expired data is still needed, for retention and for `diagnose`. It must match
  * `store/rules/needed.ts`. A job without a parent and without steps needs no lookup.
  */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import { batchOf } from '../sql/derived-ids.js';
 import { blocksKeyQueue } from '../sql/permit-sql.js';
 import { hasMark } from '../sql/version-marks.js';

@@ -4,7 +4,7 @@
  * rows are deleted in small chunks. The class comes first in this file, and its SQL statements follow.
  */
 import { describeError } from '../../../errors/describe-error.js';
-import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/definition/steps.js';
 import { type ArchiveSource, deletableBeforeMs } from '../../../store/upkeep/archive-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { faultKindOf, inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';

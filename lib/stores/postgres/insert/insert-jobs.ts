@@ -2,14 +2,14 @@
  * Builds the variants of the statement that inserts jobs, and encodes the jobs as the JSON parameter of that statement.
  * `JobInserter` chooses and sends the variant. The statement checks no keys.
  */
-import { isoText, jsonText } from '../../../jobs/json-writer.js';
+import { isoText, jsonText } from '../../../jobs/values/json-writer.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { twinDebounceKeys } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../sql/generation.js';
-import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
+import { PLAIN_ATTRIBUTES } from '../../../jobs/definition/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../sql/job-columns.js';
 import { PERMIT_COLUMNS_TYPED, permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';

@@ -5,9 +5,9 @@
  */
 import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { showValue } from '../../../errors/wording.js';
-import { bareKey } from '../../../jobs/job-rules.js';
+import { bareKey } from '../../../jobs/rules/job-rules.js';
 import type { JobStatus } from '../../../jobs/job-status.js';
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import { KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { type FoundStatus, repeatOf, withStatus } from '../../../store/rules/keys.js';

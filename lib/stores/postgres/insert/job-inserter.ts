@@ -2,7 +2,7 @@
  * Decides which statements an enqueue needs, and sends them in order. `JobRecords.insert` calls `JobInserter`. A call
  * inserts either all of its jobs or none. The SQL function `insert_job` decides about the keys.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isKeyLocked, isLockTimeout, KeyLockedError } from '../../../store/faults/store-fault.js';

@@ -4,7 +4,7 @@
  */
 import type { DeclaredScope } from '../../../store/jobs/job-records.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import { inDeclaredScopes } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PostgresSession } from '../session.js';

@@ -21,7 +21,7 @@
  * 7. The numbers of one key are a row of `limit_key`, which is read by primary key, and only if the limit has such rows.
  * 8. Behind an old snapshot, admissions share cursors that skip the dead index entries (`place_cursors`).
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { runsSameJobs } from '../../../store/rules/admission.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../sql/claimed-job.js';

@@ -5,11 +5,11 @@
  * If a change may let a job start sooner, it must also insert a row into `line_change` with a null `line`. That row
  * makes the next claim check again all jobs that were postponed because a limit had no free permit.
  */
-import type { QueueRule } from '../../../jobs/permits.js';
+import type { QueueRule } from '../../../jobs/rules/permits.js';
 import { hasStatedKey, inDeclaredQueues, type NewJob } from '../../../store/jobs/new-job.js';
 import { STATUS } from '../sql/job-codes.js';
-import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import { isInternalLimit } from '../../../jobs/limits.js';
+import { isoText, jsonText } from '../../../jobs/values/json-writer.js';
+import { isInternalLimit } from '../../../jobs/definition/limits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type {
   BreakerChange,
@@ -26,7 +26,7 @@ import { blocksKeyQueue, isOfLimit } from '../sql/permit-sql.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { orderedQueueId, permitText } from '../sql/stored-permits.js';
-import { scopedKey } from '../../../jobs/tenants.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 
 /**
  * A limit is deleted if no node has declared it for this long, unless the limit is paused or was changed at run time.

@@ -32,7 +32,7 @@ import {
   permitHolders,
 } from '../sql/limit-facts.js';
 import { orderedQueueId, orderedQueueIdOf, permitText } from '../sql/stored-permits.js';
-import type { Permit } from '../../../jobs/permits.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import { STATUS } from '../sql/job-codes.js';
 
 /** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */

@@ -2,7 +2,7 @@
  * Finds out whether a job waits for a permit that has just become free. A worker asks this after nearly every job with a limit,
  * so the statement is prepared, takes no lock, and limits the number of key queues that it reads.
  */
-import type { Permit } from '../../../jobs/permits.js';
+import type { Permit } from '../../../jobs/rules/permits.js';
 import { MAX_WAITING_READ } from '../../../store/rules/admission.js';
 import { askedAt } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';

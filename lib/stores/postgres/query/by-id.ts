@@ -5,8 +5,8 @@
  */
 import { idTime, isUuid } from '../../../support/input/values.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';
-import { isoText } from '../../../jobs/json-writer.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import { isoText } from '../../../jobs/values/json-writer.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { EndedAnswer, EndedJob, ExecutionView, JobView } from '../../../store/jobs/job-control.js';
 import {
   ERROR_HEAD_LENGTH,
@@ -14,7 +14,7 @@ import {
   type WatchedAnswer,
   type WatchMarks,
 } from '../../../store/jobs/watched-jobs.js';
-import type { ShownAttributes } from '../../../jobs/job-attributes.js';
+import type { ShownAttributes } from '../../../jobs/definition/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../sql/job-columns.js';
 import { discardedKey } from '../sql/derived-ids.js';

@@ -1,8 +1,8 @@
 /**
- * SQL fragments that extract the first line of a stored error, and compute its error group (see jobs/error-group.ts).
+ * SQL fragments that extract the first line of a stored error, and compute its error group (see jobs/rules/error-group.ts).
  * Job searches and the statistics of the dead letter use these fragments.
  */
-import { ERROR_GROUP } from '../../../jobs/error-group.js';
+import { ERROR_GROUP } from '../../../jobs/rules/error-group.js';
 
 const HEADLINE_LENGTH = 500;
 

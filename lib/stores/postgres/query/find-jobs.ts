@@ -5,10 +5,10 @@
  */
 import { isUuid } from '../../../support/input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
-import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { isoText } from '../../../jobs/json-writer.js';
-import { scopedKey } from '../../../jobs/tenants.js';
+import { childId, MAX_BATCH_JOBS } from '../../../jobs/definition/batches.js';
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
+import { isoText } from '../../../jobs/values/json-writer.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { bareKeyIn, SHOWN, tenantIn } from '../sql/job-columns.js';
 import { permitText } from '../sql/stored-permits.js';

@@ -4,12 +4,12 @@
  * never with the number of jobs. So jobs are read only by id, from the start of an index up to a limit, or from sampled pages.
  */
 import { HELD_PREFIX } from '../../../errors/step-errors.js';
-import { HOLD_PACE } from '../../../jobs/outage.js';
-import { MAX_BOOSTS } from '../../../jobs/priority.js';
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
+import { HOLD_PACE } from '../../../jobs/rules/outage.js';
+import { MAX_BOOSTS } from '../../../jobs/definition/priority.js';
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
 import { tenantIn } from '../sql/job-columns.js';
-import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
+import { RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
 import {
   FEATURE_WANTED_MS,

@@ -2,7 +2,7 @@
  * Fires due schedules for the PostgreSQL schedule store. One statement writes the occurrences, their jobs and the next
  * due time, so an occurrence can never become two jobs.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import {
   type Firing,
   type FiringOutcome,

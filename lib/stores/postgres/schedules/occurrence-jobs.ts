@@ -2,9 +2,9 @@
  * The SQL that turns occurrences into jobs, and the decoders for its results. fire.ts, promote.ts and trigger.ts share
  * this file. It also handles a schedule's business key, which only one live job may hold.
  */
-import { EXTRAS_KEY, tenantInText, withTenant } from '../../../jobs/job-extras.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
-import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
+import { EXTRAS_KEY, tenantInText, withTenant } from '../../../jobs/values/job-extras.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
+import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/definition/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
 import { andColumns, FROM_SCHEDULE, tenantIn } from '../sql/job-columns.js';

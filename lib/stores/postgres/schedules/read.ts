@@ -3,11 +3,11 @@
  * invalid column must give the schedule a `fault` instead of causing an exception.
  */
 import { showValue } from '../../../errors/wording.js';
-import type { ResolvedBackoff } from '../../../jobs/backoff.js';
+import type { ResolvedBackoff } from '../../../jobs/definition/backoff.js';
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
-import { isoText } from '../../../jobs/json-writer.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
-import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { isoText } from '../../../jobs/values/json-writer.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
+import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type {
   ListSchedules,

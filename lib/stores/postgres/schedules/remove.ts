@@ -3,7 +3,7 @@
  * `ScheduleRemoval`, which is at the end of this file. The work is done in chunks, so that no statement holds its locks
  * for long.
  */
-import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { DeletedSchedule } from '../../../store/schedules/schedule-store.js';
 import { writeInside } from '../callers-transaction.js';

@@ -2,7 +2,7 @@
  * Creates an occurrence on request, outside the schedule's regular times. The PostgreSQL schedule store calls this file
  * for `RecurringScheduler.trigger`.
  */
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import {
   MAX_WAITING_OCCURRENCES,
   type OccurrenceOutcome,

@@ -2,7 +2,7 @@
  * Creates and updates schedules, and marks them as paused, resumed or broken. The PostgreSQL schedule store calls this
  * file. Every change is a compare-and-set on the schedule's revision, so a concurrent change is never overwritten.
  */
-import { isoText, jsonText } from '../../../jobs/json-writer.js';
+import { isoText, jsonText } from '../../../jobs/values/json-writer.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { ScheduleMark, ScheduleWrite, WriteOutcome } from '../../../store/schedules/schedule-store.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';

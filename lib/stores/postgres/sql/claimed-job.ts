@@ -5,7 +5,7 @@
  * worker.
  */
 
-import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
+import { claimOrder, type PriorityRank } from '../../../jobs/definition/priority.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { ATTRIBUTE_COLUMNS } from './job-columns.js';
 import { decodePermits } from './stored-permits.js';

@@ -1,6 +1,6 @@
 /** The SQL for the keys that are derived from a job's id. These keys are stored, so the expressions must never change. */
 
-/** Returns SQL for an id whose last 32 bits are replaced with `tail`, in hex. See jobs/batches.ts. */
+/** Returns SQL for an id whose last 32 bits are replaced with `tail`, in hex. See jobs/definition/batches.ts. */
 export const withTail = (id: string, tail: string): string => `(left(${id}::text, 28) || ${tail})::uuid`;
 
 /** Returns SQL for the id that the batch of a job has, if the job is in a batch. */

@@ -1,8 +1,8 @@
 /**
  * Inserts the jobs that run `@OnJobFailure` handlers, for the statements in exchange/settle.ts and cluster/rescue.ts.
  */
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
+import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 import { andColumns, FROM_FAILED_JOB } from './job-columns.js';
 import { INLINE_PAYLOAD_BYTES } from './statements.js';
 import { withoutMark } from './version-marks.js';

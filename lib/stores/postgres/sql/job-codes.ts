@@ -3,7 +3,7 @@
  * PostgreSQL store. The codes are stored in rows, and appear in migrations and indexes, so they must never change.
  */
 import type { LiveJobStatus } from '../../../jobs/job-status.js';
-import type { LimitOrder } from '../../../jobs/limits.js';
+import type { LimitOrder } from '../../../jobs/definition/limits.js';
 
 /** The values of the column `status`. Each number is the index of that status in `LIVE_STATUSES`. */
 export const STATUS = { pending: 0, running: 1, paused: 2, waiting: 3 } satisfies Record<

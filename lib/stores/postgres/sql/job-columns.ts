@@ -9,8 +9,8 @@ import {
   type JobAttributes,
   SCHEDULE_ATTRIBUTES,
   type ShownAttributes,
-} from '../../../jobs/job-attributes.js';
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
+} from '../../../jobs/definition/job-attributes.js';
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
 
 interface AttributeColumn<Name> {
   readonly column: string;

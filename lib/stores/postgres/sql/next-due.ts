@@ -1,7 +1,7 @@
 /**
  * SQL conditions and subqueries about schedules. The statements in this folder and the heartbeat statement share them.
  */
-import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 
 /**
  * SQL condition: the schedule has a live job in any status. `id` is a SQL expression for the schedule id.

@@ -3,8 +3,8 @@
  * small SQL fragments. Many statements take a clock offset as a parameter, which is 0 unless a test uses time travel.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
-import { JOB_PRIORITIES, type PriorityRank } from '../../../jobs/priority.js';
-import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
+import { JOB_PRIORITIES, type PriorityRank } from '../../../jobs/definition/priority.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { isInHashedRange } from './version-marks.js';

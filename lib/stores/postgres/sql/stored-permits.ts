@@ -3,8 +3,8 @@
  * key queue (`line`) in which the job waits. Inserts, outcomes and queries all use this format.
  */
 import { hash } from 'node:crypto';
-import type { LimitOrder } from '../../../jobs/limits.js';
-import type { JobPermits, Permit } from '../../../jobs/permits.js';
+import type { LimitOrder } from '../../../jobs/definition/limits.js';
+import type { JobPermits, Permit } from '../../../jobs/rules/permits.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 
 /**

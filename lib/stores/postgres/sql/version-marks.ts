@@ -1,12 +1,12 @@
 /**
  * Contains the SQL that reads version marks. A mark is a large number that is added to the column `version` when a job
- * records steps (see jobs/steps.ts). The views and functions in schema/ read marks
+ * records steps (see jobs/definition/steps.ts). The views and functions in schema/ read marks
  * too, so both must give the same results.
  *
  * A job without steps may have a real version that is so high that it seems to include `HASHED_KEYS_MARK`. A claim
  * tells the two cases apart by the version of the job's handler. Other queries check whether the job has step records.
  */
-import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/definition/steps.js';
 
 export const isInHashedRange = (version: string): string =>
   `${version} between ${HASHED_KEYS_MARK + 1} and ${HASHED_KEYS_MARK + MAX_STEPS_VERSION}`;

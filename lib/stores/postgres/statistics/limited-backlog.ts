@@ -6,8 +6,8 @@
  * The queues of the oldest jobs in each lane and priority are read first, so a small lane is counted exactly. If there
  * are more jobs, further queues are read in id order. The ids are hashes, so the first ids are a fair sample.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
-import type { PriorityRank } from '../../../jobs/priority.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { groupBy } from '../../../support/collections/group-by.js';

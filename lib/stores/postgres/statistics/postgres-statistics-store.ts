@@ -3,7 +3,7 @@
  * this folder. Queries use the app's connections, so they also work in a process without a worker.
  */
 import type { JobAction } from '../../../jobs/job-status.js';
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import {

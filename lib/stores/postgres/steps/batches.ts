@@ -4,7 +4,7 @@
  * enqueued (it is closed) and no live job is left in its range of ids.
  */
 import { isUuid } from '../../../support/input/values.js';
-import type { BatchProgress } from '../../../jobs/batches.js';
+import type { BatchProgress } from '../../../jobs/definition/batches.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import {

@@ -4,8 +4,8 @@
  * the job's row is locked.
  */
 import { isUuid } from '../../../support/input/values.js';
-import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
+import { isoText, jsonText } from '../../../jobs/values/json-writer.js';
+import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/steps/step-store.js';

@@ -3,7 +3,7 @@
  * statement that runs after the signal has committed. Otherwise it could miss a job that started to wait in the
  * meantime.
  */
-import type { PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
 import { isInside } from '../callers-transaction.js';

@@ -4,7 +4,7 @@
  * worker/steps/match-waits.ts), and another statement records the results. Waking a job only makes it due, and records
  * no result.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
 import {
   BATCH_END,
   type OpenWaitsState,

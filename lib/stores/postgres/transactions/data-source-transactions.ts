@@ -7,7 +7,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import { isRatchetError, ratchetError } from '../../../errors/catalogue.js';
 import type { OwnTransaction } from '../../../jobs/own-transaction.js';
-import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/transaction-types.js';
+import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/definition/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import { describeError } from '../../../errors/describe-error.js';

@@ -1,6 +1,6 @@
 /** Example values for every attribute of a job, which the contract cases and Ratchet's own specs loop over. */
-import { DEFAULT_BACKOFF } from '../../../jobs/backoff.js';
-import type { JobAttributes } from '../../../jobs/job-attributes.js';
+import { DEFAULT_BACKOFF } from '../../../jobs/definition/backoff.js';
+import type { JobAttributes } from '../../../jobs/definition/job-attributes.js';
 
 /** The attributes that the caller chooses. `parentId` follows from the way in which a job is created. */
 export type GivenAttribute = Exclude<keyof JobAttributes, 'parentId'>;

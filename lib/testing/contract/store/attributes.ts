@@ -2,9 +2,13 @@
  * Cases of `describeStoreContract` that follow every attribute of a job through each way in which a store creates or
  * copies a job. The title of a failed case names the way, and its message names the attribute and where it was read.
  */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { ATTRIBUTES, type JobAttributes, type ShownAttributes } from '../../../jobs/job-attributes.js';
-import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
+import {
+  ATTRIBUTES,
+  type JobAttributes,
+  type ShownAttributes,
+} from '../../../jobs/definition/job-attributes.js';
+import { DEBOUNCE_SUFFIX } from '../../../jobs/rules/job-rules.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { defined } from '../../../support/collections/defined.js';

@@ -1,5 +1,5 @@
 /** The contract cases for the data keys of the module option `encryption`. */
-import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
+import { ENCRYPTION_FEATURE } from '../../../jobs/rules/features.js';
 import type { DataKeyStore, StoredDataKey } from '../../../store/data-keys/data-key-store.js';
 import { type Cases, errorOf, registrationOf, type Scene } from './scene.js';
 

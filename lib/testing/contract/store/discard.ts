@@ -1,6 +1,6 @@
 /** Cases of `describeStoreContract` for `JobRecords.discard`: what it deletes, and which jobs it must keep. */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
 import type { ControlCursor, JobQuery } from '../../../store/jobs/job-control.js';
 import { noticesOf } from './jobs/bench.js';
 import { Limited } from './limits/helpers.js';

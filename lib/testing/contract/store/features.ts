@@ -1,5 +1,5 @@
 /** The contract cases for rolling deploys: the activation of features, and the search for reserved jobs. */
-import { reserveFor } from '../../../jobs/features.js';
+import { reserveFor } from '../../../jobs/rules/features.js';
 import { Limited } from './limits/helpers.js';
 import { type Cases, errorOf, JOB_NAME, MINUTE_MS, registrationOf, type Scene } from './scene.js';
 

@@ -2,7 +2,7 @@
  * Cases of `describeStoreContract` for keys that another job name or another tenant has taken. A store may insert one job
  * and several jobs in different ways, so each rule is tested with both.
  */
-import { scopedKey } from '../../../jobs/tenants.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { type Cases, extras, HOUR_MS, JOB_NAME, type Scene } from './scene.js';
 

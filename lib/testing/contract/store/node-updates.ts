@@ -1,5 +1,5 @@
 /** The contract cases for a node whose handlers change while it runs. */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import type { NodeRegistration } from '../../../store/nodes/membership.js';
 import { Limited } from './limits/helpers.js';
 import { type Cases, DAY_MS, HOUR_MS, JOB_NAME, LANE, registrationOf, type Scene } from './scene.js';

@@ -1,5 +1,5 @@
 /** Cases of `describeStoreContract` for what `retain` keeps for workflows, ordered keys and batches. */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { NOTES, type StepRecord } from '../../../store/steps/step-store.js';
 import { keyOf } from './jobs/bench.js';

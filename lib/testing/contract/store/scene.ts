@@ -2,7 +2,7 @@
  * Sets up the cases of `describeStoreContract`. A case starts with a scene: one connection to an empty store, and one
  * node with a bucket in `LANE`.
  */
-import { type JobExtras, withExtras } from '../../../jobs/job-extras.js';
+import { type JobExtras, withExtras } from '../../../jobs/values/job-extras.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import type { JobView } from '../../../store/jobs/job-control.js';
 import type { NodeRegistration } from '../../../store/nodes/membership.js';

@@ -6,7 +6,7 @@ import {
   type WakeupHint,
 } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
-import { type PriorityRank } from '../../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../../lib/jobs/definition/priority.js';
 import { LEASE_MS } from '../../../../lib/schedules/due-round.js';
 import { notifyScheduleDue } from '../../../../lib/schedules/recurring-parts.js';
 import { deferred } from '../../../support/engine-node.js';

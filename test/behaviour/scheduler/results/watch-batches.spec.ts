@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobState, UnrecoverableError } from 'nestjs-ratchet';
 import { WatchedBatches } from '../../../../lib/client/results/watched-batches.js';
-import type { BatchProgress } from '../../../../lib/jobs/batches.js';
+import type { BatchProgress } from '../../../../lib/jobs/definition/batches.js';
 import type { LiveJob } from '../../../../lib/store/jobs/watched-jobs.js';
 import { type Work } from '../../limits/support.js';
 import { connectionOf } from '../../../support/handler-app.js';

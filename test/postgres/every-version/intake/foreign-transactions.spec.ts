@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { randomUUID } from 'node:crypto';
 import { type DataSource, type EntityManager } from 'typeorm';
-import { defineJob } from '../../../../lib/jobs/define-job.js';
-import { type EnqueueOptions, type JobHandle } from '../../../../lib/jobs/enqueue-options.js';
+import { defineJob } from '../../../../lib/jobs/definition/define-job.js';
+import { type EnqueueOptions, type JobHandle } from '../../../../lib/jobs/definition/enqueue-options.js';
 import { createRatchetDatabase, type RatchetDatabase } from '../../intake/ratchet-database.js';
 import { TYPEORM_VERSIONS } from '../../intake/typeorm-versions.js';
 

@@ -3,7 +3,7 @@
  * admissions of one job, also under rates by key, holds and changes at run time.
  */
 import fc from 'fast-check';
-import { type Permit } from '../../../../lib/jobs/permits.js';
+import { type Permit } from '../../../../lib/jobs/rules/permits.js';
 import { type ClaimedJob } from '../../../../lib/store/queue/exchange.js';
 import { type DeclaredLimit } from '../../../../lib/store/limits/limit-store.js';
 import { itAdmitsLikePostgres, MINUTE_MS, takeOne } from './both-stores.js';

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { type PriorityRank } from '../../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../../lib/jobs/definition/priority.js';
 import {
   type ClaimRef,
   type ExchangeRequest,

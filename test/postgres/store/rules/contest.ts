@@ -5,9 +5,9 @@
  * An offer to a rival, and some other states, expire within seconds of real time. So the clock moves by a minute before each
  * admission. Those states have then always expired, however fast the machine is.
  */
-import { FEATURE_LIMIT } from '../../../../lib/jobs/job-rules.js';
-import { type Permit } from '../../../../lib/jobs/permits.js';
-import { type PriorityRank } from '../../../../lib/jobs/priority.js';
+import { FEATURE_LIMIT } from '../../../../lib/jobs/rules/job-rules.js';
+import { type Permit } from '../../../../lib/jobs/rules/permits.js';
+import { type PriorityRank } from '../../../../lib/jobs/definition/priority.js';
 import {
   type AdmissionRequest,
   type DeclaredLimit,

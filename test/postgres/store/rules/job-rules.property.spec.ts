@@ -5,9 +5,9 @@
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { PRIORITY_RANKS } from '../../../../lib/jobs/priority.js';
-import { RECURRENCE_KEYS } from '../../../../lib/jobs/recurrence.js';
-import { STEPS_MARK } from '../../../../lib/jobs/steps.js';
+import { PRIORITY_RANKS } from '../../../../lib/jobs/definition/priority.js';
+import { RECURRENCE_KEYS } from '../../../../lib/jobs/definition/recurrence.js';
+import { STEPS_MARK } from '../../../../lib/jobs/definition/steps.js';
 import { type Settlement } from '../../../../lib/store/queue/exchange.js';
 import { type ControlAction } from '../../../../lib/store/jobs/job-control.js';
 import { type BucketRef } from '../../../../lib/store/nodes/membership.js';

@@ -4,9 +4,9 @@
  */
 import { expect } from '@jest/globals';
 import fc from 'fast-check';
-import { tenantInText, withExtras } from '../../../../lib/jobs/job-extras.js';
-import { bareKey } from '../../../../lib/jobs/job-rules.js';
-import { scopedKey } from '../../../../lib/jobs/tenants.js';
+import { tenantInText, withExtras } from '../../../../lib/jobs/values/job-extras.js';
+import { bareKey } from '../../../../lib/jobs/rules/job-rules.js';
+import { scopedKey } from '../../../../lib/jobs/rules/tenants.js';
 import { type Inserted, type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { type ClaimRef } from '../../../../lib/store/queue/exchange.js';
 import { transactionOf } from '../../../support/store.js';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { type ScheduleSpec } from '../../../../lib/jobs/recurrence.js';
+import { type ScheduleSpec } from '../../../../lib/jobs/definition/recurrence.js';
 import { itAgreesWithPostgres, MINUTE_MS } from './both-stores.js';
 
 const step = fc.record({

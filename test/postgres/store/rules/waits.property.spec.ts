@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { childId, newBatchId } from '../../../../lib/jobs/batches.js';
+import { childId, newBatchId } from '../../../../lib/jobs/definition/batches.js';
 import { type ClaimRef } from '../../../../lib/store/queue/exchange.js';
 import { completeUntil, matchWaits } from '../../../../lib/worker/steps/match-waits.js';
 import { itAgreesWithPostgres, MINUTE_MS, takeOne } from './both-stores.js';

@@ -6,7 +6,7 @@ import {
   encode,
   readMessage,
 } from '../../../../lib/cluster/coordinators/coordinator-message.js';
-import { type PriorityRank } from '../../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../../lib/jobs/definition/priority.js';
 
 const text = (maxLength: number) => fc.string({ minLength: 1, maxLength, unit: 'binary' });
 

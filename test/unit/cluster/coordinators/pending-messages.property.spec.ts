@@ -4,7 +4,7 @@ import {
   type CoordinatorMessage,
   PendingMessages,
 } from '../../../../lib/cluster/coordinators/coordinator-message.js';
-import { type PriorityRank } from '../../../../lib/jobs/priority.js';
+import { type PriorityRank } from '../../../../lib/jobs/definition/priority.js';
 
 type WakeupMessage = Extract<CoordinatorMessage, { kind: 'wakeup' }>;
 

@@ -2,7 +2,7 @@
 import { NatsCoordinator } from '../../../../lib/cluster/brokers/nats.js';
 import { RedisCoordinator } from '../../../../lib/cluster/brokers/redis.js';
 import { basicAuthGuard, type serveDashboard } from '../../../../lib/dashboard/index.js';
-import { type AnyTransaction } from '../../../../lib/jobs/transaction-types.js';
+import { type AnyTransaction } from '../../../../lib/jobs/definition/transaction-types.js';
 import {
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,

@@ -5,7 +5,7 @@
 -- - A JSON null counts as an absent option.
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
--- - The option orderKey follows statedPermits and placedPermits in jobs/permits.ts.
+-- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
 create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare

@@ -4,7 +4,7 @@
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
 -- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
 --
--- insert_job calls this function. The rules must match jobs/debounce.ts. The function never waits in
+-- insert_job calls this function. The rules must match jobs/definition/debounce.ts. The function never waits in
 -- PostgreSQL's lock queue, but polls. So it cannot cause a deadlock or a lock timeout, which would abort the app's
 -- transaction. If the key stays locked, the call becomes a separate job. That is safe, because the jobs of a key run
 -- one after another. One transaction takes at most 50 advisory locks for new keys, because the server's lock table is

@@ -1,6 +1,6 @@
 /** Cases for jobs, the queue, nodes and locks that start from a `Scene`, which has one node and its bucket. */
 import { uuidv7 } from 'uuidv7';
-import { FAILURE_SUFFIX } from '../../../../jobs/define-job.js';
+import { FAILURE_SUFFIX } from '../../../../jobs/definition/define-job.js';
 import { keyOf } from './bench.js';
 import {
   type Cases,

@@ -1,6 +1,6 @@
 /** Cases of `describeStoreContract` for debounced jobs: merging the calls of a key, and finding outdated jobs. */
-import { scopedKey } from '../../../../jobs/tenants.js';
-import { DEBOUNCE_SUFFIX } from '../../../../jobs/job-rules.js';
+import { scopedKey } from '../../../../jobs/rules/tenants.js';
+import { DEBOUNCE_SUFFIX } from '../../../../jobs/rules/job-rules.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
 import { type Cases, extras, HOUR_MS, idsOf, isAbout, JOB_NAME, MINUTE_MS, type Scene } from '../scene.js';
 import { CHARGE, FAILED, FINAL, write } from '../steps/helpers.js';

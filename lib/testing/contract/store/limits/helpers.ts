@@ -1,6 +1,6 @@
 /** Helpers for the contract cases about limits. They declare limits, and claim jobs with `admit`, as a worker does. */
-import type { LimitOrder } from '../../../../jobs/limits.js';
-import type { JobPermits } from '../../../../jobs/permits.js';
+import type { LimitOrder } from '../../../../jobs/definition/limits.js';
+import type { JobPermits } from '../../../../jobs/rules/permits.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type {
   AdmissionAnswer,

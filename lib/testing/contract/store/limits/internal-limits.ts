@@ -2,8 +2,8 @@
  * Cases of `describeStoreContract` for the limits that Ratchet uses itself: the one that reserves a job for the nodes
  * that know a feature, and the one that lets the debounced jobs of a key run one at a time.
  */
-import { FEATURES, reserveFor } from '../../../../jobs/features.js';
-import { DEBOUNCE_SUFFIX } from '../../../../jobs/job-rules.js';
+import { FEATURES, reserveFor } from '../../../../jobs/rules/features.js';
+import { DEBOUNCE_SUFFIX } from '../../../../jobs/rules/job-rules.js';
 import { type Cases, JOB_NAME } from '../scene.js';
 import { Limited } from './helpers.js';
 

@@ -1,5 +1,5 @@
 /** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
-import { statedPermits, tenantKey } from '../../../../jobs/permits.js';
+import { statedPermits, tenantKey } from '../../../../jobs/rules/permits.js';
 import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
 import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
 import { LIMIT, Limited, limitOf } from './helpers.js';

@@ -1,6 +1,6 @@
 /** Cases for schedules: their dates, the extras of their jobs, and the search for schedules. */
 import { uuidv7 } from 'uuidv7';
-import { extrasOf } from '../../../../jobs/job-extras.js';
+import { extrasOf } from '../../../../jobs/values/job-extras.js';
 import type { ScheduleBench } from './bench.js';
 
 const MINUTE_MS = 60_000;

@@ -1,6 +1,6 @@
 /** Cases for schedules: when a schedule is due, and that each occurrence becomes exactly one job. */
 import { uuidv7 } from 'uuidv7';
-import { recurrenceOf } from '../../../../jobs/recurrence.js';
+import { recurrenceOf } from '../../../../jobs/definition/recurrence.js';
 import type { ScheduleRow } from '../../../../store/schedules/schedule-store.js';
 import { HOLDER, LEASE_MS, type ScheduleBench } from './bench.js';
 

@@ -3,7 +3,7 @@
  * live.
  */
 import { uuidv7 } from 'uuidv7';
-import { recurrenceOf } from '../../../../jobs/recurrence.js';
+import { recurrenceOf } from '../../../../jobs/definition/recurrence.js';
 import type { ScheduleBench } from './bench.js';
 
 export function describeOverlap(bench: ScheduleBench): void {

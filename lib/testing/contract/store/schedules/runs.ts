@@ -1,8 +1,8 @@
 /** Cases of `describeStoreContract` for the jobs of a schedule, together with outcomes, nodes and tenants. */
 import { uuidv7 } from 'uuidv7';
-import { FAILURE_SUFFIX } from '../../../../jobs/define-job.js';
-import { recurrenceOf, type ScheduleSpec } from '../../../../jobs/recurrence.js';
-import { scopedKey } from '../../../../jobs/tenants.js';
+import { FAILURE_SUFFIX } from '../../../../jobs/definition/define-job.js';
+import { recurrenceOf, type ScheduleSpec } from '../../../../jobs/definition/recurrence.js';
+import { scopedKey } from '../../../../jobs/rules/tenants.js';
 import type { FiringOutcome } from '../../../../store/schedules/schedule-store.js';
 import { specOf } from './bench.js';
 import { type Cases, extras, JOB_NAME, LANE, MINUTE_MS, type Scene } from '../scene.js';

@@ -1,7 +1,7 @@
 /**
  * Cases of `describeStoreContract` for batches: inserting their jobs in order, counting the jobs, and ending a batch.
  */
-import { newBatchId } from '../../../../jobs/batches.js';
+import { newBatchId } from '../../../../jobs/definition/batches.js';
 import type { NewBatch } from '../../../../store/steps/step-store.js';
 import { type Cases, HOUR_MS, idsOf, type Scene } from '../scene.js';
 import { awaitChildren, batchJobs, endNext, newBatch, waitsOf } from './helpers.js';

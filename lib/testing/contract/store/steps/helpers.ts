@@ -3,7 +3,7 @@
  * worker would.
  */
 import { uuidv7 } from 'uuidv7';
-import { childId, newBatchId } from '../../../../jobs/batches.js';
+import { childId, newBatchId } from '../../../../jobs/definition/batches.js';
 import type { ClaimedJob, ClaimRef } from '../../../../store/queue/exchange.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
 import {

@@ -3,7 +3,7 @@
  * for a replay, and listing them for users.
  */
 import { uuidv7 } from 'uuidv7';
-import { STEPS_MARK } from '../../../../jobs/steps.js';
+import { STEPS_MARK } from '../../../../jobs/definition/steps.js';
 import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, errorOf, isAbout, MINUTE_MS } from '../scene.js';
 import { ALL_SERVED, pagesOf, parsed, reclaim, recordsOf, step, write } from './helpers.js';

@@ -3,7 +3,7 @@
  * for something that has already happened.
  */
 import { realTime } from '../../../../support/timing/clock.js';
-import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
+import { SIGNAL_RETENTION_MS } from '../../../../jobs/definition/steps.js';
 import { RETRY_WAIT, type Unserved } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../jobs/bench.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';

@@ -1,0 +1,261 @@
+/**
+ * Removes a tenant, for `JobScheduler.removeTenant` and the command line. The removal keeps no state, so it can be
+ * repeated after any error. Signals, keys and limits are deleted only when no job is left, because an undo may need them.
+ * A job that asks for the removal must be able to finish, so `spared-jobs.ts` hides some jobs from the removal.
+ */
+import type { ClusterMessages } from '../../cluster/cluster-messages.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import { batchIdOf } from '../../jobs/definition/batches.js';
+import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
+import { describeInstance } from '../../jobs/rules/instance-route.js';
+import { extrasOf, tenantOf } from '../../jobs/values/job-extras.js';
+import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
+import { contextTenant, requireTenant } from '../../jobs/rules/tenants.js';
+import type { JobQuery, JobView } from '../../store/jobs/job-control.js';
+import type { ReasonSource } from '../../store/operations/reason-store.js';
+import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
+import type { StoreConnection } from '../../store/store.js';
+import { accept, readInput } from '../../support/input/reader.js';
+import { newId } from '../../support/randomness.js';
+import { filterRefusal } from '../job-arguments.js';
+import { JobControl } from '../control/job-control.js';
+import type { JobMaker } from '../enqueue/job-maker.js';
+import { iteratePages } from '../job-reading.js';
+import type { Results } from '../results/result-waiter.js';
+import { removeTenantSchedules } from '../schedules/tenant-schedules.js';
+import { findSparedJobs } from './spared-jobs.js';
+import type { StepParts } from '../workflows/step-parts.js';
+
+/** The options of `JobScheduler.removeTenant`. */
+export interface RemoveTenantOptions {
+  /**
+   * Also removes the jobs that were stored before `context.tenant` was turned on, and whose saved context names the
+   * tenant. This reads every job in the database. The default is false.
+   */
+  readonly scanContexts?: boolean | undefined;
+}
+
+/** The result of `JobScheduler.removeTenant`, which counts the deleted data and the remaining jobs. */
+export interface TenantRemoval {
+  readonly schedules: number;
+  readonly jobs: number;
+  /** The number of deleted keys, signals, batches, values of limits and logged actions. They go when `left` is 0. */
+  readonly records: number;
+  /** The number of the tenant's jobs that still exist, except those in `spared`. Repeat the call later, until this is 0. */
+  readonly left: number;
+  /** The ids of up to 10 of the jobs in `left`, for `explain`. */
+  readonly leftIds: readonly string[];
+  /** The ids of the jobs in `left` whose undo or failure handler has failed. Redrive or discard each of them. */
+  readonly failedUndos: readonly string[];
+  /**
+   * The number of the tenant's jobs that were left alone, because the call came from a job. These are that job, its
+   * parents, their children and the other jobs of their batches. The tenant's signals and batches then stay too, until
+   * retention or a call from outside deletes them. The field is absent if no job was spared.
+   */
+  readonly spared?: number;
+  /**
+   * The limits without `perTenant` in which a key that equals the tenant's id has its own numbers, a hold or an open
+   * breaker. These stay, because the key may mean something else. The list is empty until `left` is 0.
+   */
+  readonly globalLimits: readonly string[];
+  /**
+   * The limits without `perTenant` that can have keys. Ratchet cannot tell whose keys they are, so a key such as one of
+   * the tenant's e-mail addresses can remain in them, even if `left` is 0. The field is absent if there is no such limit.
+   */
+  readonly uncheckedLimits?: readonly string[];
+}
+
+export interface TenantRemoverParts {
+  readonly store: Pick<StoreConnection, 'jobs' | 'limits' | 'actions' | 'nodes'>;
+  readonly schedules: ScheduleStore;
+  readonly steps: StepParts;
+  readonly reasons: ReasonSource;
+  readonly results: Results;
+  readonly maker: Pick<JobMaker, 'context' | 'route'>;
+  readonly messages: ClusterMessages;
+  readonly events: EngineEvents;
+}
+
+/** Deleting a parent frees its children for the next pass. The limit ends a call while the app keeps enqueueing. */
+const MAX_PASSES = 3;
+/** A failure handler may restart a job that enqueues itself for ever, so only the first jobs of a chain count as cleanup. */
+const MAX_CLEANUP_DEPTH = 3;
+const MAX_LEFT_IDS = 10;
+/** A node tries only once to record that a canceled handler has ended, so the wait for that record needs a limit. */
+const HANDLER_WAIT_MS = 600_000;
+
+export class TenantRemover {
+  readonly #control: JobControl;
+
+  constructor(private readonly parts: TenantRemoverParts) {
+    const { store, messages, events, steps } = parts;
+    this.#control = new JobControl(store.jobs, messages, events, (id) => steps.waker.childEnded(id));
+  }
+
+  /** @param field - Replaces the module option `context.tenant`, which the command line does not have. */
+  async remove(
+    given: unknown,
+    options?: unknown,
+    field = this.parts.maker.context?.tenant,
+  ): Promise<TenantRemoval> {
+    const { store, results } = this.parts;
+    const tenant = requireTenant('The id for removeTenant()', given);
+    const { scanContexts } = readInput(options, 'options', filterRefusal('removeTenant'), (input) =>
+      input.orEmpty().fields({ scanContexts: accept.flag }),
+    );
+    this.#warnOfOtherInstances();
+    const sparedJobs = await findSparedJobs(store.jobs, (job) => ownerOf(job, field) === tenant);
+    const sparedIds = new Set<string>();
+    const isTarget = async (job: JobView): Promise<boolean> => {
+      if (ownerOf(job, field) !== tenant) return false;
+      if (await sparedJobs.has(job)) sparedIds.add(job.id);
+      return !sparedIds.has(job.id);
+    };
+    const pages = (query: JobQuery) => this.#pages(scanContexts ? query : { ...query, tenant }, isTarget);
+    const schedules = await removeTenantSchedules(this.parts.schedules, tenant, field, sparedJobs.callerIds);
+    const failedUndos = new Set<string>();
+    let jobs = 0;
+    let left = Infinity;
+    let leftIds: string[] = [];
+    for (let pass = 0; pass < MAX_PASSES && left > failedUndos.size; pass += 1) {
+      for await (const page of pages({ statuses: LIVE_STATUSES })) {
+        const id = idsOf(page.filter((job) => !isCleanup(job)));
+        if (id.length > 0) await this.#control.bulk('removeTenant', { kind: 'cancel' }, { id }, undefined);
+      }
+      let isBusy = false;
+      // A discard of a failed job would also delete the failed job of its failure handler.
+      const kept = new Set<string | undefined>();
+      for await (const page of pages({ statuses: [...LIVE_STATUSES, 'failed'] })) {
+        isBusy ||= page.some(({ status }) => status !== 'failed');
+        for (const job of page.filter(isFailureJob)) kept.add(job.parentId);
+      }
+      for await (const page of pages({ statuses: TERMINAL_STATUSES })) {
+        for (const job of page) if (await this.#hasFailedUndo(job)) failedUndos.add(job.id);
+        for await (const id of this.#stillRunning(page)) kept.add(id);
+        await this.#endBatches(page.filter((job) => !isFromUndo(job)));
+        // A compensation may still wait for the result of a job that it has enqueued.
+        if (isBusy) for (const job of page.filter(isFromUndo)) kept.add(job.id);
+        const id = idsOf(page).filter((one) => !failedUndos.has(one) && !kept.has(one));
+        const outcome =
+          id.length > 0 ? await this.#control.discardAll({ id }, undefined, results) : undefined;
+        if (outcome && 'changed' in outcome) jobs += outcome.changed;
+      }
+      [left, leftIds] = [0, []];
+      for await (const page of pages({})) {
+        left += page.length;
+        leftIds = [...leftIds, ...idsOf(page)].slice(0, MAX_LEFT_IDS);
+      }
+    }
+    const spared = sparedIds.size;
+    const records = left === 0 ? await this.#removeRecords(tenant, spared > 0) : 0;
+    const uncheckedLimits = await this.#globalLimitsWithKeys();
+    const globalLimits = left === 0 ? await this.#limitsWithKey(uncheckedLimits, tenant) : [];
+    return {
+      schedules,
+      jobs,
+      records,
+      left,
+      leftIds,
+      failedUndos: [...failedUndos],
+      ...(spared > 0 && { spared }),
+      globalLimits,
+      ...(uncheckedLimits.length > 0 && { uncheckedLimits }),
+    };
+  }
+
+  #warnOfOtherInstances(): void {
+    const { route } = this.parts.maker;
+    if (!route || route.all.length < 2) return;
+    const others = route.all.flatMap(({ name }) => (name === route.name ? [] : describeInstance(name)));
+    const logger = this.parts.events.logger.named('RatchetTenants');
+    logger.warn('TENANT_IN_OTHER_INSTANCES', {
+      instance: describeInstance(route.name),
+      others: others.join(' or '),
+    });
+  }
+
+  /** Yields the ids of the canceled jobs whose handlers have not ended, and so could still enqueue jobs. */
+  async *#stillRunning(page: readonly JobView[]): AsyncGenerator<string> {
+    const { store } = this.parts;
+    const [nodes, now] = await Promise.all([store.nodes.nodes(), store.jobs.now()]);
+    const isRecent = (at?: Date): at is Date => Number(now) - Number(at) < HANDLER_WAIT_MS;
+    for (const job of page) {
+      if (job.status !== 'canceled' || job.claimSeq === '0' || !isRecent(job.endedAt)) continue;
+      for (const { outcome, error, lateAt, endedAt, node: nodeId } of await store.jobs.executions(job.id)) {
+        // A canceled execution has an error only if its handler has ended with `ctx.cancel`.
+        if (outcome !== 'canceled' || error !== undefined || lateAt || !isRecent(endedAt)) continue;
+        const node = nodes.find(({ id, startedAt }) => id === nodeId && startedAt <= endedAt);
+        if (node && (node.running > 0 || node.heartbeatAt <= endedAt)) yield job.id;
+      }
+    }
+  }
+
+  /** A job's own limit needs no key function, because an enqueue can give it a key with `limitKey`. */
+  async #globalLimitsWithKeys(): Promise<string[]> {
+    return (await this.parts.store.limits.list()).flatMap(({ name, keyed, perTenant, jobs }) =>
+      !perTenant && (keyed.concurrency || keyed.rateLimit || jobs.includes(name)) ? name : [],
+    );
+  }
+
+  async #limitsWithKey(candidates: readonly string[], key: string): Promise<string[]> {
+    const names: string[] = [];
+    for (const name of candidates) {
+      const [state] = await this.parts.store.limits.keys(name, { maxKeys: 1, key });
+      if (state?.changed ?? state?.heldUntil ?? state?.breaker) names.push(name);
+    }
+    return names;
+  }
+
+  async *#pages(query: JobQuery, isTarget: (job: JobView) => Promise<boolean>): AsyncGenerator<JobView[]> {
+    for await (const page of iteratePages(this.parts.store.jobs, query)) {
+      const targets: JobView[] = [];
+      for (const job of page) {
+        const { tenant, context } = extrasOf(job.metadata) ?? {};
+        // A job whose context cannot be decrypted might be the tenant's, so the removal must not report success.
+        if (job.unreadable && (tenant ?? context) === undefined) throw job.unreadable;
+        if (await isTarget(job)) targets.push(job);
+      }
+      yield targets;
+    }
+  }
+
+  async #hasFailedUndo(job: JobView): Promise<boolean> {
+    if (job.status !== 'failed') return false;
+    return isFromUndo(job) || isFailureJob(job) || (await this.parts.reasons.job(job.id))?.owesUndo === true;
+  }
+
+  /** An open batch keeps its jobs from being discarded, and a half-sent batch would stay open for an hour. */
+  async #endBatches(jobs: readonly JobView[]): Promise<void> {
+    const { steps } = this.parts;
+    const ids = [...new Set(jobs.flatMap(({ id }) => batchIdOf(id) ?? []))];
+    if (ids.length === 0) return;
+    for (const id of ids) await steps.store.closeBatch(id, 'stopped');
+    if ((await steps.store.checkBatches({ ids })).ended.length > 0) steps.waker.signaled();
+  }
+
+  async #removeRecords(tenant: string, hasSparedJobs: boolean): Promise<number> {
+    const { store, steps, results } = this.parts;
+    // This filter matches no job. But a discard by tag erases the errors, logs and steps of dropped and expired jobs.
+    await this.#control.discardAll({ id: newId(), tag: 'none' }, undefined, results);
+    let records = 0;
+    // A spared workflow reads its batches and the payloads of its signals again in every replay.
+    if (!hasSparedJobs) {
+      records += await steps.store.removeBatches(tenant);
+      records += await steps.store.removeTenant(tenant);
+    }
+    for (const part of [store.jobs, store.limits, store.actions]) records += await part.removeTenant(tenant);
+    return records;
+  }
+}
+
+const idsOf = (jobs: readonly JobView[]): string[] => jobs.map(({ id }) => id);
+const ownerOf = ({ metadata }: JobView, field: string | undefined): string | undefined =>
+  tenantOf(metadata) ?? contextTenant(metadata, field);
+const isFailureJob = (job: JobView): boolean => job.name.endsWith(FAILURE_SUFFIX);
+const isFromUndo = (job: JobView): boolean =>
+  (extrasOf(job.metadata)?.cleanupDepth ?? Infinity) <= MAX_CLEANUP_DEPTH;
+
+/** True if the job cleans up after other work, so that a cancel could leave a charge without its refund. */
+function isCleanup(job: JobView): boolean {
+  return job.undoing === true || isFromUndo(job) || isFailureJob(job);
+}

@@ -1,0 +1,443 @@
+/**
+ * Enqueues the jobs of a batch in chunks, and creates the handles with which an app follows or cancels a batch.
+ * `JobScheduler.enqueueBatch` and `ctx.all` call this file.
+ * The payloads are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
+ */
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
+import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
+import { UNREADABLE } from '../../encryption/values.js';
+import { BatchFailedError } from '../../errors/step-errors.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
+import { splitBySize } from '../../support/collections/split-by-size.js';
+import { rejectTransactions } from '../../support/input/no-transaction.js';
+import { accept, type Input, isPlainObject } from '../../support/input/reader.js';
+import { isAbortSignal } from '../../support/input/values.js';
+import type { Intake } from '../enqueue/intake/intake.js';
+import {
+  type BatchCounts,
+  type BatchHandle,
+  type BatchItem,
+  type BatchItems,
+  type BatchPage,
+  type BatchPayloads,
+  type BatchResult,
+  childId,
+  MAX_BATCH_JOBS,
+  newBatchId,
+} from '../../jobs/definition/batches.js';
+import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import { isObjectLiteral } from '../../jobs/values/lazy-values.js';
+import { keptResult } from '../../jobs/values/payload-codec.js';
+import { hashOfJson, hashOfPayload } from '../../jobs/values/payload-hash.js';
+import { readStepInput } from '../../jobs/definition/steps.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { NewBatch, StepStore } from '../../store/steps/step-store.js';
+import type { WaitGraph } from '../../store/steps/wait-graph.js';
+import { realTime, sleep } from '../../support/timing/clock.js';
+import { refuseHeldQueues } from './held-queues.js';
+import { filterRefusal } from '../job-arguments.js';
+import type { JobOrigin } from '../enqueue/job-origin.js';
+import { type JobMaker, submitTraced, warnIfReplayed } from '../enqueue/job-maker.js';
+import type { ResultWaiter } from '../results/result-waiter.js';
+import { transactionRule } from '../enqueue/transaction-option.js';
+import type { Waker } from './waker.js';
+
+/** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
+const CHUNK_JOBS = 1_000;
+const CHUNK_BYTES = 8_000_000;
+/** A resumed batch compares at most this many evenly spread payloads, so that a huge batch still resumes quickly. */
+const MAX_COMPARED = 1_000;
+const DEFAULT_PAGE_SIZE = 100;
+const MAX_PAGE_SIZE = 1_000;
+/** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
+const FIRST_POLL_MS = 10;
+const MAX_POLL_MS = 500;
+
+const JOB_NOT_KEPT = "The job is no longer stored. It has history: 'drop', or retention has deleted it.";
+
+/** The enqueue options that can be set for a whole batch. Each option applies to every job of the batch. */
+const SHARED_OPTIONS = [
+  'priority',
+  'lane',
+  'tags',
+  ...PLAIN_ATTRIBUTES,
+  'backoff',
+  'retry',
+  'timeout',
+  'expiresIn',
+  'metadata',
+  'limitKey',
+];
+
+export interface BatchesParts {
+  readonly store: StepStore;
+  readonly jobs: JobRecords;
+  readonly waitGraph: WaitGraph;
+  readonly intake: Intake;
+  readonly maker: JobMaker;
+  readonly events: EngineEvents;
+  readonly results: Pick<ResultWaiter, 'hasEndedWaits'>;
+}
+
+/** The validated arguments of one call to `enqueueBatch` or `ctx.all`. */
+interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
+  readonly call: string;
+  readonly calledAtMs: number;
+  readonly definition: JobDefinition;
+  readonly payloads: BatchPayloads<unknown>;
+  readonly options: object;
+  readonly origin?: JobOrigin | undefined;
+  readonly transaction: unknown;
+  readonly onDiffering?: (index: number) => void;
+}
+
+export class Batches implements ChildBatches {
+  constructor(
+    private readonly parts: BatchesParts,
+    private readonly waker: Waker,
+    private readonly usedIterators = new WeakSet<object>(),
+  ) {}
+
+  /** Returns a copy that uses the parts of one tenant. */
+  with(parts: Pick<BatchesParts, 'store' | 'maker'>): Batches {
+    return new Batches({ ...this.parts, ...parts }, this.waker, this.usedIterators);
+  }
+
+  /**
+   * Enqueues a batch that has no parent job. On an error the batch is stopped, so that no half-enqueued batch stays
+   * open.
+   */
+  async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
+    const { intake } = this.parts;
+    const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
+    const rule = transactionRule(() => intake.inTransaction());
+    const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
+    return await intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
+      const transaction = intake.pin(chosen);
+      const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
+      warnIfReplayed('enqueueBatch');
+      const id = newBatchId();
+      try {
+        await this.#send(id, request, undefined, () => false);
+      } catch (error) {
+        await this.#close(id, 'stopped', request.transaction).catch(() => undefined);
+        throw error;
+      }
+      return this.handle(id);
+    });
+  }
+
+  prepare(
+    call: string,
+    definition: JobDefinition,
+    payloads: unknown,
+    options: unknown,
+    onDiffering: (index: number) => void,
+  ): ReturnType<ChildBatches['prepare']> {
+    const request = { ...readBatchRequest(call, definition, payloads, options, []), onDiffering };
+    // The context is captured now, because the returned function may be called outside the handler's async context.
+    const captured = this.parts.maker.originOf(definition);
+    return (id, parent, isOver) =>
+      this.#send(
+        id,
+        { ...request, origin: this.parts.maker.origins.inherit(captured, parent.extras) },
+        parent,
+        isOver,
+      ).catch((error: unknown) => {
+        // Throw the underlying database error, so that the parent job treats it like any other database outage. The
+        // parent's next execution reads how many jobs were saved, and continues from there.
+        throw isRatchetError(error, 'ENQUEUE_IN_DOUBT') || isRatchetError(error, 'ENQUEUE_CONFLICT')
+          ? error.cause
+          : error;
+      });
+  }
+
+  async stop(id: string): Promise<boolean> {
+    if (!(await this.parts.store.batch(id))) return false;
+    await this.parts.store.closeBatch(id, 'stopped');
+    this.waker.check(id);
+    return true;
+  }
+
+  async endOf(id: string): ReturnType<ChildBatches['endOf']> {
+    const batch = await this.parts.store.batch(id);
+    if (!batch) throw ratchetError('BATCH_NOT_FOUND', id);
+    return batch.counts && { isGood: batch.status === 'succeeded', counts: batch.counts };
+  }
+
+  result(id: string, counts: BatchCounts): BatchResult {
+    return { ...counts, ...this.#items(id) };
+  }
+
+  handle(id: string): BatchHandle {
+    const handle: BatchHandle = {
+      ...this.#items(id),
+      progress: async () =>
+        (await this.parts.store.batchProgress(id)) ?? Promise.reject(ratchetError('BATCH_NOT_FOUND', id)),
+      result: (options) => this.#awaitEnd(id, options),
+      cancel: async () => {
+        this.parts.intake.warnCannotJoin('batch.cancel');
+        if (!(await this.stop(id))) throw ratchetError('BATCH_NOT_FOUND', id);
+      },
+    };
+    return rejectTransactions(handle, ['cancel'], () => filterRefusal('batch.cancel'));
+  }
+
+  /**
+   * Opens the batch, enqueues the jobs and closes the batch. Skips the payloads that an earlier execution has enqueued.
+   * Returns false if the parent job has lost its claim, or if the parent's execution has ended.
+   */
+  async #send(
+    id: string,
+    request: BatchRequest,
+    parent: BatchParent | undefined,
+    isOver: () => boolean,
+  ): Promise<boolean> {
+    const { store, intake } = this.parts;
+    const { call, definition, payloads, maxFailures, failsFast, transaction } = request;
+    // Create an empty list of jobs first, only to validate the options. Otherwise invalid options would leave an empty
+    // batch behind.
+    await this.parts.maker.makeMany(definition, [], request.options);
+    const tenant = request.origin?.tenant;
+    const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast, tenant };
+    const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
+    if (status !== 'sending') return true;
+    this.#requireUnread(request);
+    const enqueued = await this.#sampleHashes(id, sent);
+    let index = 0;
+    let chunk: { payload: unknown }[] = [];
+    const flush = async (): Promise<boolean> => {
+      const items = chunk;
+      chunk = [];
+      return !isOver() && (await this.#sendChunk(id, index - items.length, items, request, parent));
+    };
+    for await (const payload of payloads) {
+      if (index === MAX_BATCH_JOBS) {
+        const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
+        throw ratchetError('INVALID_STEP', call, 'payloads', index + 1, allowed);
+      }
+      if (enqueued.has(index) && enqueued.get(index) !== hashOfPayload(definition, payload))
+        request.onDiffering?.(index);
+      if (index++ < sent) continue;
+      // Copy the payload, because a database cursor may reuse one object for every row.
+      // The copy of a Map or a Date would be empty, so an object without fields is checked as in `enqueue`.
+      const isCopied =
+        isPlainObject(payload) && (isObjectLiteral(payload) || Object.keys(payload).length > 0);
+      chunk.push({ payload: isCopied ? { ...payload } : payload });
+      if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
+    }
+    if (index < sent) {
+      const allowed =
+        `is ${index}, but an earlier execution already enqueued ${sent}. ` +
+        'The payloads must be the same in every execution. ' +
+        'Create the iterable inside the handler, from rows that the jobs of the batch do not change.';
+      throw ratchetError('INVALID_STEP', call, 'number of payloads', index, allowed);
+    }
+    if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
+    await this.#close(id, 'sent', transaction);
+    return true;
+  }
+
+  /** Returns the hashes of payloads that the batch already has, by index. Deleted jobs cannot be compared. */
+  async #sampleHashes(id: string, sent: number): Promise<Map<number | undefined, string>> {
+    if (sent === 0) return new Map();
+    const indexes = new Map<string, number>();
+    // The sample includes the last job, because a row that was added or removed shifts all later payloads.
+    for (let at = sent - 1; at >= 0; at -= Math.ceil(sent / MAX_COMPARED)) indexes.set(childId(id, at), at);
+    const { jobs } = await this.parts.jobs.find({ ids: [...indexes.keys()] }, { limit: indexes.size });
+    const readable = jobs.filter(({ unreadable, payload }) => !unreadable && payload !== undefined);
+    return new Map(
+      readable.map((job) => [indexes.get(job.id), hashOfJson(job.name, JSON.stringify(job.payload))]),
+    );
+  }
+
+  /**
+   * Rejects an iterator that an earlier batch or execution has read. Such an iterator would silently yield too few
+   * payloads.
+   */
+  #requireUnread({ call, payloads }: BatchRequest): void {
+    if (!('next' in payloads)) return;
+    if (this.usedIterators.has(payloads)) {
+      const allowed =
+        'is an iterator that was already read. Each batch and each execution needs a new iterator, ' +
+        'so call the generator function inside the handler.';
+      throw ratchetError('INVALID_STEP', call, 'payloads', 'an iterator that was read before', allowed);
+    }
+    this.usedIterators.add(payloads);
+  }
+
+  async #sendChunk(
+    id: string,
+    from: number,
+    items: readonly { payload: unknown }[],
+    request: BatchRequest,
+    parent: BatchParent | undefined,
+  ): Promise<boolean> {
+    const { maker, intake, events } = this.parts;
+    const made = await maker.makeMany(request.definition, items, request.options, {
+      first: from,
+      calledAtMs: request.calledAtMs,
+      origin: request.origin,
+      idOf: (index) => childId(id, index),
+    });
+    if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, request.call);
+    const claim = parent && { id: parent.id, claimSeq: parent.claimSeq };
+    const jobs = made.map((job, at): NewJob =>
+      Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
+    );
+    for (const part of splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES)) {
+      const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
+        intake.submitMany(all, request.transaction),
+      );
+      if (inserted.some(({ outcome }) => outcome !== 'created')) return false;
+    }
+    return true;
+  }
+
+  /**
+   * True if the batch no longer accepts jobs, for example because it was stopped after a job failed. It is then not the
+   * caller's mistake if the store rejects further jobs.
+   */
+  async #isStopped(id: string, transaction: unknown): Promise<boolean> {
+    return !transaction && (await this.parts.store.batch(id))?.status !== 'sending';
+  }
+
+  #close(id: string, how: 'sent' | 'stopped', transaction: unknown): Promise<void> {
+    const { store, intake } = this.parts;
+    return intake.within(
+      transaction,
+      (inside) => store.closeBatch(id, how, inside),
+      () => this.waker.check(id),
+    );
+  }
+
+  async #awaitEnd(id: string, options: unknown): Promise<BatchResult> {
+    const rules = { timeout: accept.positiveDuration, signal: accept.when(isAbortSignal, 'an AbortSignal') };
+    const { timeout = Infinity, signal } = readStepInput('batch.result', 'options', options, (input) =>
+      input.orEmpty().fields(rules),
+    );
+    const own = OwnTransaction.current();
+    if (own?.holds(id)) throw ratchetError('RESULT_OF_UNCOMMITTED', id, own.jobName);
+    const { results } = this.parts;
+    const untilMs = realTime.monotonicMs() + timeout;
+    for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
+      signal?.throwIfAborted();
+      const end = await this.endOf(id).catch((error: unknown) => {
+        // The store may have been closed since the last poll.
+        if (!results.hasEndedWaits || isRatchetError(error, 'BATCH_NOT_FOUND')) throw error;
+      });
+      if (end?.isGood) return this.result(id, end.counts);
+      if (end) throw new BatchFailedError(id, end.counts);
+      if (results.hasEndedWaits) throw ratchetError('RESULT_ABANDONED', id, 'batch');
+      const leftMs = untilMs - realTime.monotonicMs();
+      if (leftMs <= 0)
+        throw new DOMException(
+          `Batch ${id} did not end within ${timeout} ms. Its jobs keep running.`,
+          'TimeoutError',
+        );
+      await sleep(realTime, Math.min(waitMs, leftMs), signal);
+    }
+  }
+
+  #items(id: string): BatchItems {
+    const page: BatchItems['page'] = (options) => this.#page(id, options);
+    return {
+      id,
+      page,
+      async *[Symbol.asyncIterator]() {
+        for (let from: number | undefined = 0; from !== undefined;) {
+          const { items, next }: BatchPage = await page({ from, limit: MAX_PAGE_SIZE });
+          yield* items;
+          from = next;
+        }
+      },
+    };
+  }
+
+  async #page(id: string, options: unknown): Promise<BatchPage> {
+    const { store, jobs } = this.parts;
+    const rules = { from: accept.integer(0, MAX_BATCH_JOBS), limit: accept.integer(1, MAX_PAGE_SIZE) };
+    const { from = 0, limit = DEFAULT_PAGE_SIZE } = readStepInput('batch.page', 'options', options, (input) =>
+      input.orEmpty().fields(rules),
+    );
+    const batch = await store.batch(id);
+    if (!batch) throw ratchetError('BATCH_NOT_FOUND', id);
+    let ids = Array.from({ length: Math.max(0, Math.min(limit, batch.sent - from)) }, (_, at) =>
+      childId(id, from + at),
+    );
+    while (ids.length > 0) {
+      const found = await jobs.find({ ids }, { limit: ids.length });
+      if (!found.more) {
+        const byId = new Map(found.jobs.map((job) => [job.id, job]));
+        const items = ids.map((jobId, at): BatchItem => {
+          const job = byId.get(jobId);
+          // An item has no payload, so a job of which only the payload is unreadable is still listed.
+          if (job?.unreadable && (job.result === UNREADABLE || job.error?.endsWith(UNREADABLE)))
+            throw job.unreadable;
+          return {
+            index: from + at,
+            id: jobId,
+            status: job?.status,
+            ...(job ? keptResult(job.result) : { result: undefined, resultNotKept: JOB_NOT_KEPT }),
+            error: job?.status === 'succeeded' ? undefined : job?.error,
+          };
+        });
+        return { items, next: from + ids.length < batch.sent ? from + ids.length : undefined };
+      }
+      // The store returned only some of the jobs, because they were too large for one reply. It returns the newest jobs
+      // first, but this page must start with the oldest, so query again with fewer ids.
+      ids = ids.slice(0, Math.min(found.jobs.length, ids.length - 1));
+    }
+    return { items: [], next: undefined };
+  }
+}
+
+function readBatchRequest(
+  call: string,
+  definition: JobDefinition,
+  payloads: unknown,
+  given: unknown,
+  also: readonly string[],
+): BatchRequest {
+  const isIterable = (value: unknown): value is BatchPayloads<unknown> =>
+    typeof value === 'object' &&
+    value !== null &&
+    (Symbol.iterator in value || Symbol.asyncIterator in value);
+  const read = (input: Input) => {
+    const rules = {
+      onFailure: accept.oneOf(['fail', 'failFast', 'continue']),
+      maxFailures: accept.integer(0, MAX_BATCH_JOBS),
+    };
+    const { onFailure, maxFailures } = input.orEmpty().fields(rules, { also: [...SHARED_OPTIONS, ...also] });
+    if (onFailure && maxFailures !== undefined)
+      input.at('maxFailures').refuse('cannot be combined with onFailure. Pass only one of them.');
+    return {
+      maxFailures: onFailure === 'continue' ? undefined : (maxFailures ?? 0),
+      failsFast: onFailure === 'failFast' || maxFailures !== undefined,
+    };
+  };
+  const failurePolicy = readStepInput(call, 'options', given, read);
+  if ((definition as Partial<JobDefinition> | undefined)?.debounce) {
+    const allowed =
+      'cannot be debounced, because a batch needs one job for each payload. Use enqueueMany, or ctx.enqueue.';
+    throw ratchetError('INVALID_STEP', call, 'definition', definition.name, allowed);
+  }
+  const all = (given ?? {}) as Record<string, unknown>;
+  return {
+    call,
+    calledAtMs: realTime.monotonicMs(),
+    definition,
+    payloads: readStepInput(
+      call,
+      'payloads',
+      payloads,
+      accept.when(isIterable, 'an array, an iterable or an async iterable'),
+    ),
+    options: Object.fromEntries(SHARED_OPTIONS.map((key) => [key, all[key]])),
+    transaction: all['transaction'],
+    ...failurePolicy,
+  };
+}

@@ -1,0 +1,81 @@
+/**
+ * Implements `JobScheduler.signal`: validates and saves a signal, in the caller's transaction if there is one.
+ * The waiting jobs are woken only after the commit.
+ */
+import { ratchetError } from '../../errors/catalogue.js';
+import { accept, isPlainObject, type RulesFor } from '../../support/input/reader.js';
+import { makeDefinition } from '../../jobs/definition/define-job.js';
+import {
+  readStepInput,
+  SIGNAL_RULES,
+  type SignalDefinition,
+  type SignalOptions,
+} from '../../jobs/definition/steps.js';
+import { newId } from '../../support/randomness.js';
+import type { SignalScope } from '../../store/steps/step-store.js';
+import { type JobMaker, warnIfReplayed } from '../enqueue/job-maker.js';
+import type { StepParts } from './step-parts.js';
+import { transactionRule } from '../enqueue/transaction-option.js';
+
+const PLACEHOLDER_DEFINITION = makeDefinition('signal');
+
+/** An operator's signal has the scope that the operator has stated, whatever the context of the request says. */
+export const statedScopes = new WeakMap<SignalDefinition, SignalScope>();
+
+export function sendSignal(
+  { store, intake, maker, waker, onPerTenant }: StepParts,
+  signal: unknown,
+  payload: unknown,
+  options: unknown,
+): Promise<void> {
+  const isSignal = (value: unknown): value is SignalDefinition =>
+    isPlainObject(value) && typeof value['name'] === 'string' && typeof value['for'] === 'function';
+  const definition = readStepInput(
+    'signal',
+    'signal',
+    signal,
+    accept.when(isSignal, 'a signal from defineSignal(). Pass the key as an option, and do not call for().'),
+  );
+  const { name, schema, instance } = definition;
+  maker.route?.requireOwn(`The signal ${JSON.stringify(name)}`, instance);
+  const rules = {
+    key: SIGNAL_RULES.key,
+    id: SIGNAL_RULES.key,
+    transaction: transactionRule(() => intake.inTransaction()),
+  } satisfies RulesFor<SignalOptions<unknown>>;
+  const {
+    key = '',
+    id = newId(),
+    transaction,
+  } = readStepInput(`signal(${JSON.stringify(name)})`, 'options', options, (input) => {
+    // Reject `key: undefined`. That usually means a missing id, and no job would receive the signal.
+    if (isPlainObject(options) && 'key' in options) rules.key(input.at('key'));
+    return input.orEmpty().fields(rules);
+  });
+  const scope = statedScopes.get(definition) ?? scopeOf(definition, maker);
+  if (definition.perTenant) onPerTenant();
+  warnIfReplayed('signal', () => options);
+  // A signal's payload gets the same validation and size limit as a job's payload.
+  const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);
+  checking.catch(() => undefined);
+  return intake.choose({ name: 'scheduler.signal', isSignal: true }, transaction, (chosen) =>
+    intake.within(
+      chosen,
+      async (inside) => store.signal({ name, key, id, ...scope, payload: await checking }, inside),
+      waker.signaled,
+    ),
+  );
+}
+
+/** A global signal records its sender too, because the definition may be `perTenant` by the time that a job waits. */
+function scopeOf({ name, perTenant }: SignalDefinition, maker: JobMaker): SignalScope | undefined {
+  const subject = `The signal ${JSON.stringify(name)}`;
+  if (maker.isForTenant && !perTenant)
+    throw ratchetError(
+      'TENANT_CONFLICT',
+      `${subject} would reach the jobs of all tenants. Define it with perTenant: true, or send it without forTenant().`,
+    );
+  const tenant = maker.context?.tenant === undefined ? undefined : maker.origins.of(name)?.tenant;
+  if (perTenant && tenant === undefined) throw ratchetError('TENANT_REQUIRED', subject);
+  return tenant === undefined ? undefined : { tenant, perTenant };
+}

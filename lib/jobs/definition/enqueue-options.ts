@@ -1,0 +1,318 @@
+/**
+ * Declares the options that the enqueue methods take, and the handle that they return. `client/enqueue/job-maker.ts` validates
+ * the options.
+ */
+import type { DefaultTransaction } from './transaction-types.js';
+import type { Duration } from '../../support/input/values.js';
+import type { Backoff } from './backoff.js';
+import type { PlainAttributes } from './job-attributes.js';
+import type { JobStatus } from '../job-status.js';
+import type { JobPriority } from './priority.js';
+import type { StoredResult } from '../values/recorded.js';
+
+/** An idempotency key with its own expiry. */
+export interface IdempotencyKey {
+  key: string;
+  /**
+   * How long another enqueue with this key returns the first job instead of creating a new job.
+   *
+   * @defaultValue the module option `idempotencyExpiry`, which defaults to `'24h'`
+   */
+  expiresIn?: Duration | undefined;
+}
+
+/**
+ * When a job is due. Pass either `delay` or `runAt`. Without either, the job is due immediately.
+ *
+ * @inline
+ */
+export type EnqueueWhen =
+  | {
+      /**
+       * How long until the job is due.
+       *
+       * The delay counts from when the job is inserted, by the database's clock.
+       *
+       * @see docs/enqueueing.md#delaying-a-job
+       */
+      delay?: Duration | undefined;
+      runAt?: undefined;
+    }
+  | {
+      delay?: undefined;
+      /**
+       * The due time, instead of `delay`.
+       *
+       * With a time in the past, the job is due immediately.
+       *
+       * @see docs/enqueueing.md#delaying-a-job
+       */
+      runAt?: Date | undefined;
+    };
+
+/**
+ * The options of a single job, which add to or override the settings of its definition.
+ *
+ * @inline
+ */
+export interface EnqueueOverrides extends PlainAttributes {
+  /** How urgent the job is. @defaultValue the definition's `priority` */
+  priority?: JobPriority | undefined;
+  /** The lane (queue) in which the job runs. @defaultValue the definition's `lane` */
+  lane?: string | undefined;
+  /** Up to 20 labels for finding the job, each of 1 to 100 characters. @see docs/jobs/defining.md#tags */
+  tags?: readonly string[] | undefined;
+  /** The delay before a retry. @defaultValue the definition's `backoff` at the time of the failure */
+  backoff?: Backoff | undefined;
+  /**
+   * The longest time that one execution may run. @defaultValue the definition's `timeout` at the time of the execution
+   */
+  timeout?: Duration | undefined;
+  /**
+   * How late the job may still start.
+   *
+   * The age counts from the first due time. A job that is too old fails with the code `JOB_EXPIRED`.
+   *
+   * @see docs/enqueueing.md#expiry
+   * @defaultValue the definition's `expiresIn` at the time of each attempt
+   */
+  expiresIn?: Duration | undefined;
+  /** Up to 16 kB of JSON, which the handler reads as `ctx.metadata`. */
+  metadata?: unknown;
+  /**
+   * The job's key, such as a customer id, for limits that count each key separately.
+   *
+   * Pass a string of 1 to 200 characters, or a number. It is used instead of the values that the limits' `key`
+   * functions return. If no limit has a `key` function, the definition's own `concurrency` and `rateLimit` apply to
+   * each `limitKey` separately.
+   *
+   * @see docs/limits-reference.md#options
+   */
+  limitKey?: string | number | undefined;
+}
+
+/**
+ * The keys that prevent duplicate jobs. Both kinds of key are global, so jobs of different definitions can conflict.
+ *
+ * @inline
+ */
+export interface EnqueueKeys {
+  /** A key of 1 to 200 characters that only one job can hold at a time. The key is free again when that job ends. */
+  businessKey?: string | undefined;
+  /**
+   * What to do if another job holds the business key.
+   *
+   * - `'reject'`: throw a `BusinessKeyHeldError`.
+   * - `'return'`: return the handle of the other job, with `created: false`. If that job has another name, the handle's
+   *   `name` shows that, and the call does not use up its `idempotencyKey`.
+   * - `'replace'`: if the other job is pending, cancel it and enqueue this job instead.
+   *
+   * @defaultValue `'reject'`
+   */
+  onConflict?: 'reject' | 'return' | 'replace' | undefined;
+  /**
+   * A key of 1 to 200 characters that makes the enqueue safe to repeat. Until the key expires, another enqueue with the
+   * same key returns the first job with `created: false`, even if that job has ended. All job names share one set of keys.
+   * A key of another job name throws `IDEMPOTENCY_KEY_HELD`.
+   */
+  idempotencyKey?: string | IdempotencyKey | undefined;
+}
+
+/**
+ * The option that enqueues jobs inside your own transaction.
+ *
+ * @inline
+ */
+export interface EnqueueTransaction<Transaction = DefaultTransaction> {
+  /**
+   * Saves the job in your transaction.
+   *
+   * Pass an active transaction, as your database client passes it to a transaction callback. The jobs exist only if
+   * this transaction commits. With `false`, the jobs are committed separately, even inside a transaction.
+   *
+   * @see docs/enqueueing.md#in-your-transaction
+   */
+  transaction?: Transaction | undefined;
+}
+
+/** The options of one job within `enqueueMany`. */
+export type EnqueueItemOptions = EnqueueOverrides & EnqueueKeys & EnqueueWhen;
+
+/** The default durability. The call resolves when the job is committed, or has been written in your transaction. */
+export interface SavedDurability {
+  /**
+   * `'buffered'` returns without waiting for the commit.
+   *
+   * - `'saved'`: the call resolves when the job is committed.
+   * - `'buffered'`: the call resolves immediately, and the job is saved a moment later, together with other jobs. The
+   *   handle's `saved` promise reports the result. This cannot be combined with `businessKey`, `idempotencyKey` or a
+   *   transaction.
+   *
+   * @see docs/enqueueing.md#without-waiting-for-the-commit
+   * @defaultValue `'saved'`
+   */
+  durability?: 'saved' | undefined;
+}
+
+/**
+ * Makes the call resolve immediately. Until `JobHandle.saved` resolves, the job exists only in the memory of this
+ * process.
+ */
+export interface BufferedDurability<Transaction = never> {
+  durability: 'buffered';
+  /** Pass `false` to buffer a job inside a transaction that the module option `transaction` finds. */
+  transaction?: Extract<Transaction, false | null> | undefined;
+}
+
+/** The options of `enqueue`. */
+export type EnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOptions &
+  EnqueueTransaction<Transaction> &
+  SavedDurability;
+
+/**
+ * The options of an `enqueue` that resolves before the job is saved. Business keys and idempotency keys are not
+ * allowed, because only the database can say whether a key is taken.
+ */
+export type BufferedEnqueueOptions<Transaction = never> = EnqueueOverrides &
+  EnqueueWhen &
+  BufferedDurability<Transaction> & { [Key in keyof EnqueueKeys]?: undefined };
+
+/**
+ * The options of `enqueueNamed`. These options include the payload's `version`, because the call has no definition to
+ * take it from.
+ */
+export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
+  | EnqueueOptions<Transaction>
+  | BufferedEnqueueOptions<Transaction>
+) & {
+  /**
+   * For `enqueueNamed`: the version of the payload's format.
+   *
+   * @see docs/enqueueing.md#without-the-definition
+   * @defaultValue the definition's `version` if this process has the definition, and otherwise `1`
+   */
+  version?: number | undefined;
+  /**
+   * For `enqueueNamed`: keeps the job in order among the jobs of this key.
+   *
+   * Pass the key that the definition's `debounce` or ordered limit computes for this payload: a string of 1 to 200
+   * characters, or a number. The job then takes its position at once. If the worker computes another key, it moves the
+   * job and logs a warning. A process that has the definition computes the key itself.
+   *
+   * @see docs/enqueueing.md#without-the-definition
+   * @defaultValue none: the job gets its key when a node first claims it, so later jobs can overtake it
+   */
+  orderKey?: string | number | undefined;
+};
+
+/**
+ * The options of `ctx.enqueue`. There is no `durability`, because a child job must be saved while its parent is still
+ * running.
+ */
+export type ChildEnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOptions &
+  EnqueueTransaction<Transaction>;
+
+/** The options of a whole `enqueueMany` call: the defaults for its jobs, and the transaction. */
+export type EnqueueManyOptions<Transaction = DefaultTransaction> = EnqueueOverrides &
+  EnqueueWhen &
+  EnqueueTransaction<Transaction> &
+  SavedDurability;
+
+/**
+ * The options of an `enqueueMany` call that resolves before its jobs are saved. Its items cannot have a business key or
+ * an idempotency key.
+ */
+export type BufferedEnqueueManyOptions<Transaction = never> = EnqueueOverrides &
+  EnqueueWhen &
+  BufferedDurability<Transaction>;
+
+/** The arguments of `enqueue` after the definition. The payload is optional if the definition takes no payload. */
+export type EnqueueArgs<In, Options = EnqueueOptions | BufferedEnqueueOptions> = undefined extends In
+  ? [payload?: In, options?: Options]
+  : [payload: In, options?: Options];
+
+/** One job of `enqueueMany`. */
+export interface EnqueueManyItem<In> {
+  payload: In;
+  options?: EnqueueItemOptions | undefined;
+}
+
+/** The options of `JobHandle.result()`. */
+export interface ResultOptions {
+  /** The longest time to wait for the result. @defaultValue no limit: the call waits until the job has ended */
+  timeout?: Duration | undefined;
+  /** Aborting this signal stops the waiting. The job is not canceled. */
+  signal?: AbortSignal | undefined;
+}
+
+/** The handle that `enqueue` returns for a job. */
+export interface JobHandle<Result = unknown> {
+  /** The id of the job, a UUIDv7. If `created` is false, this is the id of the existing job. */
+  readonly id: string;
+  /**
+   * False if no new job was created. That happens if the idempotency key was already used, if another job holds the
+   * business key and `onConflict` is `'return'`, or if a debounced call was merged into a waiting job.
+   */
+  readonly created: boolean;
+  /**
+   * The name of the job with this `id`. All job names share their keys, so a call with `created: false` can get a job of
+   * another name. The name is `undefined` for a handle from `JobScheduler.handle`, which does not read the job.
+   *
+   * @example
+   * if (job.name !== ShipOrder.name) throw new ConflictException(`The order is busy with ${job.name}.`);
+   */
+  readonly name?: string | undefined;
+  /**
+   * True if the database was away, so the job is in the spool until it is restored. Its idempotency key has not been
+   * checked yet, so `created` is true even for a repeated key. `result()` then returns the result of the earlier job.
+   */
+  readonly spooled?: true;
+  /**
+   * Resolves when a job with `durability: 'buffered'` is committed. All jobs of one `enqueueMany` call are saved
+   * together. For any other job the promise is already resolved, even if your own transaction has not committed yet.
+   *
+   * Awaiting `saved` is optional. If a job cannot be saved, Ratchet logs that and emits `job.unsaved`.
+   *
+   * @throws The error that the enqueue would have thrown without `'buffered'`. The job was not saved.
+   * @throws `ENQUEUE_IN_DOUBT` if it is unknown whether the job was saved.
+   * @throws `ENQUEUE_ABANDONED` if the application stopped before the job was saved.
+   *
+   * @example
+   * const { saved } = await scheduler.enqueue(TrackClick, { page }, { durability: 'buffered' });
+   * await saved; // only where it matters
+   */
+  readonly saved: Promise<void>;
+  /**
+   * Waits until the job has ended, on whichever node it runs. The call keeps waiting during retries. If the job was
+   * enqueued in a transaction that is still open, the call also waits for the commit.
+   *
+   * All waiting calls in a process share one database query, which runs at most 20 times a second.
+   *
+   * @returns The value that the handler returned, as it was stored in JSON, or `undefined` if it returned nothing.
+   * @throws JobFailedError if the job failed permanently.
+   * @throws `RESULT_NOT_KEPT` if the job succeeded, but its result was too large to store or could not be read.
+   * @throws JobCanceledError if the job was canceled.
+   * @throws `JOB_NOT_FOUND` if the job's transaction was rolled back, the job could not be saved, retention has
+   * removed it, or it succeeded with `history: 'drop'`.
+   * @throws `RESULT_TIMEOUT` if `timeout` passes first. The job keeps running.
+   * @throws `RESULT_ABANDONED` if the application closes first.
+   * @throws `INVALID_RESULT_OPTION` if an option is invalid.
+   * @throws `RESULT_OF_ITSELF` if a job waits for its own result.
+   * @throws `RESULT_OF_UNCOMMITTED` if a job waits for a job that it enqueued in its own uncommitted transaction.
+   * @throws The abort reason of `signal`, if the signal is aborted first.
+   *
+   * @example
+   * const handle = await scheduler.enqueue(BuildReport, { month: '2026-11' });
+   * const { pages } = await handle.result({ timeout: '30s' });
+   */
+  result(options?: ResultOptions): Promise<StoredResult<Result>>;
+  /**
+   * The status that the enqueue found. It is `'pending'` for a new job. For a repeated idempotency key, it is the status of
+   * the first job, unless that job has been deleted. Otherwise, as for a spooled job, it can be `undefined`. The value never
+   * changes, so use `JobScheduler.get` for the current status.
+   *
+   * @example
+   * if (job.status === 'failed') await scheduler.redrive(job.id);
+   */
+  readonly status?: JobStatus | undefined;
+}

@@ -1,0 +1,592 @@
+/**
+ * Declares the public types of a kind of job: its policy, its definition, its handler and the handler's context.
+ * `define-job.ts` builds the definitions, and `worker/execution/context.ts` implements the context.
+ */
+import type { LoggerService } from '@nestjs/common';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { TransactionOption, DeclaredTransaction, EntityManager } from './transaction-types.js';
+import type { Duration } from '../../support/input/values.js';
+import type { Backoff, ResolvedBackoff } from './backoff.js';
+import type { BatchOptions, BatchPayloads, BatchResult } from './batches.js';
+import type { DebounceOptions, DebounceTimes } from './debounce.js';
+import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from './enqueue-options.js';
+import type { JobTags } from './job-tags.js';
+import type { Observed } from '../values/lazy-values.js';
+import type { JobLimit, LimitDefinition, LimitPolicy } from './limits.js';
+import type { JobPriority } from './priority.js';
+import type { Recorded } from '../values/recorded.js';
+import type { Recurrence } from './recurrence.js';
+import type {
+  SignalDefinition,
+  SignalWait,
+  SleepTime,
+  StepContext,
+  StepOptions,
+  TimerWait,
+  TransactionalStepContext,
+  TransactionalStepOptions,
+  Wait,
+  WaitAnswer,
+  WaitForSignalOptions,
+} from './steps.js';
+import type { Transactional } from './transactional.js';
+import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
+
+/**
+ * The settings of a kind of job. These settings belong to the definition, because the process that enqueues a job may
+ * not have its handler. `concurrency` and `rateLimit` form a cluster-wide limit that is named after the job.
+ *
+ * @typeParam Payload - The payload that the `key` functions of the job's limits receive.
+ */
+export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
+  /**
+   * Up to ten shared limits from `defineLimit`.
+   *
+   * They apply to the whole cluster. This is unrelated to `forRoot({ limits })`, which sets sizes in bytes.
+   *
+   * @see docs/limits.md#one-limit-for-several-kinds-of-jobs
+   */
+  limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
+  /**
+   * The instance or group that stores and runs the jobs.
+   *
+   * Every other instance rejects them. See the module options `name` and `group`.
+   *
+   * @see docs/instances.md
+   * @defaultValue `'default'`, the instance without a name
+   */
+  instance?: string | undefined;
+  /**
+   * The job's queue.
+   *
+   * @see docs/lanes.md
+   * @defaultValue `'default'`
+   */
+  lane?: string | undefined;
+  /**
+   * The job's urgency.
+   *
+   * @see docs/lanes.md
+   * @defaultValue `'normal'`
+   */
+  priority?: JobPriority | undefined;
+  /**
+   * How often a job is retried.
+   *
+   * The first attempt does not count.
+   *
+   * @see docs/handlers.md#retries-and-timeouts
+   * @defaultValue the module option `maxRetries`
+   */
+  maxRetries?: number | undefined;
+  /**
+   * The delay before a retry.
+   *
+   * @see docs/handlers.md#retries-and-timeouts
+   * @defaultValue the module option `backoff`
+   */
+  backoff?: Backoff | undefined;
+  /**
+   * How long one execution may run.
+   *
+   * @see docs/handlers.md#retries-and-timeouts
+   * @defaultValue the module option `timeout`, which is unset by default
+   */
+  timeout?: Duration | undefined;
+  /**
+   * Fails a job that would start too late.
+   *
+   * The age counts from the first due time, and is checked before each attempt. A job that is too old fails with the
+   * code `JOB_EXPIRED`. A job that has recorded a step no longer expires.
+   *
+   * @see docs/enqueueing.md#expiry
+   * @defaultValue none: jobs never expire
+   */
+  expiresIn?: Duration | undefined;
+  /**
+   * Merges quickly repeated calls into one job.
+   *
+   * Calls of `enqueue` are merged if they have the same key, and the job runs with the last payload. The jobs of a key
+   * never run at the same time. While one runs, further calls are merged into the next job.
+   *
+   * @see docs/enqueueing.md#debounce
+   * @example
+   * defineJob<{ id: string }>('document.index', { debounce: { key: ({ id }) => id, period: '30s', maxWait: '5m' } });
+   */
+  debounce?: DebounceOptions<Payload> | undefined;
+  /**
+   * Tags for every job, which its children inherit.
+   *
+   * A function derives the tags from the payload. They are added to the `tags` of the call, and reach all descendants.
+   *
+   * @see docs/jobs/defining.md#tags
+   * @example
+   * defineJob<{ tenant: string }>('report.build', { tags: ({ tenant }) => [`tenant:${tenant}`] });
+   */
+  tags?: JobTags<Payload> | undefined;
+  /**
+   * `'drop'` deletes a job when it succeeds.
+   *
+   * The job's result is deleted too.
+   *
+   * @see docs/jobs/retention.md#not-keeping-successful-jobs
+   * @defaultValue `'keep'`
+   */
+  history?: 'keep' | 'drop' | undefined;
+  /**
+   * `true` stores the lines of `ctx.logger` with the job.
+   *
+   * Read them with `scheduler.logs(id)`.
+   *
+   * @see docs/jobs/logs.md
+   * @defaultValue the module option `keepLogs`, which defaults to `false`
+   */
+  keepLogs?: boolean | undefined;
+  /**
+   * `false` keeps the job's values readable in the database, even with encryption.
+   *
+   * The module option `encryption` always applies to signals.
+   *
+   * @see docs/security.md
+   * @defaultValue `true`
+   */
+  encrypted?: boolean | undefined;
+  /**
+   * The payload format's version.
+   *
+   * Raise it when the format changes. A node does not run jobs whose version is newer than its own definition.
+   *
+   * @see docs/jobs/changing-definitions.md
+   * @defaultValue `1`
+   */
+  version?: number | undefined;
+  /**
+   * Converts older payloads.
+   *
+   * Needs a `version` above 1. The function runs at each execution, before the schema, and counts towards the timeout.
+   * The function may be async. If the function throws, the execution fails. The stored payload is not changed.
+   *
+   * @see docs/jobs/changing-definitions.md
+   * @defaultValue none: an older payload is passed on unchanged
+   */
+  upcast?: ((stored: unknown, fromVersion: number) => unknown) | undefined;
+}
+
+declare const result: unique symbol;
+
+/** Declares the type of a job's result. Create it with {@link resultType}. */
+export interface ResultType<out Result> {
+  /** Exists only for the compiler, and is never set at run time. */
+  readonly [result]: Result;
+}
+
+/** A job policy with a schema for the payload. Any Standard Schema works, such as a zod, valibot or arktype schema. */
+export interface JobPolicyWithSchema<Schema extends StandardSchemaV1, Result = unknown> extends JobPolicy<
+  NoInfer<StandardSchemaV1.InferOutput<Schema>>
+> {
+  /**
+   * Validates the payload with any Standard Schema library, such as zod, valibot or arktype.
+   *
+   * The schema runs at `enqueue`, and again before each execution. The schema's input is stored, and the handler
+   * receives the schema's output.
+   */
+  schema?: Schema | undefined;
+  /**
+   * The result type, with `schema`. Nothing is checked at run time.
+   *
+   * Pass {@link resultType}.
+   *
+   * @defaultValue the type parameter `Result`
+   */
+  result?: ResultType<Result> | undefined;
+}
+
+/** The name of an option of `defineJob`. */
+export type DefinitionOption = keyof JobPolicyWithSchema<StandardSchemaV1>;
+
+declare const types: unique symbol;
+
+/**
+ * A kind of job, as a frozen object. Create it with `defineJob`, and import it both where you enqueue the job and where
+ * you handle it.
+ *
+ * @typeParam In - The payload that `enqueue` takes.
+ * @typeParam Out - The payload that the handler receives, which is the schema's output.
+ * @typeParam Result - The value that the handler returns.
+ */
+export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
+  readonly name: string;
+  readonly version: number;
+  /** The instance or group that the jobs belong to. Undefined for the default instance. */
+  readonly instance?: string | undefined;
+  readonly lane: string;
+  readonly priority: JobPriority;
+  /** How many times a job is retried after a failure. If undefined, the module option `maxRetries` applies. */
+  readonly maxRetries: number | undefined;
+  readonly backoff: ResolvedBackoff | undefined;
+  readonly timeoutMs: number | undefined;
+  /** How long after its first due time a job may still start. Undefined if the jobs never expire. */
+  readonly expiresInMs?: number | undefined;
+  /** Undefined if the jobs are not debounced. */
+  readonly debounce?: DebounceTimes | undefined;
+  readonly tags?: JobTags | undefined;
+  readonly history: 'keep' | 'drop';
+  /** Whether the lines of `ctx.logger` are stored with the job. If undefined, the module option `keepLogs` applies. */
+  readonly keepLogs?: boolean | undefined;
+  /** False if the job's values are stored plain, even with the module option `encryption`. */
+  readonly encrypted?: boolean | undefined;
+  /** True if the job's keys and its own limit are separate for each tenant. */
+  readonly perTenant?: boolean | undefined;
+  /** The job's own limit and the limits that it shares with other jobs. Undefined if the job has no limits. */
+  readonly limits?: readonly LimitDefinition[] | undefined;
+  readonly schema: StandardSchemaV1 | undefined;
+  readonly upcast: ((stored: unknown, fromVersion: number) => unknown) | undefined;
+  /** Exists only for the compiler, and is never set at run time. */
+  readonly [types]?: { readonly in: In; readonly out: Out; readonly result: Result };
+}
+
+type TypesOf<Definition extends JobDefinition> = NonNullable<Definition[typeof types]>;
+
+/** The payload type that `enqueue` takes for a definition. */
+export type InputOf<Definition extends JobDefinition> = TypesOf<Definition>['in'];
+
+/** The payload type that the handler of a definition receives. */
+export type PayloadOf<Definition extends JobDefinition> = TypesOf<Definition>['out'];
+
+/** The type that the handler of a definition returns. */
+export type ResultOf<Definition extends JobDefinition> = TypesOf<Definition>['result'];
+
+/** The type of the context that the handler of a definition receives. */
+export type ContextOf<Definition extends JobDefinition> = JobContext<PayloadOf<Definition>>;
+
+/** The signature of a method that handles a job. The method may declare fewer parameters. */
+export type JobHandler<Out, Result, Context = JobContext<Out>> = (
+  payload: Out,
+  context: Context,
+) => Result | PromiseLike<Result>;
+
+/**
+ * The decorator that `@Job(definition)` returns. It compiles only on a method that takes the definition's payload and
+ * returns its result, directly or in a promise or an Observable.
+ */
+export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
+  Method extends (payload: Out, context: Context) => Result | Observed<Result>,
+  Given = Method,
+>(
+  target: object,
+  key: HandlerKey<Given, Method, HandlerFault<Given, Out, Result>>,
+  descriptor: TypedPropertyDescriptor<Method> & InferMethod<Given>,
+) => void;
+
+/**
+ * The second argument of a handler. It describes the current execution, and offers steps, waits and child jobs.
+ *
+ * This is an abstract class, because an interface in the signature of a decorated method fails to load under swc with
+ * ESM.
+ *
+ * @typeParam P - The payload that the handler receives.
+ */
+export abstract class JobContext<out P = unknown> {
+  abstract readonly jobId: string;
+  /** The name of the job's definition. */
+  abstract readonly name: string;
+  abstract readonly payload: P;
+  /**
+   * The number of this execution, starting at 1. Executions that crashed or were released count too. The number also
+   * rises if a node crashes after it has claimed the job but before it has started it.
+   */
+  abstract readonly execution: number;
+  /** The number of failures so far that count against `maxRetries`. */
+  abstract readonly failures: number;
+  /** The `maxRetries` that applies to this job, wherever it was configured. */
+  abstract readonly maxRetries: number;
+  /**
+   * True if a plain `Error` that is thrown now would not lead to another attempt. Inside a step, this refers to the
+   * attempts of that step. The value can change while the handler runs, so read it where you handle the error. Reading
+   * it calls the `RetryPolicy` with a placeholder error.
+   *
+   * Outside a step, it is also true during an undo, and from when a step or batch throws its permanent failure until
+   * the next step or wait starts. Rethrowing that failure ends the job, but a new error may still be retried.
+   */
+  abstract readonly isLastAttempt: boolean;
+  /**
+   * A fencing token that increases each time a node claims this job. Pass it to systems that can reject writes from an
+   * outdated execution.
+   */
+  abstract readonly claimSeq: string;
+  abstract readonly lane: string;
+  abstract readonly priority: JobPriority;
+  abstract readonly tags: readonly string[];
+  /** The `metadata` that the job was enqueued with. */
+  abstract readonly metadata: unknown;
+  abstract readonly businessKey: string | undefined;
+  /**
+   * The idempotency key that the job was enqueued with, even if the key has expired. Pass it to APIs that accept such a
+   * key. Two tenants can have the same key for a `perTenant` job, so combine that key with `tenant`.
+   */
+  abstract readonly idempotencyKey: string | undefined;
+  /** The job's tenant, always as a string. See the module option `context.tenant`. */
+  abstract readonly tenant: string | undefined;
+  /** The name of the instance that runs this job, or `'default'`. Pass it to `RatchetInstances.get`. */
+  abstract readonly instance: string;
+  /** The id of the OpenTelemetry trace that this execution belongs to. Needs `nestjs-ratchet/metrics`. */
+  abstract readonly traceId: string | undefined;
+  /** When the job was enqueued. For a debounced job, this is the time of the first call. */
+  abstract readonly createdAt: Date;
+  /**
+   * The time at which the job was due. For a job of a recurring schedule, this is the planned time of the occurrence,
+   * even after retries.
+   */
+  abstract readonly scheduledFor: Date;
+  /** The occurrence of a recurring schedule that this job runs for. `undefined` if no schedule created the job. */
+  abstract readonly recurrence: Recurrence | undefined;
+  /** The time at which this execution times out. `undefined` if the job has no timeout. */
+  abstract readonly deadline: Date | undefined;
+  /**
+   * Aborted when the execution times out, the job is canceled, the node shuts down, or the node loses its claim on the
+   * job. The abort reason is a `RatchetAbort`, whose `reason` says which of these happened.
+   */
+  abstract readonly signal: AbortSignal;
+  /**
+   * A Nest logger that adds the job, execution, node and trace to each line. With `keepLogs`, the lines are stored with
+   * the job. The logger never throws.
+   */
+  abstract readonly logger: LoggerService;
+  /**
+   * Reports the job's progress as a JSON value. Only the latest value is kept, and it is written at most once a second.
+   * The call does not throw if the node has lost its claim on the job.
+   */
+  abstract progress(value: unknown): void;
+  /**
+   * Runs the job again after a delay or at a date, without using a retry. Return from the handler after this call. If
+   * you call `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as
+   * a failure.
+   */
+  abstract snooze(delay: Duration | Date): void;
+  /**
+   * Returns one of this job's limits, so that you can put it on hold. The job's own limit is named after the job.
+   *
+   * @throws `LIMIT_NOT_FOUND` if the job has no such limit.
+   *
+   * @example
+   * if (response.status === 429) await ctx.limit('stripe').hold('30s');
+   */
+  abstract limit(limit: string | LimitDefinition): JobLimit;
+  /**
+   * Enqueues a child job, which records this job as its parent. The child is created only if this execution still owns
+   * the job. In contrast, `JobScheduler.enqueue` creates an independent job, even inside a handler.
+   *
+   * @throws `CLAIM_LOST` if this execution no longer owns the job.
+   */
+  abstract enqueue<In, Out, Result>(
+    definition: JobDefinition<In, Out, Result>,
+    ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
+  ): Promise<JobHandle<Result>>;
+
+  /**
+   * Runs `run` and records its result. When the job continues after a crash, a retry or a wait, the handler starts
+   * again at its first line, and this call returns the recorded result without calling `run`. A step that was
+   * interrupted before its result was recorded runs again, with the same `idempotencyKey`.
+   *
+   * If `run` returns an Observable, Ratchet subscribes to it. The result is its last value, or `undefined` if it emits
+   * nothing.
+   *
+   * @param name - The name of the step, 1 to 200 characters. The name must be unique within the job.
+   * @returns The result after a round trip through JSON, even in the first execution.
+   * @throws StepFailedError if the step failed and has no retries left.
+   * @throws `INVALID_STEP` if an argument is invalid, or the result cannot be recorded.
+   *
+   * @example
+   * const charge = await ctx.step('charge', ({ idempotencyKey }) => payments.charge(order, idempotencyKey), {
+   *   compensate: ({ id }) => payments.refund(id),
+   * });
+   */
+  abstract step<Result, Transaction = DeclaredTransaction>(
+    name: string,
+    run: (
+      step: TransactionalStepContext<Transaction>,
+    ) => Result | PromiseLike<Result> | NoInfer<Observed<Result>>,
+    options: TransactionalStepOptions<NoInfer<Result>, Transaction>,
+  ): Promise<Recorded<Result>>;
+  abstract step<Result>(
+    name: string,
+    run: (step: StepContext) => Result | PromiseLike<Result> | NoInfer<Observed<Result>>,
+    options?: StepOptions<NoInfer<Result>>,
+  ): Promise<Recorded<Result>>;
+  /**
+   * Waits for a duration or until a date, without using a slot. A duration counts from when the job first reaches this
+   * call. `until` can also be an ISO 8601 time with a zone, such as a date that a step has returned.
+   *
+   * The handler stops at this call. When the time is up, the handler runs again from its first line, and completed
+   * steps return their recorded results. `catch` and `finally` blocks do not run when the handler stops, and async work
+   * outside a step is abandoned.
+   */
+  abstract sleep(name: string, time: SleepTime | Date | { until: Date | string }): Promise<void>;
+  /**
+   * Waits for the next signal with the given key that this job has not received yet. Returns the signal's payload, or
+   * null after `timeout`. Every signal since the job was enqueued counts, even if it was sent before the job reached
+   * this call.
+   */
+  abstract waitForSignal<Payload>(
+    name: string,
+    signal: SignalDefinition<Payload> | SignalWait<Payload>,
+    options?: WaitForSignalOptions & { timeout?: undefined },
+  ): Promise<Payload>;
+  abstract waitForSignal<Payload>(
+    name: string,
+    signal: SignalDefinition<Payload> | SignalWait<Payload>,
+    options: WaitForSignalOptions,
+  ): Promise<Payload | null>;
+  /**
+   * Waits for the first of several signals or timers. Returns its `key` in `waits`, and its `value`.
+   *
+   * @example
+   * const end = await ctx.waitForAny('delivery', { delivered: Delivered.for(order.id), late: ctx.timer('3d') });
+   */
+  abstract waitForAny<Waits extends Record<string, Wait>>(
+    name: string,
+    waits: Waits,
+  ): Promise<WaitAnswer<Waits>>;
+  /** Creates a timer to pass to `waitForAny`. The timer is not a promise. To pause the job, use `sleep`. */
+  abstract timer(time: SleepTime | Date | { until: Date | string }): TimerWait;
+  /**
+   * Marks a point of no return. The steps before this call are never undone, even if the job fails or is canceled
+   * later.
+   */
+  abstract commit(name: string): Promise<void>;
+  /**
+   * Lets you add code to a handler while its jobs are in progress. Returns false for a job that had already passed this
+   * point when the call was added, and true for every other job. The result is recorded, so replays take the same
+   * branch.
+   */
+  abstract changed(name: string): Promise<boolean>;
+  /**
+   * Enqueues a child job for each payload, and waits until all of them have ended, without using a slot. After a crash,
+   * the payloads that were already enqueued are skipped by position, so `payloads` must have the same order each time.
+   *
+   * @throws BatchFailedError if more jobs have failed than the options allow.
+   */
+  abstract all<In, Out, Result>(
+    name: string,
+    definition: JobDefinition<In, Out, Result>,
+    payloads: BatchPayloads<NoInfer<In>>,
+    options?: BatchOptions,
+  ): Promise<BatchResult<Result>>;
+  /**
+   * Runs `cleanup` when this execution ends for any reason. That includes a job that is suspended for a sleep, a signal
+   * or a long retry delay, when `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up
+   * to 5 s. An error in a cleanup is logged, and does not change the outcome of the job.
+   *
+   * @throws `INVALID_STEP` if `cleanup` is not a function.
+   *
+   * @example
+   * const release = await mutex.acquire();
+   * ctx.defer(release);
+   */
+  abstract defer(cleanup: () => unknown): void;
+  /**
+   * Cancels this job from inside its handler, for an expected end such as a declined card. The compensations of the
+   * completed steps run, and the job ends as `canceled` with `reason`. The job is not retried, does not go to the dead
+   * letter, and calls no failure handler.
+   *
+   * The call throws to stop the handler. The job is canceled even if the handler catches that error.
+   *
+   * @example
+   * if (charge.declined) ctx.cancel('The card was declined.');
+   */
+  abstract cancel(reason: string): never;
+}
+
+/**
+ * The context of a handler with the option `transactional`. {@link JobContext.enqueue} enqueues child jobs in the
+ * handler's transaction, unless the call passes another transaction or `false`.
+ *
+ * @typeParam P - The payload that the handler receives.
+ */
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- see the interface below
+export abstract class TransactionalJobContext<out P = unknown> extends JobContext<P> {
+  /**
+   * The `EntityManager` of the transaction that also commits the job's outcome. The manager is valid until the handler
+   * ends, so await every query. Do not commit or roll back yourself, because Ratchet ends the transaction. Use
+   * `manager.transaction(…)` for a nested transaction.
+   */
+  abstract readonly manager: EntityManager;
+  /**
+   * The handler's transaction. This is the same object as `manager`, unless the module option `handlerTransactions`
+   * selects another database client. The type is `unknown` until you declare it in `RatchetTypes`.
+   */
+  abstract readonly transaction: DeclaredTransaction<unknown>;
+}
+
+/**
+ * The context of a transactional handler for any database client. For TypeORM, see {@link TransactionalJobContext}.
+ *
+ * @typeParam Transaction - The transaction type of the client in the module option `handlerTransactions`. Ratchet does
+ * not check that the two match. The default is the type that the app has declared in `RatchetTypes`.
+ * @typeParam P - The payload that the handler receives.
+ */
+export abstract class JobTransactionContext<
+  out Transaction = DeclaredTransaction,
+  out P = unknown,
+> extends JobContext<P> {
+  /**
+   * The transaction that also commits the job's outcome. The transaction is valid until the handler ends, so await
+   * every query. Do not commit or roll back yourself, because Ratchet ends the transaction.
+   */
+  abstract readonly transaction: Transaction;
+}
+
+/**
+ * The context of a `@Recurring` method. It adds the details of the occurrence to the job context.
+ *
+ * This is an abstract class, because an interface in the signature of a decorated method fails to load under swc with
+ * ESM.
+ *
+ * @typeParam P - The type of the decorator's `payload` option, or `undefined` if there is no payload.
+ */
+export abstract class RecurringContext<out P = unknown> extends JobContext<P> implements Recurrence {
+  abstract readonly scheduleId: string;
+  /** The planned time of the previous run. `undefined` for the first run. */
+  abstract readonly previous: Date | undefined;
+  /**
+   * The planned time of the latest run that had succeeded when this job was created, or `undefined` if no run had. A
+   * report that starts at this time also covers the periods of failed runs. A retry or redrive gets the same value.
+   */
+  abstract readonly lastSucceeded: Date | undefined;
+  /** The number of occurrences since the previous run that were missed and will not run. */
+  abstract readonly missed: number;
+}
+
+const RESULT_TYPE = Object.freeze({});
+
+/**
+ * Declares the result type of a job that has a `schema`. Such a job cannot use the type parameter `Result`, because
+ * TypeScript stops inferring the schema's type once you pass any type argument. Nothing is checked at run time.
+ *
+ * @typeParam Result - The value that the handler returns.
+ *
+ * @example
+ * export const Resize = defineJob('image.resize', { schema: z.object({ url: z.url() }), result: resultType<{ bytes: number }>() });
+ */
+export function resultType<Result>(): ResultType<Result> {
+  return RESULT_TYPE as ResultType<Result>;
+}
+
+/**
+ * True only for the value that `resultType` returns. A schema is rejected as `result`, because it would suggest that
+ * results are validated.
+ */
+export function isResultType(value: unknown): boolean {
+  return value === RESULT_TYPE;
+}
+
+/** The type of a handler's context, which depends on whether the handler has the option `transactional`. */
+export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
+
+/**
+ * The context type against which the compiler checks a `@Job` handler. Unless the app has declared its transaction type,
+ * `transaction` has the type `never`, so that the handler can declare any transaction type.
+ */
+export type OfferedContext<T, P> = [T] extends [Transactional]
+  ? ContextFor<T, P> & { readonly transaction: DeclaredTransaction<never> }
+  : JobContext<P>;

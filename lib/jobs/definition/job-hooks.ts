@@ -1,0 +1,92 @@
+/**
+ * Declares the functions of the app that Ratchet calls around jobs: the module options `context` and `onError`.
+ * `client/enqueue/job-origin.ts` calls `capture`, and `worker/execution/hooks.ts` calls the others.
+ */
+import type { JobContext } from './job-definition.js';
+import type { Recorded } from '../values/recorded.js';
+import type { DeclaredTransaction, DefaultAmbient } from './transaction-types.js';
+
+/**
+ * The module option `context`. It carries values such as the tenant, the user and the request id from the code that
+ * enqueues a job to the job's handler.
+ *
+ * @typeParam Saved - The value that `capture` returns. `forRoot` does not infer this type, so annotate the first
+ * parameter of `run`.
+ */
+export interface JobContextHooks<Saved = unknown> {
+  /**
+   * Returns the JSON value to store with a new job, such as the user.
+   *
+   * Called synchronously when a job is enqueued, in the caller's async context. Return `undefined` to store nothing.
+   */
+  capture(): Saved | undefined;
+  /**
+   * `run(saved, ctx, next)` restores the saved value around each execution, and returns `next()`.
+   *
+   * `run` is called again around each transactional step, and must call `next` once. If `run` throws, or ends without
+   * calling `next`, the attempt fails.
+   *
+   * @param saved - The value of `capture` after a round trip through JSON. `undefined` if nothing was stored with the
+   * job, as for the jobs of `@Recurring`.
+   * @param next - Runs the handler, including its guards and interceptors.
+   */
+  run(saved: Recorded<Saved> | undefined, ctx: HookContext, next: () => Promise<unknown>): unknown;
+}
+
+/** The module option `context` with its settings. A service with {@link JobContextHooks} may use these names otherwise. */
+export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Saved> {
+  /**
+   * The field of the saved context that holds the tenant, such as `'tenantId'`. See docs/tenants.md.
+   *
+   * Ratchet then keeps the jobs of different tenants apart. The tenant is stored unencrypted.
+   */
+  tenant?: string | undefined;
+  /**
+   * Derives tags from the saved context, such as a tag with the request id. Not called for a job without a context, or
+   * for the jobs of a schedule.
+   */
+  tags?: { tags(saved: Recorded<Saved>): readonly string[] }['tags'] | undefined;
+  /**
+   * The fields of the saved context that a schedule keeps for its jobs, besides the tenant.
+   *
+   * With `tenant`, the default ensures that a schedule does not keep the request id of its creation.
+   *
+   * @defaultValue none with `tenant`, and otherwise all
+   */
+  keepInSchedules?: readonly string[] | undefined;
+}
+
+/**
+ * The functions that `fromCls` made for the module option `transaction`. A store without transactions ignores them. Each
+ * maps to a check that returns true while `@nestjs-cls/transactional` has suspended the transaction for the calling code.
+ */
+export const optionalTransactions = new WeakMap<object, () => boolean>();
+
+/** Guards and interceptors that would replace the restored context. A handler skips such a class while its function returns true. */
+export const contextEnhancers = new Map<unknown, () => boolean>();
+
+/** The context of the job, as `context.run` receives it. */
+export type HookContext = JobContext & {
+  /** The transaction of a transactional handler or step. `undefined` if there is none. */
+  // oxlint-disable-next-line typescript/no-unnecessary-type-arguments -- the types differ in an app without TypeORM
+  readonly transaction: DeclaredTransaction<DefaultAmbient> | undefined;
+};
+
+/** The module option `onError`. The hook is not awaited, and its own errors are only logged. */
+export type JobErrorHook = (error: Error, ctx: JobContext, attempt: FailedAttempt) => unknown;
+
+/** Describes the attempt whose error `onError` receives. */
+export interface FailedAttempt {
+  /** False if this was the last attempt of the job, the step or the compensation. */
+  readonly willRetry: boolean;
+  /** The name of the step that failed, or whose compensation failed. `undefined` if the job itself failed. */
+  readonly step: string | undefined;
+  /** True if the error is from the compensation of `step`. */
+  readonly isCompensation: boolean;
+}
+
+/**
+ * `fromCls` has no logger, so its `capture` notes here that the store lacks the tenant's key. An enqueue clears the note
+ * before its synchronous call of `capture`, and reads it afterwards. A mark on the result would be lost if the app copies it.
+ */
+export const lastCapture: { missingClsKey?: string | undefined } = {};

@@ -1,0 +1,431 @@
+/**
+ * Declares the types of cluster-wide limits and implements `defineLimit`. `defineJob` and `RatchetLimits` use the same
+ * validation rules.
+ */
+import { ratchetError } from '../../errors/catalogue.js';
+import {
+  accept,
+  type Input,
+  type InputRefusal,
+  isPlainObject,
+  readInput,
+  type RulesFor,
+  textFault,
+} from '../../support/input/reader.js';
+import { type Duration, DURATION_FORMS } from '../../support/input/values.js';
+import { FEATURE_LIMIT, DEBOUNCE_SUFFIX, JOB_LIMITS } from '../rules/job-rules.js';
+import { SCOPE_PREFIX } from '../rules/tenants.js';
+
+/**
+ * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.
+ * The key must be a string of 1 to 200 characters, or a number. The function receives the same payload as the handler,
+ * and the job's saved context, which is `undefined` if the job has none.
+ */
+export type LimitKey<Payload> = KeyMethod<Payload>['key'];
+
+/**
+ * The key function is declared as a method, because TypeScript checks method parameters bivariantly. That keeps a
+ * policy for a specific payload assignable to `JobPolicy`.
+ */
+interface KeyMethod<Payload> {
+  key(payload: Payload, context?: unknown): string | number | bigint;
+}
+
+/**
+ * Limits how many jobs run at once in the whole cluster. To set the slots of a single node, use
+ * `forRoot({ concurrency })`.
+ */
+export interface ConcurrencyLimit<Payload = unknown> {
+  /** How many jobs may run at once. `concurrency: 5` is short for `{ limit: 5 }`. */
+  limit: number;
+  /**
+   * A function from the validated payload to a number, or a string of 1 to 200 characters.
+   *
+   * The limit applies to each key separately.
+   *
+   * @defaultValue none: all jobs share the limit
+   */
+  key?: LimitKey<Payload> | undefined;
+  /**
+   * Whether the jobs under `limit: 1` start in order.
+   *
+   * The order is that of the enqueues. A job that waits for a retry or is snoozed blocks the jobs behind it. Set this
+   * to `false` to let those jobs go first.
+   *
+   * @see docs/limits-reference.md#order
+   * @defaultValue `true`
+   */
+  ordered?: boolean | undefined;
+  /**
+   * `'hold'` makes ordered jobs wait behind a failed or paused job.
+   *
+   * They wait until that job is redriven from the dead letter, or resumed. With `'continue'`, the later jobs run.
+   *
+   * @see docs/limits-reference.md#within-one-key
+   * @defaultValue `'continue'`
+   */
+  onFailure?: 'continue' | 'hold' | undefined;
+}
+
+/** Limits how many jobs start in the whole cluster within a sliding time window. A retry also counts as a start. */
+export interface RateLimit<Payload = unknown> {
+  /** How many jobs may start within `duration`. */
+  max: number;
+  /** A sliding period of up to a year. */
+  duration: Duration;
+  /**
+   * A function from the validated payload to a number, or a string of 1 to 200 characters.
+   *
+   * The rate applies to each key separately.
+   *
+   * @defaultValue none: all jobs share the rate
+   */
+  key?: LimitKey<Payload> | undefined;
+}
+
+/**
+ * A circuit breaker for the whole cluster. When too many jobs under the limit fail, the breaker opens, and the other
+ * jobs wait without using retries. After `hold`, one trial job starts. The breaker closes if the trial succeeds, and
+ * holds the limit again if the trial fails.
+ */
+export interface BreakerOptions<Payload = unknown> {
+  /**
+   * How many failures within `window` open the breaker, from 1 to 1000. Successes do not reset the count.
+   *
+   * Each attempt of a job or step that throws or times out is a failure, unless the error is an `UnrecoverableError`.
+   */
+  failures: number;
+  /** The sliding period in which the failures of all nodes are counted. */
+  window: Duration;
+  /** How long the open breaker holds the limit before each trial. @see docs/limits-reference.md#holds */
+  hold: Duration;
+  /**
+   * A key function, for a limit without `concurrency` or `rateLimit`.
+   *
+   * Each key gets its own breaker. In other limits, the breaker uses the key of `rateLimit` or `concurrency`.
+   */
+  key?: LimitKey<Payload> | undefined;
+  /**
+   * `'key'` for one breaker per key, or `'all'`. The key and the default are those of a hold.
+   *
+   * With `'all'`, all keys share one breaker.
+   *
+   * @see docs/limits-reference.md#holds
+   * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
+   */
+  scope?: 'key' | 'all' | undefined;
+}
+
+/** The settings of a limit. `defineLimit` takes them for a shared limit, and `defineJob` for the job's own limit. */
+export interface LimitPolicy<Payload = unknown> {
+  /**
+   * Limits running jobs in the cluster.
+   *
+   * A number is short for `{ limit }`. To set the slots of a single node, use `forRoot({ concurrency })`.
+   *
+   * @see docs/limits.md
+   */
+  concurrency?: number | ConcurrencyLimit<Payload> | undefined;
+  /** Limits starts per period in the cluster. @see docs/limits.md */
+  rateLimit?: RateLimit<Payload> | undefined;
+  /**
+   * A circuit breaker. It can be a limit's only setting.
+   *
+   * The breaker stops starting jobs, in the whole cluster, while too many of them fail.
+   *
+   * @see docs/limits-reference.md#circuit-breakers
+   */
+  breaker?: BreakerOptions<Payload> | undefined;
+  /**
+   * `true` keeps a limit, or a job's keys and own limit, separate for each tenant.
+   *
+   * In `defineJob`, this covers the job's own limit, and its idempotency, business and debounce keys. An enqueue
+   * without a tenant then throws `TENANT_REQUIRED`.
+   *
+   * @see docs/tenants.md#keys-limits-and-signals
+   * @defaultValue `false`: all tenants share the limit and the keys
+   */
+  perTenant?: boolean | undefined;
+}
+
+/**
+ * The order in which the jobs of one key start. With `none`, there is no guarantee. With `kept`, jobs start in the
+ * order of their enqueue. With `held`, a failed or paused job also blocks the jobs behind it.
+ */
+export type LimitOrder = 'none' | 'kept' | 'held';
+
+/**
+ * A limit, as a frozen object. `defineLimit` creates a shared limit, and `defineJob` creates a limit that is named
+ * after the job.
+ *
+ * @typeParam Key - Leave this out. It shortens the compiler's error when a job's payload lacks a field of the key.
+ */
+export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>> {
+  readonly name: string;
+  readonly perTenant?: boolean | undefined;
+  readonly concurrency:
+    | { readonly limit: number; readonly key: Key | undefined; readonly order: LimitOrder }
+    | undefined;
+  readonly rateLimit:
+    | { readonly max: number; readonly durationMs: number; readonly key: Key | undefined }
+    | undefined;
+  readonly breaker?:
+    | (BreakerNumbers & { readonly key?: Key | undefined; readonly scope?: BreakerOptions['scope'] })
+    | undefined;
+}
+
+/** A breaker opens after `failures` failures within `windowMs`, and waits for `holdMs` before each trial job. */
+export interface BreakerNumbers {
+  readonly failures: number;
+  readonly windowMs: number;
+  readonly holdMs: number;
+}
+
+/**
+ * True if Ratchet uses the limit for its own purposes. Such a limit is not listed, and users can neither define nor
+ * change it.
+ */
+export function isInternalLimit(name: string): boolean {
+  return name === FEATURE_LIMIT || name.endsWith(DEBOUNCE_SUFFIX);
+}
+
+const MAX_LIMITS = 10;
+/** The store keeps the time of each failure that a breaker counts. */
+export const MAX_BREAKER_FAILURES = 1_000;
+export const YEAR_MS = 366 * 86_400_000;
+
+export const readKeyFunction = accept.callable<LimitKey<unknown>>(
+  'a function that takes the payload and returns a string',
+);
+
+/** The validation rules for a limit's values, both in a definition and when the limit is changed at run time. */
+export const LIMIT_RULES = {
+  name: readName,
+  count: accept.integer(1, 1_000_000_000),
+  duration: accept.durationIn(1, YEAR_MS, `a positive duration of at most one year (${DURATION_FORMS})`),
+  hold: accept.durationIn(0, YEAR_MS, `a duration of at most one year (${DURATION_FORMS})`),
+};
+
+export const LIMIT_POLICY_RULES = {
+  concurrency: readConcurrency,
+  rateLimit: readRateLimit,
+  breaker: readBreaker,
+  perTenant: accept.flag,
+} satisfies RulesFor<LimitPolicy>;
+
+const definedLimits = new WeakSet();
+
+/**
+ * Defines a cluster-wide limit that several kinds of jobs can share. Add it to the `limits` option of each job.
+ *
+ * @typeParam Payload - The part of the payload that the limit's `key` functions need.
+ * @throws `INVALID_LIMIT` if the name or an option is invalid.
+ *
+ * @example
+ * export const Stripe = defineLimit('stripe', { concurrency: 20, rateLimit: { max: 25, duration: '1s' } });
+ * export const Refund = defineJob<{ chargeId: string }>('refund', { limits: [Stripe] });
+ */
+export function defineLimit<Payload = unknown>(
+  name: string,
+  policy: LimitPolicy<Payload>,
+): LimitDefinition<Payload> {
+  const refusal: InputRefusal = (...fault) =>
+    ratchetError(
+      'INVALID_LIMIT',
+      typeof name === 'string' ? `defineLimit(${JSON.stringify(name)})` : 'defineLimit',
+      ...fault,
+    );
+  readInput(name, 'name', refusal, readName);
+  return readInput(policy, 'policy', refusal, (input) => {
+    const limit =
+      limitOf(name, input.fields(LIMIT_POLICY_RULES, { refuseUndefined: 'unknown keys' })) ??
+      input.refuse('an object with concurrency, rateLimit or both, or with a breaker');
+    if (limit.breaker?.scope === 'key' && !isKeyed(limit))
+      input.at('breaker').at('scope').refuse("cannot be 'key', because the limit has no key function.");
+    return limit;
+  });
+}
+
+/**
+ * Builds a frozen limit definition. Returns undefined if it would have no settings.
+ *
+ * @throws `INVALID_LIMIT` if the breaker has a key although the limit has other settings.
+ */
+export function limitOf(
+  name: string,
+  { concurrency, rateLimit, breaker, perTenant }: Partial<LimitDefinition>,
+): LimitDefinition | undefined {
+  if (!concurrency && !rateLimit && !breaker) return undefined;
+  if (breaker?.key && (concurrency ?? rateLimit)) {
+    const why =
+      'cannot be combined with concurrency or rateLimit, because the breaker then uses their key. ' +
+      'For a different key, give the breaker a limit of its own.';
+    throw ratchetError('INVALID_LIMIT', `Limit ${JSON.stringify(name)}`, 'breaker.key', breaker.key, why);
+  }
+  // An open breaker puts the rate key on hold. A hold on anything wider would stop the other tenants too.
+  const hasRateKey = (rateLimit ?? concurrency)?.key !== undefined;
+  if (perTenant && (hasRateKey ? breaker?.scope === 'all' : breaker?.scope === 'key' && concurrency?.key)) {
+    const why =
+      'cannot be combined with perTenant and the keys of this limit. Give the breaker a perTenant limit of its own.';
+    throw ratchetError(
+      'INVALID_LIMIT',
+      `Limit ${JSON.stringify(name)}`,
+      'breaker.scope',
+      breaker?.scope,
+      why,
+    );
+  }
+  const limit = Object.freeze({
+    name,
+    concurrency,
+    rateLimit,
+    ...(breaker && { breaker }),
+    ...(perTenant && { perTenant }),
+  });
+  definedLimits.add(limit);
+  return limit;
+}
+
+/** True if the limit has a key function. */
+export function isKeyed({ concurrency, rateLimit, breaker }: LimitDefinition): boolean {
+  return (concurrency?.key ?? rateLimit?.key ?? breaker?.key) !== undefined;
+}
+
+/** Validates the `limits` option of a job, and removes duplicates. */
+export function readLimits(input: Input): readonly LimitDefinition[] {
+  const { value } = input;
+  if (!Array.isArray(value) || value.length > MAX_LIMITS)
+    input.refuse(`an array of at most ${MAX_LIMITS} limits from defineLimit()`);
+  const allowed =
+    'a limit from defineLimit(). The limit must be defined before the job, so check for a circular import.';
+  const read = accept.when((one): one is LimitDefinition => definedLimits.has(one as object), allowed);
+  return [...new Set(Array.from(value, (limit, index) => read(input.item(index, limit))))];
+}
+
+/**
+ * True if two limits of the same name have the same settings. Their key functions may differ, because their jobs have
+ * different payloads.
+ */
+export function areSameLimit(first: LimitDefinition, other: LimitDefinition): boolean {
+  const text = ({ concurrency, rateLimit, breaker, perTenant }: LimitDefinition): string =>
+    [
+      perTenant,
+      concurrency && [concurrency.limit, concurrency.order, !concurrency.key].join(),
+      rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key].join(),
+      breaker && [breaker.failures, breaker.windowMs, breaker.holdMs, breaker.scope, !breaker.key].join(),
+    ].join(';');
+  return text(first) === text(other);
+}
+
+/**
+ * Validates the name of a limit. A tab is not allowed, because it separates the name from the key where both are stored
+ * together.
+ */
+function readName(input: Input): string {
+  const name = accept.text(JOB_LIMITS.nameLength)(input);
+  if (isInternalLimit(name))
+    input.refuse(
+      `cannot be "${FEATURE_LIMIT}" or end in "${DEBOUNCE_SUFFIX}", because Ratchet uses such limits itself.`,
+    );
+  return name.includes('\t') ? input.refuse('cannot contain a tab character.') : name;
+}
+
+function readConcurrency(input: Input): NonNullable<LimitDefinition['concurrency']> {
+  const rules = {
+    limit: LIMIT_RULES.count,
+    key: readKeyFunction,
+    ordered: accept.flag,
+    onFailure: accept.oneOf(['continue', 'hold']),
+  } satisfies RulesFor<ConcurrencyLimit>;
+  const { limit, key, ordered, onFailure } = isPlainObject(input.value)
+    ? input.fields(rules, { required: ['limit'] })
+    : { limit: LIMIT_RULES.count(input) };
+  if (ordered && limit > 1)
+    input.at('ordered').refuse('needs limit: 1, because jobs that run at the same time have no order.');
+  const isOrdered = limit === 1 && ordered !== false;
+  if (onFailure === 'hold' && !isOrdered)
+    input
+      .at('onFailure')
+      .refuse(
+        'needs limit: 1, and cannot be combined with ordered: false. ' +
+          'A failed job can block the jobs behind it only if they are ordered.',
+      );
+  return Object.freeze({ limit, key, order: onFailure === 'hold' ? 'held' : isOrdered ? 'kept' : 'none' });
+}
+
+function readRateLimit(input: Input): NonNullable<LimitDefinition['rateLimit']> {
+  const rules = {
+    max: LIMIT_RULES.count,
+    duration: LIMIT_RULES.duration,
+    key: readKeyFunction,
+  } satisfies RulesFor<RateLimit>;
+  const { max, duration, key } = input.fields(rules, { required: ['max', 'duration'] });
+  return Object.freeze({ max, durationMs: duration, key });
+}
+
+function readBreaker(input: Input): NonNullable<LimitDefinition['breaker']> {
+  const rules = {
+    failures: accept.integer(1, MAX_BREAKER_FAILURES),
+    window: LIMIT_RULES.duration,
+    hold: LIMIT_RULES.duration,
+    key: readKeyFunction,
+    scope: accept.oneOf(['key', 'all']),
+  } satisfies RulesFor<BreakerOptions>;
+  const { failures, window, hold, key, scope } = input.fields(rules, {
+    required: ['failures', 'window', 'hold'],
+    allowed: "an object such as { failures: 5, window: '1m', hold: '30s' }",
+  });
+  if (key && scope === 'all')
+    input.at('key').refuse("cannot be combined with scope: 'all'. Remove one of the two.");
+  return Object.freeze({ failures, windowMs: window, holdMs: hold, key, scope });
+}
+
+/** The options of `ctx.limit().hold()`. */
+export interface HoldOptions {
+  /**
+   * Which jobs are put on hold.
+   *
+   * - `'key'`: the jobs that have the same key as this job. The key of the limit's `rateLimit` is used if there is one,
+   *   and otherwise the key of its `concurrency`. A limit without any key uses the key of the job's other limits,
+   *   provided that exactly one of them has a key.
+   * - `'all'`: every job under the limit. Under a `perTenant` limit, every job of this job's tenant. That throws if the
+   *   limit is held separately for each key.
+   *
+   * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
+   */
+  scope?: 'key' | 'all' | undefined;
+}
+
+/** One of the limits of a running job, as `ctx.limit()` returns it. */
+export interface JobLimit {
+  /**
+   * Stops jobs under this limit from starting, on any node, for the given time. An existing longer hold is not
+   * shortened. The promise resolves when the hold has been stored. The promise never rejects: if the hold cannot be
+   * stored, the error is logged.
+   *
+   * @throws `INVALID_LIMIT` synchronously, if the options are invalid, or if `duration` is not a string, a number,
+   * `null` or `undefined`.
+   *
+   * @param duration - Milliseconds, a duration string, or the raw value of a `Retry-After` header (seconds or a date).
+   * A header value is capped at one day. If you pass a `scope`, every string is capped at one day. If the value is
+   * missing or is not a valid time, the hold lasts as long as the job's backoff.
+   */
+  hold(duration: number | string | null | undefined, options?: HoldOptions): Promise<void>;
+}
+
+/** Validates a limit key that a caller has passed, and returns it as a string. */
+export function readLimitKey(input: Input): string {
+  return keyText(input.value) ?? input.refuse(ALLOWED_KEYS);
+}
+
+/** Converts a limit key to a string. Returns undefined if the value is not a valid key. */
+export function keyText(value: unknown): string | undefined {
+  const text = typeof value === 'bigint' || Number.isFinite(value) ? String(value) : value;
+  return textFault(text, JOB_LIMITS.keyLength) || (text as string).startsWith(SCOPE_PREFIX)
+    ? undefined
+    : (text as string);
+}
+
+export const ALLOWED_KEYS =
+  `a number, or a string of 1 to ${JOB_LIMITS.keyLength} characters ` +
+  'without NUL characters or unpaired surrogates';

@@ -1,0 +1,306 @@
+/**
+ * Declares the public types of steps, waits and signals, and implements `defineSignal`. `worker/steps/` runs the steps.
+ * This file also defines the marks by which a job's stored version shows that the job has steps.
+ */
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import { ratchetError } from '../../errors/catalogue.js';
+import type { DeclaredTransaction } from './transaction-types.js';
+import { accept, type Input, type InputRule, readInput } from '../../support/input/reader.js';
+import type { Duration } from '../../support/input/values.js';
+import type { Backoff } from './backoff.js';
+import { JOB_LIMITS } from '../rules/job-rules.js';
+import { readLimitKey } from './limits.js';
+import type { Recorded } from '../values/recorded.js';
+import type { Transactional } from './transactional.js';
+import { instanceField, readInstanceName } from '../rules/instance-route.js';
+
+/**
+ * An offset that is added to a job's stored `version` when its first step is recorded. The offset tells a node that
+ * the job has records to load, and survives every rescue and redrive. Stored jobs have this value, so it must never
+ * change. A node subtracts the offset before it compares the version with that of its handler.
+ */
+export const STEPS_MARK = 2_100_000_000;
+
+/**
+ * The offset that releases up to 0.4.0 add instead of `STEPS_MARK` once a step has a hashed idempotency key. This release only
+ * reads it, and it means the same as `STEPS_MARK`.
+ */
+export const HASHED_KEYS_MARK = 2_050_000_000;
+
+/**
+ * The highest `version` of a job with steps. Adding `STEPS_MARK` to a higher version would overflow the integer column.
+ */
+export const MAX_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
+
+/**
+ * Returns the version of a job's payload. The stored version of a job with steps includes an offset (`STEPS_MARK` or
+ * `HASHED_KEYS_MARK`), which is subtracted here. `known` is the version of the job's definition, if the caller has the
+ * definition.
+ */
+export function payloadVersion(stored: number, known = 0): number {
+  if (stored <= known) return stored;
+  if (stored > STEPS_MARK) return stored - STEPS_MARK;
+  // If the definition's version is too high to allow steps, no offset was added to the stored version. The stored
+  // number is then simply a newer payload version.
+  const own = stored - HASHED_KEYS_MARK;
+  return own > 0 && Math.max(own, known) <= MAX_STEPS_VERSION ? own : stored;
+}
+
+/** The context that the function of a step or of a compensation receives. */
+export interface StepContext {
+  /** A key that is the same for every attempt of this step. Pass it to APIs that accept an idempotency key. */
+  readonly idempotencyKey: string;
+  /** The number of this attempt, starting at 1. Crashes do not count. */
+  readonly attempt: number;
+  /** The job's abort signal. This is the same object as `ctx.signal`. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * The context of a step with the option `transactional`.
+ *
+ * @typeParam Transaction - By default, the type that the app has declared in `RatchetTypes`, or else TypeORM's
+ * `EntityManager`.
+ */
+export interface TransactionalStepContext<Transaction = DeclaredTransaction> extends StepContext {
+  /**
+   * The step's transaction, from the module option `dataSource` or `handlerTransactions`. Your writes in it are
+   * committed together with the step's result.
+   */
+  readonly transaction: Transaction;
+}
+
+/** The options of `ctx.step`. */
+export interface StepOptions<Result = unknown, Step = StepContext> {
+  /** How many times this step is retried after a failure. @defaultValue the job's `maxRetries` */
+  maxRetries?: number | undefined;
+  /** The delay before a retry of this step. @defaultValue the job's `backoff` */
+  backoff?: Backoff | undefined;
+  /**
+   * Undoes the step if the job fails permanently or is canceled. The function uses the step's retry settings, and runs
+   * in a transaction if the step is transactional.
+   */
+  compensate?: ((result: Recorded<Result>, step: Step) => unknown) | undefined;
+  /**
+   * Replaces `compensate` for a step that can have an effect although it fails, such as a charge whose reply times out.
+   * If the step has failed or was interrupted, the undo calls this function with `undefined` as the result.
+   * `stepIdempotencyKey` is the key that the step got.
+   */
+  compensateAlways?:
+    | ((
+        result: Recorded<Result> | undefined,
+        step: Step & { readonly stepIdempotencyKey: string },
+      ) => unknown)
+    | undefined;
+}
+
+/** The options of a step that runs in a transaction. */
+export interface TransactionalStepOptions<
+  Result = unknown,
+  Transaction = DeclaredTransaction,
+> extends StepOptions<Result, TransactionalStepContext<Transaction>> {
+  /**
+   * Runs the step in a transaction of the app's database client. The same transaction records the step, so its writes
+   * are committed exactly once.
+   */
+  transactional: Transactional;
+}
+
+/** A signal or a timer to pass to `ctx.waitForAny`. Create it with `Signal.for(key)` or `ctx.timer(…)`. */
+export type Wait<Value = unknown> = SignalWait<Value> | TimerWait<Value>;
+
+declare const value: unique symbol;
+
+/** A signal to wait for. Create it with the `for` method of a signal definition. */
+export interface SignalWait<Value = unknown> {
+  readonly signal: string;
+  readonly key: string;
+  readonly sinceMs: number;
+  readonly perTenant?: boolean | undefined;
+  /** The `instance` of the signal's definition. */
+  readonly instance?: string | undefined;
+  /** Exists only for the compiler, and is never set at run time. */
+  readonly [value]?: Value;
+}
+
+/** A timer to wait for. Create it with `ctx.timer`. */
+export interface TimerWait<Value = null> {
+  /** The delay in milliseconds, counted from when the job first reaches the wait. */
+  readonly delayMs?: number;
+  readonly until?: Date;
+  /** Exists only for the compiler, and is never set at run time. */
+  readonly [value]?: Value;
+}
+
+/**
+ * The result of `ctx.waitForAny`. `key` names the wait that ended first. `value` is the signal's payload, or null for a
+ * timer.
+ */
+export type WaitAnswer<Waits> = {
+  [Key in keyof Waits & string]: {
+    readonly key: Key;
+    readonly value: Waits[Key] extends { readonly [value]?: infer Value } ? Value : never;
+  };
+}[keyof Waits & string];
+
+/** How long to wait: a duration, or `{ until }` with a date. */
+export type SleepTime = Duration | { until: Date };
+
+export interface SignalWaitOptions {
+  /**
+   * Also accepts signals that were sent up to this long before the job was enqueued. At most 30 days. @defaultValue `0`
+   */
+  since?: Duration | undefined;
+}
+
+/** The options of `ctx.waitForSignal`. */
+export interface WaitForSignalOptions extends SignalWaitOptions {
+  /** The key of the signal to wait for. Use it if you pass the signal's definition instead of `Signal.for(key)`. */
+  key?: string | number | undefined;
+  /** The longest time to wait. After this time, the wait returns null. @defaultValue no limit */
+  timeout?: Duration | undefined;
+}
+
+/** The options for sending a signal. */
+export interface SignalOptions<Transaction> {
+  /**
+   * Identifies what the signal is about, such as an order or a user. The key must be a string of 1 to 200 characters,
+   * or a number.
+   *
+   * @defaultValue none: the signal goes to the jobs that wait without a key
+   */
+  key?: string | number | undefined;
+  /** Deduplicates signals. Several signals with the same key and the same id count as one signal. */
+  id?: string | number | undefined;
+  /**
+   * Sends the signal when this transaction commits. With `false`, the signal is sent at once, even inside a transaction.
+   *
+   * @defaultValue the transaction that the module option `transaction` returns
+   */
+  transaction?: Transaction | undefined;
+}
+
+/**
+ * A kind of signal, as a frozen object. Create it with `defineSignal`, and import it both where you send the signal and
+ * where you wait for it.
+ */
+export interface SignalDefinition<Payload = unknown> {
+  readonly name: string;
+  readonly schema: StandardSchemaV1 | undefined;
+  /** The instance or group that the signal belongs to. Undefined for the default instance. */
+  readonly instance?: string | undefined;
+  /** True if the signal reaches only the jobs of the tenant that sends it. */
+  readonly perTenant?: boolean | undefined;
+  /** Describes a wait for the next signal with this key. Pass the result to `ctx.waitForSignal` or `ctx.waitForAny`. */
+  for(key?: string | number, options?: SignalWaitOptions): SignalWait<Payload>;
+}
+
+/** How long signals are stored: 30 days. */
+export const SIGNAL_RETENTION_MS = 30 * 86_400_000;
+
+/**
+ * Validates an argument of a call such as `ctx.step` or `defineSignal`. Throws the error `INVALID_STEP` if the argument
+ * is invalid.
+ */
+export function readStepInput<T>(call: string, path: string, given: unknown, rule: InputRule<T>): T {
+  return readInput(given, path, (...fault) => ratchetError('INVALID_STEP', call, ...fault), rule);
+}
+
+/** Validates the name of a step or a signal. */
+export function readStepName(input: Input): string {
+  const name = accept.text(JOB_LIMITS.nameLength)(input);
+  return name.startsWith('@')
+    ? input.refuse('cannot start with "@", because Ratchet reserves such names.')
+    : name;
+}
+
+export const SIGNAL_RULES = {
+  key: readLimitKey,
+  since: accept.durationIn(
+    0,
+    SIGNAL_RETENTION_MS,
+    'a duration of at most 30 days. Older signals are deleted',
+  ),
+};
+
+/**
+ * Defines a kind of signal that jobs can wait for.
+ *
+ * @typeParam Payload - The data that the signal carries. The data must be JSON.
+ * @param options - `schema` is any Standard Schema, and validates a payload when it is sent. The waiting job receives
+ * the payload as it was sent, not the schema's output. `instance` is the instance or group of the jobs that wait for
+ * the signal, and defaults to the instance without a name. With `perTenant`, a signal reaches only the jobs of the
+ * tenant that sends it, and sending or waiting without a tenant throws `TENANT_REQUIRED`.
+ * @throws `INVALID_STEP` if the name or an option is invalid.
+ *
+ * @example
+ * export const Delivered = defineSignal<{ signedBy: string }>('shipment.delivered');
+ */
+export function defineSignal<Payload = void>(
+  name: string,
+  options?: {
+    schema?: StandardSchemaV1<Payload, unknown> | undefined;
+    instance?: string | undefined;
+    perTenant?: boolean | undefined;
+  },
+): SignalDefinition<Payload> {
+  readStepInput('defineSignal', 'name', name, readStepName);
+  const isSchema = (given: unknown): given is StandardSchemaV1 =>
+    typeof (given as Partial<StandardSchemaV1> | null)?.['~standard'] === 'object';
+  const { schema, instance, perTenant } = readStepInput('defineSignal', 'options', options, (input) =>
+    input.orEmpty().fields({
+      schema: accept.when(isSchema, 'a Standard Schema, such as a zod, valibot or arktype schema'),
+      instance: readInstanceName,
+      perTenant: accept.flag,
+    }),
+  );
+  const call = `${name}.for`;
+  const shared = { ...instanceField(instance), ...(perTenant && { perTenant }) };
+  return Object.freeze({
+    name,
+    schema,
+    ...shared,
+    // Count the arguments, so that a key that is undefined by mistake is rejected instead of becoming a wait without a
+    // key.
+    for: (...given: [key?: unknown, options?: unknown]) => ({
+      signal: name,
+      ...shared,
+      key: given.length === 0 ? '' : readStepInput(call, 'key', given[0], SIGNAL_RULES.key),
+      sinceMs:
+        readStepInput(call, 'options', given[1], (input) =>
+          input.orEmpty().fields({ since: SIGNAL_RULES.since }),
+        ).since ?? 0,
+    }),
+  });
+}
+
+/** A recorded step, wait or batch of a job. */
+export interface StepInfo {
+  /**
+   * The name of the step. Names that start with `@` are Ratchet's own, such as `@undo`, or `@undo <step>` for a
+   * compensation.
+   */
+  readonly name: string;
+  readonly kind: StepKind;
+  /** `open` means that the step has started, is waiting, or will be retried. */
+  readonly state: StepState;
+  /**
+   * The recorded result. For a sleep or a signal wait that has not ended, this describes what the job is waiting for.
+   */
+  readonly value: unknown;
+  /** The error of the last failed attempt. */
+  readonly error: string | undefined;
+  /** The number of failed attempts. */
+  readonly failures: number;
+  /** True if the step has a `compensate` function. */
+  readonly compensates: boolean;
+  /** True if the compensation of this step has succeeded. The step's `state` stays `succeeded`. */
+  readonly undone?: true;
+  /** Set if `value` or `error` cannot be decrypted, and is the placeholder `"[encrypted]"`. See `JobInfo.unreadable`. */
+  readonly unreadable?: Error;
+  readonly beganAt: Date;
+  readonly endedAt: Date | undefined;
+}
+
+export type StepKind = 'step' | 'wait' | 'batch' | 'commit' | 'changed' | 'note';
+export type StepState = 'open' | 'succeeded' | 'failed';

@@ -1,0 +1,25 @@
+/** Lets `ctx.enqueue` and `ctx.all` recognize a payload that an earlier execution has enqueued. The hash is stored, so it must never change. */
+import { createHash } from 'node:crypto';
+import { isPlainObject } from '../../support/input/reader.js';
+import type { JobDefinition } from '../definition/job-definition.js';
+import { payloadText } from './payload-codec.js';
+
+/** Hashes a job's name and the JSON of its payload. The order of keys does not count, because a database may change it. */
+export function hashOfJson(name: string, json: string): string {
+  const sorted: unknown = JSON.parse(json, (_, value: unknown) =>
+    isPlainObject(value)
+      ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : value,
+  );
+  const text = JSON.stringify([name, sorted]);
+  return createHash('sha256').update(text).digest('base64url').slice(0, 22);
+}
+
+/** Returns undefined if the arguments could never have been enqueued. */
+export function hashOfPayload(definition: JobDefinition, payload: unknown): string | undefined {
+  try {
+    return hashOfJson(definition.name, payloadText(definition, payload, Infinity));
+  } catch {
+    return undefined;
+  }
+}
