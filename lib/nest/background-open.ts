@@ -208,7 +208,7 @@ export class BackgroundOpen {
    * running, and its enqueues would store plain values, so the store must keep rejecting all calls instead.
    */
   async #checkEncryption({ dataKeys }: StoreConnection): Promise<void> {
-    if (!dataKeys || this.options.encryption || this.options.mayLackKeys) return;
+    if (this.options.encryption || this.options.mayLackKeys) return;
     // As at boot, a role without the grant for the data keys may still enqueue.
     const keys = await dataKeys.list().catch((error: unknown) => {
       if (isSetUpFault(error)) return [];

@@ -72,7 +72,6 @@ export class TestSchedules {
   /** Fires the due schedules. `nextInMs` is the time until the next occurrence, or undefined if there is none. */
   async fireDue(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
     const { schedules: store } = this.parts;
-    if (!store) return { fired: false };
     for (let fired = false; ; fired = true) {
       const { now, schedules } = await this.#own(store);
       const due = schedules.filter(({ nextAt }) => nextAt <= now);

@@ -183,7 +183,7 @@ describe('explain and diagnose on MongoDB', () => {
     await db.collection('damaged.job').dropIndex('heldKey');
     const [finding] = await scheduler.diagnose();
     expect(finding).toMatchObject({ code: 'index_missing', data: { index: 'heldKey' } });
-    const [, name, given] = /getCollection\("(.*?)"\)\.createIndex\((.*)\)`/.exec(finding!.fix!)!;
+    const [, name, given] = /getCollection\("(.*?)"\)\.createIndex\((.*)\)`/.exec(finding!.fix)!;
     const [key, options] = JSON.parse(`[${given}]`) as [Record<string, 1>, object];
     expect(options).toMatchObject({ unique: true });
     await db.collection(name!).createIndexes([{ key, ...options }]);

@@ -141,7 +141,7 @@ export class Operator {
 
   /** True if the action is a signal for which a job is waiting now. */
   async isAwaited(action: Action): Promise<boolean> {
-    return action.kind === 'signal' && (await checkSignalScope(this.#parts.steps, action)).isAwaited === true;
+    return action.kind === 'signal' && (await checkSignalScope(this.#parts.steps, action)).isAwaited;
   }
 
   /**

@@ -421,7 +421,7 @@ async function sideEffectsOf(
   services: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<{ note: string; superseded?: number }> {
-  if ((action.kind === 'pause' || action.kind === 'run_now') && services.reasons) {
+  if (action.kind === 'pause' || action.kind === 'run_now') {
     const move =
       action.kind === 'pause' ? ({ kind: 'pause' } as const) : ({ kind: 'reschedule', delayMs: 0 } as const);
     if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE}` };
@@ -464,7 +464,7 @@ async function stepsNote(
         (action.tenant ? '' : ' Without --tenant, the signal will not reach a later perTenant wait.');
       return (
         (action.payload === undefined ? ' The signal has no payload.' : '') +
-        (isAwaited === false ? notAwaitedNote : '')
+        (isAwaited ? '' : notAwaitedNote)
       );
     }
     default:

@@ -36,9 +36,6 @@ export async function checkSignalScope(
   steps: AwaitedSignals,
   { signal: name, key = '', tenant }: SignalAction,
 ): Promise<{ readonly scope: SignalScope; readonly isAwaited: boolean }> {
-  const refuse = (problem: string): never => {
-    throw ratchetError('TENANT_CONFLICT', `The signal ${showValue(name)} ${problem}`);
-  };
   const isAwaited = await steps.isAwaited({ name, key });
   const isPerTenant = await steps.isAwaitedPerTenant({ name, key });
   if (tenant === undefined) {
@@ -48,12 +45,13 @@ export async function checkSignalScope(
         `The signal ${showValue(name)}`,
         'no tenant is named. Add --tenant ID.',
       );
-    return { scope: !isAwaited && isPerTenant === false ? { tenant: OPERATOR } : {}, isAwaited };
+    return { scope: isAwaited ? {} : { tenant: OPERATOR }, isAwaited };
   }
-  if (isPerTenant === undefined) refuse('cannot have a tenant in this store. Leave out --tenant.');
   if (isAwaited && !isPerTenant)
-    refuse(
-      'is not perTenant for the jobs that wait for it. Leave out --tenant to send it to the jobs of all tenants. ' +
+    throw ratchetError(
+      'TENANT_CONFLICT',
+      `The signal ${showValue(name)} is not perTenant for the jobs that wait for it. ` +
+        'Leave out --tenant to send it to the jobs of all tenants. ' +
         'If the signal has become perTenant since the job began to wait, run "run-now ID" first.',
     );
   return {

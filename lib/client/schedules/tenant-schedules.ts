@@ -35,8 +35,7 @@ export async function removeTenantSchedules(
   for await (const rows of schedulePages(store, { tenant, origin: 'api' })) {
     const ids = rows.filter((row) => certainTenantOf(row, field) === tenant).map(({ id }) => id);
     if (ids.length === 0) continue;
-    // A released store knows no second argument, so only a call from a job passes it.
-    count += (await (sparedJobIds?.length ? store.delete(ids, sparedJobIds) : store.delete(ids))).length;
+    count += (await store.delete(ids, sparedJobIds)).length;
   }
   return count;
 }

@@ -5,7 +5,7 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { type Input, readInput } from '../../support/input/reader.js';
-import { contextFor, type SavedOrigin } from '../values/job-extras.js';
+import type { SavedOrigin } from '../values/job-extras.js';
 import { enqueueRefusal, JOB_LIMITS, JOB_RULES } from '../rules/job-rules.js';
 
 /** A list of tags, or a function that derives the tags from the handler's payload and the saved context. */
@@ -44,7 +44,7 @@ export function derivedTags(
   origin?: SavedOrigin,
 ): readonly string[] {
   if (typeof tags !== 'function') return tags ?? [];
-  return callTags(jobName, 'definition', tags, payload, contextFor(tags, origin));
+  return callTags(jobName, 'definition', tags, payload, origin?.context);
 }
 
 /** Returns the tags that the module option `context.tags` gives to a job with this context. Throws like `derivedTags`. */

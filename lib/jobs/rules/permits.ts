@@ -7,7 +7,7 @@ import { describeError } from '../../errors/describe-error.js';
 import { invalidKeyError, keyFunctionError } from '../../errors/limit-key-errors.js';
 import { showValue } from '../../errors/wording.js';
 import type { JobDefinition } from '../definition/job-definition.js';
-import { contextFor, extrasOf, type SavedOrigin, tenantInText, tenantOf } from '../values/job-extras.js';
+import { extrasOf, type SavedOrigin, tenantInText, tenantOf } from '../values/job-extras.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import {
   ALLOWED_KEYS,
@@ -111,7 +111,7 @@ export function permitsOf(
     const givenKey = isForDebounce(limit) ? undefined : limitKey;
     const keyBy = (keyOf: LimitKey<unknown> | undefined): string =>
       keyOf
-        ? (givenKey ?? callKey(name, limit.name, keyOf, payload, contextFor(keyOf, { tenant, context })))
+        ? (givenKey ?? callKey(name, limit.name, keyOf, payload, context))
         : limit.name === name
           ? ownKey
           : '';

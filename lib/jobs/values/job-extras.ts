@@ -59,11 +59,6 @@ export function extrasOf(metadata: unknown): JobExtras | undefined {
 
 export type SavedOrigin = Pick<JobExtras, 'tenant' | 'context'>;
 
-/** Returns the second argument of a key or tag function. A function from 0.2.0 such as `(p, field = 'id') => …` expects none. */
-export function contextFor({ length }: { length: number }, { tenant, context }: SavedOrigin = {}): unknown {
-  return tenant === undefined && length === 1 ? undefined : context;
-}
-
 /** Reads the tenant from a job's stored metadata. */
 export function tenantOf(metadata: unknown): string | undefined {
   return extrasOf(metadata)?.tenant;

@@ -7,7 +7,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { type ChunkSettings, chunkSizeFor } from '../../jobs/definition/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
-import { contextFor, extrasOf, type SavedOrigin } from '../../jobs/values/job-extras.js';
+import { extrasOf, type SavedOrigin } from '../../jobs/values/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import { keyText } from '../../jobs/definition/limits.js';
 import { decodePayload, decodePayloadNow } from '../../jobs/values/payload-codec.js';
@@ -349,7 +349,7 @@ export function chunkKeyOf(
 ): unknown {
   let key: unknown;
   try {
-    key = keyOf?.(payload, copyOf(contextFor(keyOf, origin)));
+    key = keyOf?.(payload, copyOf(origin.context));
   } catch (cause) {
     throw ratchetError('INVALID_CHUNK_KEY', jobName, `threw an error: ${describeError(cause).message}`, {
       cause,

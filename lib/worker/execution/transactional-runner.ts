@@ -68,7 +68,7 @@ export class TransactionalRunner implements Runner {
   }
 
   /** True while the handler's success may still be committed. */
-  get #mayCommit(): boolean {
+  #mayCommit(): boolean {
     const { isOpen, isCanceled } = this.parts.decision;
     return isOpen && !isCanceled;
   }
@@ -89,7 +89,7 @@ export class TransactionalRunner implements Runner {
       return { settlement, isFailure: true };
     }
     const end = await this.#callHandler(transaction);
-    if (!this.#mayCommit || 'error' in end) return this.#rollBack(end, transaction);
+    if (!this.#mayCommit() || 'error' in end) return this.#rollBack(end, transaction);
     const { own } = transaction;
     return this.#complete(end, transaction).finally(() => own.end(this.commit === 'done'));
   }
@@ -117,10 +117,10 @@ export class TransactionalRunner implements Runner {
     let settlement = decision.settlementOf(end);
     const calls = Promise.all([context.missedRefusal(), transaction.own.close()]);
     const [missed] = (await unlessAborted(context.signal, calls)) ?? [];
-    if (missed || !this.#mayCommit) return this.#rollBack(missed ?? end, transaction);
+    if (missed || !this.#mayCommit()) return this.#rollBack(missed ?? end, transaction);
     try {
       const completed = await transaction.complete(() => {
-        if (!this.#mayCommit) throw ratchetError('CLAIM_LOST', job.id, job.claimSeq);
+        if (!this.#mayCommit()) throw ratchetError('CLAIM_LOST', job.id, job.claimSeq);
         this.commit = 'pending';
         stages.stopTimeout();
         settlement = decision.withLastProgress(settlement);
@@ -135,7 +135,7 @@ export class TransactionalRunner implements Runner {
       if (error instanceof NodeStopping) return {};
       this.commit = 'none';
       stages.stopTimeout();
-      if (!this.#mayCommit) return endOfHandler(end);
+      if (!this.#mayCommit()) return endOfHandler(end);
       const trouble = await this.#endOfTrouble(error, transaction);
       return { handler: end, ...(trouble ?? { settlement: () => outcome.failed(error), isFailure: true }) };
     }
@@ -153,7 +153,7 @@ export class TransactionalRunner implements Runner {
     transaction.own.end(false);
     // Roll back before the failure is recorded, so that the next execution does not wait for this transaction's locks.
     await transaction.rollBack();
-    if (!this.#mayCommit || !('error' in end)) return endOfHandler(end);
+    if (!this.#mayCommit() || !('error' in end)) return endOfHandler(end);
     return { ...endOfHandler(end), ...(await this.#endOfTrouble(end.error, transaction)) };
   }
 

@@ -61,7 +61,7 @@ export class StuckJobs {
   /** The store is asked, because any node may have fired the schedule. */
   async #readSkips({ job, ageMs }: SlotHolder): Promise<void> {
     const recurrence = recurrenceOf(job.metadata);
-    if (!recurrence || !this.parts.schedules) return;
+    if (!recurrence) return;
     const { scheduleId, scheduledFor: since } = recurrence;
     const latest = await this.parts.schedules.occurrences({ scheduleId, since, limit: MIN_SKIPS });
     const skips = latest.filter(({ outcome, heldBy }) => outcome === 'skipped' && !heldBy).length;

@@ -78,8 +78,8 @@ describe('the attempts of a job in the test kit', () => {
   it('do not count a snooze, start again after a redrive, and keep createdAt', async () => {
     const times = new Set<unknown>();
     const { scheduler, Work, drain } = await boot({ maxRetries: 1 }, (ctx) => {
-      ctx.createdAt?.setTime(0);
-      times.add(ctx.createdAt?.getTime());
+      ctx.createdAt.setTime(0);
+      times.add(ctx.createdAt.getTime());
       return ctx.execution === 1 ? ctx.snooze('1m') : fail(ctx);
     });
     const { id } = await scheduler.enqueue(Work, {});

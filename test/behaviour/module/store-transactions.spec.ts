@@ -111,7 +111,7 @@ describe('a store with non-SQL transactions', () => {
     return storeWith(({ jobs, steps }) => ({
       transactions,
       jobs: replacing(jobs, { insert }),
-      steps: steps && replacing(steps, { openBatch: done, closeBatch: done }),
+      steps: replacing(steps, { openBatch: done, closeBatch: done }),
     }));
   }
 

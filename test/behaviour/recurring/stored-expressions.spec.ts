@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, Job, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { scheduleSpec } from './schedule-fixture.js';
 
@@ -30,7 +31,7 @@ async function bootWithStored(nextAt: Date) {
 
 describe('a stored schedule whose expression would be rejected as new input', () => {
   it('fires on the days on which it fired before', async () => {
-    const { jobs, recurring } = await bootWithStored(new Date(Date.now() - 8 * 86_400_000));
+    const { jobs, recurring } = await bootWithStored(new Date(nowMs() - 8 * 86_400_000));
     await until(() => jobs.runs === 1);
     const occurrences = await recurring.occurrences('digest');
     expect(occurrences[0]?.scheduledFor.toUTCString()).toMatch(TUESDAY_OR_SATURDAY);

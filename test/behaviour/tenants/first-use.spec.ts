@@ -28,10 +28,10 @@ interface Saved {
 const cls = (await import('nestjs-cls')).ClsServiceManager.getClsService<Record<string, unknown>>();
 const Plan = defineLimit('plan', { perTenant: true, concurrency: 2 });
 const Export = defineJob<Work>('export', { limits: [Plan] });
-const keyOf = (payload: Work, field: 'key' = 'key') => payload[field];
-const Released = defineJob<Work>('released', {
+const keyOf = (payload: Work, saved = { id: 0 }) => `${payload.key}:${saved.id}`;
+const Keyed = defineJob<Work>('keyed', {
   debounce: { key: keyOf, period: '1s' },
-  tags: (payload: Work, field: 'key' = 'key') => [payload[field]],
+  tags: (payload: Work, saved: { id: number } = { id: 0 }) => [keyOf(payload, saved)],
 });
 const work = { key: 'k', no: 0 };
 
@@ -60,7 +60,7 @@ describe('the first use of tenants', () => {
     ];
     app = await Test.createTestingModule({
       imports,
-      providers: stage.providers([Export, Released]),
+      providers: stage.providers([Export, Keyed]),
     }).compile();
     await app.init();
     stage.act = () => app?.get<{ id: string }>('account').id;
@@ -79,7 +79,7 @@ describe('the first use of tenants', () => {
       expect(await tester.enqueued()).toMatchObject([{ tenant, tags: [tenant] }]);
       expect(await tester.runNext()).toMatchObject({ tenant, result: tenant });
     }
-    await expect(scheduler.enqueue(Released, work, { tenant: 'a' } as never)).rejects.toThrow('forTenant');
+    await expect(scheduler.enqueue(Keyed, work, { tenant: 'a' } as never)).rejects.toThrow('forTenant');
   });
 
   it('warns and runs the job if a proxy provider fails', async () => {
@@ -108,7 +108,7 @@ describe('the first use of tenants', () => {
     expect(warnings()).toHaveLength(4);
   });
 
-  it('leaves alone the member tenant of a service, and the default of a second parameter', async () => {
+  it('ignores the private member tenant of a service, and passes the context to a parameter with a default', async () => {
     class Service implements JobContextHooks {
       capture = () => this.tenant();
       run: JobContextHooks['run'] = (_saved, _ctx, next) => next();
@@ -117,8 +117,8 @@ describe('the first use of tenants', () => {
       }
     }
     const { scheduler, tester } = await boot({ context: new Service() });
-    for (const key of ['a', 'b']) await scheduler.enqueue(Released, { key, no: 0 });
-    expect(await tester.enqueued()).toMatchObject([{ tags: ['a'] }, { tags: ['b'] }]);
+    for (const key of ['a', 'b']) await scheduler.enqueue(Keyed, { key, no: 0 });
+    expect(await tester.enqueued()).toMatchObject([{ tags: ['a:1'] }, { tags: ['b:1'] }]);
   });
 
   it('asks for the connectionName if the plugin has only named connections', () => {

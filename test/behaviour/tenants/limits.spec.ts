@@ -193,8 +193,8 @@ describe('a perTenant limit', () => {
       const second = await old.book('a', 2);
       await until(() => seen.length === 1);
       const store = connectionOf(old.app).limits;
-      const admit = store!.admit.bind(store);
-      jest.spyOn(store!, 'admit').mockImplementation((request) => admit({ ...request, only: [second.id] }));
+      const admit = store.admit.bind(store);
+      jest.spyOn(store, 'admit').mockImplementation((request) => admit({ ...request, only: [second.id] }));
       await boot({ concurrency: ORDERED, perTenant: true }, handle);
       await scheduler.resume(first.id);
       await until(async () => seen.length > 1 || !!(await waitOf(first))?.behind?.includes(second.id));

@@ -40,7 +40,7 @@ class Jobs {
   run: (instance: string) => Promise<unknown> = () => Promise.resolve();
 
   @Job(Work)
-  async work(_: unknown, { instance = '' }: JobContext): Promise<string> {
+  async work(_: unknown, { instance }: JobContext): Promise<string> {
     await this.run(instance);
     return instance;
   }

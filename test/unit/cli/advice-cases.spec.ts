@@ -13,7 +13,7 @@ import { MONGODB_CASES } from '../../mongodb/schema-advice.js';
 import { POSTGRES_CASES } from '../../postgres/reasons/schema-advice.js';
 import { readSource, ROOT } from '../../support/tables/sources.js';
 
-const ADVICE_FILE = /\/(reasons|findings)\/.*\.ts$|-(reasons|findings)\.ts$/;
+const ADVICE_FILE = /\/(diagnosis|reasons|findings)\/.*\.ts$|-(reasons|findings)\.ts$/;
 const BUILDERS = ['command', 'commandOn'];
 
 /** These functions take the name of their reason or finding from a spread object, so the search cannot read it. */

@@ -112,7 +112,7 @@ describe('isRatchetError', () => {
       write: false,
     });
     const module = { exports: {} as { ratchetError: typeof ratchetError } };
-    runInNewContext(outputFiles[0]!.text, { module, require: process.getBuiltinModule });
+    runInNewContext(outputFiles[0]!.text, { module, require: (id: string) => process.getBuiltinModule(id) });
     const error = module.exports.ratchetError('STORE_CLOSED');
     expect(error).not.toBeInstanceOf(RatchetError);
     expect(isRatchetError(error, 'STORE_CLOSED')).toBe(true);

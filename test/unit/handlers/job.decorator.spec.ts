@@ -130,7 +130,7 @@ describe('@OnJobFailure', () => {
       ['soon', /policy/],
       [
         { priority: 'high' },
-        /"invoice\.send#failed": priority is not a known key\. The known keys are lane, maxRetries, backoff, retry(,| and) timeout/,
+        /"invoice\.send#failed": priority is not a known key\. The known keys are lane, maxRetries, backoff, timeout and keepLogs/,
       ],
       [{ maxRetries: NaN }, /maxRetries/],
       [{ lane: '' }, /lane/],

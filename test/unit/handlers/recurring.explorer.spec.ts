@@ -111,7 +111,7 @@ describe('a @Recurring method', () => {
     expect(handlers.all().map(({ definition, owner }) => [definition.name, owner])).toEqual([
       ['digest#recurring', 'ReportJobs.daily'],
     ]);
-    expect(handlers.find('digest#recurring')?.definition.maxRetries).toBe(0);
+    expect(handlers.find('digest#recurring')?.definition.maxRetries).toBeUndefined();
     expect(await call(handlers, 'digest#recurring')).toEqual([CONTEXT]);
   });
 
@@ -305,7 +305,7 @@ describe('@Recurring together with @Job', () => {
         maxRetries: 4,
         timeoutMs: 60_000,
       },
-      { name: 'send', lane: 'mail', priority: 3, payload: '{"list":"a"}', maxRetries: 0 },
+      { name: 'send', lane: 'mail', priority: 3, payload: '{"list":"a"}', maxRetries: undefined },
     ]);
     expect(handlers.lanes()).toEqual(['mail', 'evening', 'mail']);
     expect(await call(handlers, 'send', { list: 'a' })).toEqual([{ list: 'a' }, CONTEXT]);

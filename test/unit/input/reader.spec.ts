@@ -38,7 +38,7 @@ describe('readInput', () => {
       },
     };
     expect(() => read(options)).toThrow(
-      expect.objectContaining({ name: 'InvalidEnqueueOptionError', code: 'INVALID_ENQUEUE_OPTION' }),
+      expect.objectContaining({ name: 'InvalidEnqueueOptionError', code: 'INVALID_ENQUEUE_OPTION' }) as Error,
     );
     expect(() => read(options)).toThrow('reading it threw an error: not loaded');
   });

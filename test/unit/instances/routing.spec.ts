@@ -44,12 +44,12 @@ class Jobs {
 
   @Job(Mail)
   mail(_: unknown, ctx: JobContext): string {
-    return String(ctx.instance);
+    return ctx.instance;
   }
 
   @Job(Charge)
   charge(_: unknown, ctx: JobContext): string {
-    return String(ctx.instance);
+    return ctx.instance;
   }
 
   @Job(Decline)

@@ -50,7 +50,7 @@ describe('a worker on a store without partitions', () => {
     const optional = ['probe', 'watchFailovers'];
     Object.assign(connection.queue, Object.fromEntries(optional.map((name) => [name, undefined])));
     await node.runtime.start();
-    await Promise.all([node.count('settled', 2), node.enqueue({ name: 'foreign' }, {}, {})]);
+    await Promise.all([node.count('settled', 2), node.enqueue({}, {})]);
     expect(logs.filter(({ level }) => level === 'warn' || level === 'error')).toEqual([]);
   });
 

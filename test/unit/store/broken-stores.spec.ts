@@ -168,7 +168,7 @@ const BREAKAGES: readonly Control[] = [
     title,
     ({ jobs }) =>
       replace(jobs, 'retain', (retain) => async (request) => {
-        await jobs.discard!({ statuses: ['succeeded', 'failed', 'canceled'] });
+        await jobs.discard({ statuses: ['succeeded', 'failed', 'canceled'] });
         return await retain(request);
       }),
   ]),

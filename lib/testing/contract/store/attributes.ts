@@ -237,7 +237,7 @@ function describeCopies({ it, itWith }: Cases, checks: Checks): void {
     ] as const) {
       const span = required(await firstSpan(scene, source), 'a span');
       const page = await scene.connection.archive.page(source, span, 1);
-      checks.equal(required(page?.jobs[0], 'a job'), shownOf(values), `the job in a page of the ${source}`);
+      checks.equal(required(page.jobs[0], 'a job'), shownOf(values), `the job in a page of the ${source}`);
     }
   });
 }

@@ -149,9 +149,7 @@ export function describeTakenKeys({ it, expect }: Cases): void {
         [OTHER_NAME, unknown, NO_TENANT],
       ])(scene);
       const { limits } = scene.connection;
-      await (kind === 'businessKey' && limits.forgetQueues
-        ? limits.forgetQueues([], [JOB_NAME])
-        : declare(false));
+      await (kind === 'businessKey' ? limits.forgetQueues([], [JOB_NAME]) : declare(false));
       expect(await scene.jobs.insert([jobOf(scene, kind, 'new', unknown)])).toMatchObject([CREATED]);
     });
   }

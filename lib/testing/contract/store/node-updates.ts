@@ -49,11 +49,11 @@ export function describeNodeUpdates({ it, expect }: Cases): void {
 
   it('a node without handlers records outcomes, and finds no job to claim', async (scene) => {
     const { node } = scene;
-    const { nodes, queue, limits } = scene.connection;
+    const { nodes, queue } = scene.connection;
     const { id, claimSeq } = await node.claimOne();
     await scene.jobs.insert([node.job(), node.job({ lane: 'unserved' })]);
-    const limited = limits && (await Limited.declare(scene, { concurrency: 1 }));
-    await limited?.insert(1);
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    await limited.insert(1);
     const none = { handlers: [], lane: LANE, cursors: {}, node: node.ref, known: [] };
     await update(scene, { handlers: [] });
     scene.travel(HOUR_MS);
@@ -61,7 +61,7 @@ export function describeNodeUpdates({ it, expect }: Cases): void {
     const { recorded, claimed } = await node.exchange({ handlers: [], want: 5, settle });
     expect([recorded.length, claimed]).toEqual([1, []]);
     expect((await node.exchange({ handlers: [], want: 1, suspect: false })).claimed).toEqual([]);
-    expect(await limited?.admitAll({ handlers: [], limits: [] })).toEqual([]);
+    expect(await limited.admitAll({ handlers: [], limits: [] })).toEqual([]);
     const streams = [{ priority: 2, upTo: (await scene.jobs.now()).toISOString() } as const];
     expect((await queue.probe?.({ ...none, streams }))?.oldest ?? {}).toEqual({});
     await queue.foreign(none);

@@ -57,7 +57,7 @@ export function describeRetention({ it, expect }: Cases): void {
       deadLetter: now,
       signals: now,
     });
-    if (kept) expect(new Set(kept.jobs)).toEqual(new Set(ids.map((id) => ({ id, need }))));
+    expect(new Set(kept.jobs)).toEqual(new Set(ids.map((id) => ({ id, need }))));
   }
 
   async function expectWhole(scene: Scene, job: ClaimedJob): Promise<void> {

@@ -163,7 +163,7 @@ export function describeStatistics({ it, expect }: Cases): void {
     await node.inserted(payloadOf(3));
     const ids = idsOf([succeeded, failed, live, large]);
     const found = await statistics.payloads([...ids, uuidv7()], 5_000);
-    expect(found?.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
+    expect(found.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
       { id: succeeded.id, payload: { text: 'x' } },
       { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
       { id: live.id, payload: { text: 'xx' } },

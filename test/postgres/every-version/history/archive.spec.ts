@@ -74,12 +74,12 @@ describe('archiving on PostgreSQL', () => {
       update ratchet.job_payload set payload = to_jsonb(repeat('y', 3000000))`);
     const span = { fromMs: 0, untilMs: Date.now() };
     const first = await store.archive.page('history', span, 500);
-    const second = await store.archive.page('history', span, 500, first?.cursor);
-    expect([first, second].map((page) => page?.jobs.map(({ id }) => id))).toEqual([
+    const second = await store.archive.page('history', span, 500, first.cursor);
+    expect([first, second].map((page) => page.jobs.map(({ id }) => id))).toEqual([
       ids.slice(0, 2),
       ids.slice(2),
     ]);
-    expect(second?.cursor).toBeUndefined();
+    expect(second.cursor).toBeUndefined();
   });
 
   it('reads about as many rows as a page has, with and without statistics', async () => {

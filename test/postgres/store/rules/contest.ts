@@ -84,7 +84,7 @@ export class Contest {
 
   static async open(play: Play, setup: Setup): Promise<Contest> {
     const contest = new Contest(play, setup);
-    await play.store.limits!.declare(contest.#limitsOf(['job', 'other', 'common', 'blocked']));
+    await play.store.limits.declare(contest.#limitsOf(['job', 'other', 'common', 'blocked']));
     for (const side of [0, 1] as const) contest.#requests.push(await contest.#openBucket(side));
     return contest;
   }
@@ -96,7 +96,7 @@ export class Contest {
   async keepBothClaiming(): Promise<void> {
     const { play } = this;
     const limit = play.name('blocked');
-    await play.store.limits!.change(limit, { kind: 'pause' });
+    await play.store.limits.change(limit, { kind: 'pause' });
     const limits = { turns: [{ limit, key: '', rateKey: '' }], order: 'none' } as const;
     await play.store.jobs.insert(
       this.#requests.map(({ bucket: { lane, priority = 2 } }) =>
@@ -110,7 +110,7 @@ export class Contest {
   /** Opens a third bucket, which is like the second, and lets that bucket show its free slots. */
   async addTwin(want: number): Promise<void> {
     const request = await this.#openBucket(1);
-    await this.play.store.limits!.admit({ ...request, want, wantAhead: 0 });
+    await this.play.store.limits.admit({ ...request, want, wantAhead: 0 });
   }
 
   /** Returns the numbers of the jobs, as `admit` lists them. */
@@ -137,7 +137,7 @@ export class Contest {
   /** Lets a bucket show its free slots without claiming, as if the bucket had asked just before its jobs could start. */
   async showSlots(side: Side, want: number): Promise<void> {
     this.play.advance(MINUTE_MS);
-    await this.play.store.limits!.admit({ ...this.#requests[side]!, want, wantAhead: 0, only: [] });
+    await this.play.store.limits.admit({ ...this.#requests[side]!, want, wantAhead: 0, only: [] });
   }
 
   /** Claims as a worker does: first the jobs with limits, and then jobs without limits for the remaining slots. */
@@ -145,9 +145,9 @@ export class Contest {
     const { play } = this;
     const request = this.#requests[side]!;
     play.advance(MINUTE_MS);
-    const answer = await play.store.limits!.admit({ ...request, want, wantAhead });
+    const answer = await play.store.limits.admit({ ...request, want, wantAhead });
     const { cutOff, counted, nextDueInMs = 0, pendingInMs } = answer;
-    if (counted) await play.store.limits!.admit({ ...request, want: 0, wantAhead: 0 });
+    if (counted) await play.store.limits.admit({ ...request, want: 0, wantAhead: 0 });
     const claimed = answer.claimed.toSorted((a, b) => play.numberOf(a.id) - play.numberOf(b.id));
     this.running.push(...claimed.map((job) => ({ side, job })));
     const free = want - claimed.filter(({ started }) => started).length;
@@ -162,7 +162,7 @@ export class Contest {
 
   /** Changes a limit at run time, as an operator does. */
   async change(change: Change): Promise<void> {
-    const limits = this.play.store.limits!;
+    const limits = this.play.store.limits;
     const [shared, extra] = [this.play.name('shared'), this.play.name('extra')];
     const changes: Record<Change, () => Promise<unknown>> = {
       'pause extra': () => limits.change(extra, { kind: 'pause' }),
@@ -170,7 +170,7 @@ export class Contest {
       'hold extra': () => limits.hold(extra, '', 5 * MINUTE_MS),
       'raise extra': () => limits.change(extra, { kind: 'set', numbers: { concurrency: 2 } }),
       'hold key': () => limits.hold(shared, 'a', 5 * MINUTE_MS),
-      'raise key': () => limits.changeKey!(shared, 'a', { concurrency: 3 }),
+      'raise key': () => limits.changeKey(shared, 'a', { concurrency: 3 }),
     };
     await changes[change]();
   }
@@ -187,7 +187,7 @@ export class Contest {
       const step = `sleep ${job.claimSeq}`;
       const record = { name: step, no: 0, kind: 'wait', state: 'open', tries: 0, failures: 0 } as const;
       const waits = [{ step, branch: 'timer', delayMs: MINUTE_MS }];
-      await play.store.steps!.write([{ ...claim, records: [{ ...record, compensates: false }], waits }]);
+      await play.store.steps.write([{ ...claim, records: [{ ...record, compensates: false }], waits }]);
     }
     const outcomes: Record<Ending, Omit<Settlement, 'id' | 'claimSeq'>> = {
       succeeds: { outcome: 'succeeded' },
@@ -203,7 +203,7 @@ export class Contest {
       const verdict = ending === 'retries' ? ('failed' as const) : ('succeeded' as const);
       return { limit: permit.limit, key, breaker, claim, claimedAt: new Date(claimedAtMs(job)), verdict };
     });
-    if (reports.length > 0) await play.store.limits!.reportToBreakers!(reports);
+    if (reports.length > 0) await play.store.limits.reportToBreakers(reports);
   }
 
   async #openBucket(side: Side): Promise<Request> {

@@ -184,7 +184,7 @@ returns float8 language sql stable as $ratchet$
                   a.windows_ms[array_position(a.limit_names, split_part(permit, E'\t', 1))])
 $ratchet$;
 
--- How much a job's priority has risen while the job waited. The formula must match claimOrder in jobs/definition/priority.ts.
+-- How much a job's priority has risen while the job waited. The formula must match claimOrder in jobs/priority.ts.
 create or replace function $schema$.priority_boost(a $schema$.admission_state, since timestamptz)
 returns integer language sql stable as $ratchet$
   select case when a.boost_ms = 0 then 0 else least(floor(date_part('epoch', a.clock - since) * 1000 / a.boost_ms), 20)::int end

@@ -52,7 +52,7 @@ function describeListing(bench: BucketBench): void {
       const bucket = await bench.nodes.openBucket(await bench.node([lane]), lane);
       await bench.insert(lane, 6);
       const buffered = 2;
-      const { claimed } = await bench.claim(bucket, 4, buffered > 0 ? { wantAhead: buffered } : {});
+      const { claimed } = await bench.claim(bucket, 4, { wantAhead: buffered });
       const [first, canceled] = claimed;
       bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered }]);
 

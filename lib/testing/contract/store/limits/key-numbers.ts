@@ -50,7 +50,7 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     const [running, first] = await limited.insert(3);
     await limited.admitIds();
     const entries = await scene.limits.queueFronts([{ limit: LIMIT, key: '' }]);
-    expect(entries?.map(({ id, isRunning }) => `${id} ${isRunning}`).sort()).toEqual([
+    expect(entries.map(({ id, isRunning }) => `${id} ${isRunning}`).sort()).toEqual([
       `${running} true`,
       `${first} false`,
     ]);

@@ -30,7 +30,7 @@ export function describeRemoval(bench: ScheduleBench): void {
       const other = await each.createSchedule();
       await each.createLiveJob(other.id);
       const [running] = [await each.createLiveJob(id)];
-      if (each.store.liveJobId) each.expect(await each.store.liveJobId(id)).toBe(running.jobId);
+      each.expect(await each.store.liveJobId(id)).toBe(running.jobId);
       const claimed = (await each.claim()).filter((job) => job.id === running.jobId);
       each.expect(claimed.length).toBe(1);
       const [pending, paused] = [

@@ -345,7 +345,7 @@ export function describeSignals({ it, expect }: Cases): void {
     await retain();
     // The job comes only now, because the age of a signal counts back from the oldest live job.
     scene.travel(2 * HOUR_MS);
-    await scene.connection.testing?.prepare?.();
+    await scene.connection.testing.prepare?.();
     const job = await scene.node.claimOne();
     await openWait(scene, job, [{ ...PAID, sinceMs: 2 * SIGNAL_RETENTION_MS }]);
     const kept = await signalsOf(scene, job);
