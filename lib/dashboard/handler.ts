@@ -29,8 +29,8 @@ const STATUSES = [
   [/^(JOB|BUSINESS_KEY|RECURRING|PRIORITY|ENCRYPTION|TENANT)_/, 409],
 ] as const;
 
-/** The errors with status 503 whose messages are known to quote no data. Any other may quote a database error. */
-const HARMLESS_CODES = ['BULK_INTERRUPTED', 'STORE_UNSUPPORTED'];
+/** The only error with status 503 whose message is known to quote no data. Any other may quote a database error. */
+const HARMLESS_CODE = 'BULK_INTERRUPTED';
 
 export class DashboardHandler {
   readonly #failures = new FailureLog();
@@ -58,7 +58,7 @@ export class DashboardHandler {
       if (route === undefined) return reply(status, 'text/plain', message, headers);
       const code = error instanceof RatchetError ? error.code : undefined;
       const mayQuoteData =
-        code !== undefined && (status === 503 || isKeyUnavailable(error)) && !HARMLESS_CODES.includes(code);
+        code !== undefined && (status === 503 || isKeyUnavailable(error)) && code !== HARMLESS_CODE;
       const isHidden =
         mayQuoteData &&
         !(await this.#hiddenValues(call)

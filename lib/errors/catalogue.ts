@@ -76,8 +76,12 @@ export type RatchetErrorOf<Code extends RatchetErrorCode> = Code extends unknown
 export function isRatchetError<Code extends RatchetErrorCode>(
   error: unknown,
   code: Code,
-): error is RatchetErrorOf<Code> {
-  return propertyOf(error, RATCHET_ERROR_MARK) === true && propertyOf(error, 'code') === code;
+): error is RatchetErrorOf<Code>;
+/** True if `error` is any error of Ratchet. */
+export function isRatchetError(error: unknown): error is RatchetError;
+export function isRatchetError(error: unknown, code?: RatchetErrorCode): boolean {
+  if (propertyOf(error, RATCHET_ERROR_MARK) !== true) return false;
+  return code === undefined || propertyOf(error, 'code') === code;
 }
 
 /**

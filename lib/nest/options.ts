@@ -199,10 +199,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          */
         grace?: Duration | undefined;
         /**
-         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats.
+         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats. The liveness check also
+         * fails when hung handlers have held every slot for this long.
          *
-         * A node without heartbeats is considered dead. The liveness check also fails when hung handlers have held every
-         * slot for this long.
+         * A node without heartbeats is considered dead.
          *
          * @defaultValue `'5m'`
          */

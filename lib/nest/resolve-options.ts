@@ -114,31 +114,33 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
   throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }]);
 }
 
+/** The keys of the argument of `forRootAsync` that Nest itself reads. */
+const FACTORY_KEYS = ['useFactory', 'useClass', 'useExisting', 'inject', 'provideInjectionTokensFrom'];
+
 /**
  * Checks the argument of `forRootAsync`.
  *
- * @throws `INVALID_OPTION` if it has no source for the options, or if `store`, `handlerTransactions` or `encryption`
- * is in the wrong place.
+ * @throws `INVALID_OPTION` if the argument has no source for the options, or has a key that nothing would read.
  */
 export function requireFactory(given: unknown): void {
   const options = fieldsOf(given);
   const { useFactory, useClass, useExisting } = options;
-  // Ignoring a misplaced or misspelled `encryption` would store values plain without any error.
-  const misplaced = Object.keys(options).find(
-    (key) =>
-      options[key] !== undefined &&
-      (['store', 'handlerTransactions'].includes(key) || nearest(key, ['encryption'])),
-  );
-  if (misplaced !== undefined) {
-    const problem =
-      'has no effect next to useFactory, useClass or useExisting. ' +
-      'Return it from the factory, together with the other options.';
-    throw ratchetError('INVALID_OPTION', [{ option: misplaced, problem }]);
+  if (typeof useFactory !== 'function' && typeof useClass !== 'function' && (useExisting ?? null) === null) {
+    const problem = 'must come from a factory. Pass useFactory, useClass or useExisting to forRootAsync.';
+    throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }]);
   }
-  if (typeof useFactory === 'function' || typeof useClass === 'function' || (useExisting ?? null) !== null)
-    return;
-  const problem = 'must come from a factory. Pass useFactory, useClass or useExisting to forRootAsync.';
-  throw ratchetError('INVALID_OPTION', [{ option: 'options', problem }]);
+  const extras = Object.keys(EXTRAS);
+  const misplaced = Object.keys(options).filter(
+    (key) => options[key] !== undefined && !FACTORY_KEYS.includes(key) && !extras.includes(key),
+  );
+  if (misplaced.length === 0) return;
+  const problem =
+    'has no effect next to useFactory, useClass or useExisting. ' +
+    `Return it from the factory, unless you meant one of these options: ${extras.join(', ')}.`;
+  throw ratchetError(
+    'INVALID_OPTION',
+    misplaced.map((option) => ({ option, problem })),
+  );
 }
 
 /**
@@ -251,7 +253,11 @@ function readStore(reader: OptionSection, providesStore: boolean, instance: stri
   const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (!reader.has('store')) return new PostgresStore(readDatabase(reader, instanceField(instance).instance));
   if (shorthands.length > 0)
-    reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);
+    reader.refuse(
+      'store',
+      `cannot be combined with ${shorthands.join(' or ')}. Remove one of them. ` +
+        `To keep that database, pass it to the store, as in postgresStore({ ${shorthands[0]} }).`,
+    );
   if (providesStore) return undefined;
   const store = reader.peek('store');
   // The value is not shown, because it may be a URL with a password.

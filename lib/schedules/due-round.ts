@@ -195,10 +195,7 @@ export class DueRound {
     return { leads, ...this.#skipContended(findings.contended, more), promotable, nextInMs };
   }
 
-  #skipContended(ids: readonly string[], isMoreDue: boolean): Pick<RoundResult, 'more' | 'contended'> {
-    // A store may ignore `except` and return the same locked schedules again. Stop in that case, to avoid an endless
-    // loop.
-    const more = isMoreDue && !ids.some((id) => this.#skipped.has(id));
+  #skipContended(ids: readonly string[], more: boolean): Pick<RoundResult, 'more' | 'contended'> {
     for (const id of ids) this.#skipped.add(id);
     const contended = this.#skipped.size > 0;
     this.#uncontendedRounds = ids.length > 0 ? 0 : this.#uncontendedRounds + 1;

@@ -171,7 +171,7 @@ export class ScheduleAgreement {
     return { enabled: true, expression, timeZone, from, until };
   }
 
-  /** Returns the nodes that count, or no nodes if the store does not report their settings. */
+  /** Returns the nodes that count, or no nodes while the list lacks this node and its settings. */
   #live(nodes: readonly NodeView[]): NodeView[] {
     const own = nodes.find(({ id }) => id === this.#node?.id);
     return own?.scheduleSettings ? liveNodes(nodes, this.parts.graceMs) : [];

@@ -7,7 +7,7 @@ import { hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture } from './chaos-fixture.js';
 import { CIPHERTEXT, Echo, EncryptedFleet, Failing, Go, receivedBy, Waiting } from './encrypted-fleet.js';
-import { bundleRelease, type WorkerProcess } from './worker-process.js';
+import { bundleRelease, compileLibrary, type WorkerProcess } from './worker-process.js';
 
 const chaos = new ChaosFixture('encryption-deploy');
 const encryption = { keys: { first: randomBytes(32).toString('base64') } };
@@ -119,5 +119,15 @@ async function isStoredPlain(text: string): Promise<boolean> {
     await chaos.database.query('drop function refuse_beat cascade');
     fleet.start('new', { encryption });
     await chaos.sees('select from ratchet.data_key');
+  }, 90_000);
+
+  it('encrypts beside a node without the option if the check of nodes is removed', async () => {
+    const unchecked = compileLibrary('encryption-unchecked', [
+      { file: 'encryption/key-ring.ts', from: 'feature && !feature.isActive', to: 'false' },
+    ]);
+    await fleet.start('old', {}, oldRelease).ready();
+    await fleet.start('client', { encryption, worker: false }, unchecked).ready();
+    await (await fleet.client(encryption)).get(JobScheduler).enqueue(Echo, 'secret');
+    expect(await isStoredPlain('secret')).toBe(false);
   }, 90_000);
 });

@@ -1,6 +1,6 @@
 /** The errors about the definitions of jobs, handlers and limits. row.ts explains the format. */
 import { showValue, withFullStop, wrongValue } from '../wording.js';
-import type { ErrorTable, WithCause } from './row.js';
+import { type ErrorTable, invalidArgument, type WithCause } from './row.js';
 
 export const DEFINITION_ERRORS = {
   /**
@@ -161,18 +161,7 @@ export const DEFINITION_ERRORS = {
    */
   INVALID_LIMIT: {
     name: 'InvalidLimitError',
-    describe: (call: string, path: string, value: unknown, allowed: string, options?: WithCause) => ({
-      text: `${call}: ${path} ${wrongValue(value, allowed)}`,
-      fields: {
-        /** The call that failed, such as `defineLimit("stripe")` or `RatchetLimits.set`. */
-        call,
-        /** The path of the invalid argument or option. */
-        path,
-        value,
-        allowed,
-      },
-      options,
-    }),
+    describe: invalidArgument,
   },
   /** Two handlers of one app use limits that have the same name but different settings. */
   DUPLICATE_LIMIT: {

@@ -2,7 +2,7 @@
 import { JobRowHeldError } from '../control-errors.js';
 import { JobCanceledError, JobFailedError } from '../result-errors.js';
 import { counted, nearest, showValue, wrongValue } from '../wording.js';
-import { type ErrorTable, INVALID, UNAVAILABLE, type WithCause } from './row.js';
+import { type ErrorTable, INVALID, invalidArgument, UNAVAILABLE, type WithCause } from './row.js';
 
 const MAX_NAMED_LIMITS = 20;
 
@@ -15,18 +15,7 @@ export const RESULT_ERRORS = {
   INVALID_JOB_FILTER: {
     name: 'InvalidJobFilterError',
     http: INVALID,
-    describe: (call: string, path: string, value: unknown, allowed: string, options?: WithCause) => ({
-      text: `${call}: ${path} ${wrongValue(value, allowed)}`,
-      fields: {
-        /** The method that was called, such as `find` or `cancel`. */
-        call,
-        /** The path of the invalid value, such as `status[1]` or `created.from` in the filter, or `options.limit`. */
-        path,
-        value,
-        allowed,
-      },
-      options,
-    }),
+    describe: invalidArgument,
   },
   /**
    * The dashboard or command line got an invalid action.

@@ -6,6 +6,7 @@
  * `a string`), or which rule was broken (such as `cannot be empty`).
  */
 import type { RatchetError } from '../ratchet-error.js';
+import { wrongValue } from '../wording.js';
 
 export type ErrorTable = Record<string, ErrorRow | ClassRow>;
 
@@ -47,3 +48,25 @@ export type HttpAnswer = readonly [status: number, message: string];
 
 export const INVALID: HttpAnswer = [400, 'The request has an invalid value.'];
 export const UNAVAILABLE: HttpAnswer = [503, 'The service is unavailable. Try again later.'];
+
+/** Describes an invalid argument or option of a call. Several rows have this text and these fields. */
+export function invalidArgument(
+  call: string,
+  path: string,
+  value: unknown,
+  allowed: string,
+  options?: WithCause,
+) {
+  return {
+    text: `${call}: ${path} ${wrongValue(value, allowed)}`,
+    fields: {
+      /** The call that failed, such as `find`, `defineLimit("stripe")` or `ctx.step("charge")`. */
+      call,
+      /** The path of the invalid value, such as `status[1]` or `options.limit`. */
+      path,
+      value,
+      allowed,
+    },
+    options,
+  };
+}

@@ -1,7 +1,7 @@
 /** The errors of steps, waits, signals and batches. row.ts explains the format. */
 import { BatchFailedError, describeChange, StepFailedError } from '../step-errors.js';
-import { showValue, withFullStop, wrongValue } from '../wording.js';
-import type { ErrorTable, WithCause } from './row.js';
+import { showValue, withFullStop } from '../wording.js';
+import { type ErrorTable, invalidArgument } from './row.js';
 
 export const STEP_ERRORS = {
   /**
@@ -10,18 +10,7 @@ export const STEP_ERRORS = {
    */
   INVALID_STEP: {
     name: 'InvalidStepError',
-    describe: (call: string, path: string, value: unknown, allowed: string, options?: WithCause) => ({
-      text: `${call}: ${path} ${wrongValue(value, allowed)}`,
-      fields: {
-        /** The call that failed, such as `ctx.step("charge")` or `signal`. */
-        call,
-        /** The path of the invalid value. */
-        path,
-        value,
-        allowed,
-      },
-      options,
-    }),
+    describe: invalidArgument,
   },
   STEP_FAILED: { class: StepFailedError },
   BATCH_FAILED: { class: BatchFailedError },

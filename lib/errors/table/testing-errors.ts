@@ -88,8 +88,6 @@ export const TESTING_ERRORS = {
   /**
    * A handler needs a signal, a batch or a transaction that the test did not give to `createJobContext`. Set the option
    * that the message names.
-   *
-   * Tests recognize this error by its `code`, so the package does not export the class.
    */
   TESTING_NOT_SUPPLIED: {
     name: 'NotSuppliedError',

@@ -36,7 +36,6 @@ export interface NewJob extends Readonly<PlainAttributes> {
   /**
    * Set with an idempotency key. Asks the store for the `status` and `otherName` of a result. With `strict`, a key that
    * was taken under another job name gives the outcome `held`. Only spool entries of 0.4.0 and earlier have `report`.
-   * A store may ignore this field.
    */
   readonly keyCheck?: 'report' | 'strict' | undefined;
   /**

@@ -50,7 +50,7 @@ export interface NodeRegistration {
    * registration if an active feature is missing here. See `NodeRegistry.activateFeatures`.
    */
   readonly features?: readonly string[];
-  /** Details for `explain`. A store may ignore them. */
+  /** Details for `explain`. */
   readonly profile?: NodeProfile;
 }
 
@@ -164,7 +164,7 @@ export interface BeatRequest {
   readonly running: number;
   /** The longest delay of the node's event loop since the previous heartbeat. */
   readonly lagMs: number;
-  /** Node stats for `explain` and `diagnose`. A store may ignore them. */
+  /** Node stats for `explain` and `diagnose`. */
   readonly vitals?: BeatVitals | undefined;
 }
 
@@ -211,7 +211,7 @@ export interface NodeView {
   readonly lanes: readonly string[];
   readonly handlers: readonly string[];
   readonly schedules: readonly string[];
-  /** The `schedules` of the node's profile. If a store leaves them out, the node that started last decides. */
+  /** The `schedules` of the node's profile. */
   readonly scheduleSettings?: NodeProfile['schedules'];
   readonly state: 'running' | 'draining';
   /** When an operator drained the node. Absent if the node is not drained. */

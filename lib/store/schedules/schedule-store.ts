@@ -215,10 +215,7 @@ export interface DueRequest {
   readonly node: NodeRef;
   readonly leaseMs: number;
   readonly limit: number;
-  /**
-   * The ids of schedules to skip, because another session has locked them. A store whose schedules cannot be locked may
-   * ignore this field.
-   */
+  /** The ids of schedules to skip, because another session has locked them. */
   readonly except?: readonly string[];
 }
 

@@ -182,6 +182,14 @@ describe('the provider RatchetStore', () => {
     },
   );
 
+  it.each(['jobStore', 'maxRetries', 'isglobal'])(
+    'is not replaced silently by %s next to useFactory',
+    (key) => {
+      const options = { useFactory: () => ({ store: memoryStore() }), [key]: 3 };
+      expect(() => RatchetModule.forRootAsync(options)).toThrow(`${key} has no effect next to useFactory`);
+    },
+  );
+
   it('must be a ready store, returned by the factory, with forRootAsync', async () => {
     const store = { useValue: memoryStore() };
     const beside = { useFactory: () => ({ store: memoryStore() }), store };

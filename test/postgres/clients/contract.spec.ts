@@ -359,14 +359,15 @@ describe("a caller's transaction", () => {
         .finally(() => other.close());
     });
 
-    it('is joined by jobs but not by schedules when it is ambient, and an ambient root client is ignored', async () => {
+    it('is joined by jobs and schedules when it is ambient, and an ambient root client is ignored', async () => {
       await rolledBack(async (tx) => {
         ambient = tx;
         await later(undefined, 1);
         await expect(later(undefined, 2, { durability: 'buffered' })).rejects.toThrow(
           'cannot be used inside a transaction',
         );
-        await recurring.create({ id: 'apart', every: '1h', job: Echo });
+        await recurring.create({ id: 'joined', every: '1h', job: Echo });
+        await recurring.create({ id: 'apart', every: '1h', job: Echo }, { transaction: false });
       });
       ambient = client.root;
       await later(undefined, 3);

@@ -38,6 +38,12 @@ describe('an idle node', () => {
     const clock = new FakeClock();
     const pending = new Set<Promise<unknown>>();
     const counts = new Map<string, number>();
+    function track<T>(answer: Promise<T>): Promise<T> {
+      pending.add(answer);
+      const done = (): void => void pending.delete(answer);
+      answer.then(done, done);
+      return answer;
+    }
     // oxlint-disable-next-line typescript/unbound-method -- called with the connection that it is called on
     const query = EngineConnection.prototype.query;
     jest.spyOn(EngineConnection.prototype, 'query').mockImplementation(function (
@@ -48,11 +54,7 @@ describe('an idle node', () => {
       const shown = `${statement.name ?? ''} ${statement.text}`;
       const timer = TIMERS.find(([, pattern]) => pattern.test(shown))?.[0] ?? shown;
       counts.set(timer, (counts.get(timer) ?? 0) + 1);
-      const answer = query.call(this, statement, parameters);
-      pending.add(answer);
-      const done = (): void => void pending.delete(answer);
-      answer.then(done, done);
-      return answer;
+      return track(query.call(this, statement, parameters));
     });
     /** Time passes second by second, and each second's statements are answered in it. */
     const pass = async (seconds: number): Promise<void> => {
@@ -74,6 +76,10 @@ describe('an idle node', () => {
       },
       parts: { clock, coordinator, messages: new ClusterMessages(coordinator, 'one') },
     });
+    // Every tenth sweep reads through the pool. If the time passed during that read, the later sweeps would be late.
+    const { examination } = one.connection.reasons;
+    const examineJobs = examination.jobs.bind(examination);
+    jest.spyOn(examination, 'jobs').mockImplementation((...given) => track(examineJobs(...given)));
     await one.runtime.start();
     const deep = one.events.next('pace', ({ waitMs }) => waitMs === 60_000);
     await pass(600);

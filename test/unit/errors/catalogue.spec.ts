@@ -103,6 +103,12 @@ describe('isRatchetError', () => {
     expect(isRatchetError(error, 'JOB_TIMEOUT')).toBe(false);
   });
 
+  it('is true without a code for every error of Ratchet, and for no other error', () => {
+    const foreign = Object.assign(new Error(), { code: 'STORE_CLOSED' });
+    const errors = [ratchetError('STORE_CLOSED'), new BusinessKeyHeldError('invoice:7', 'j1'), foreign, null];
+    expect(errors.map((error) => isRatchetError(error))).toEqual([true, true, false, false]);
+  });
+
   it('recognizes an error of a CommonJS copy in another realm', () => {
     const { outputFiles } = buildSync({
       entryPoints: [join(import.meta.dirname, '../../../lib/errors/catalogue.ts')],

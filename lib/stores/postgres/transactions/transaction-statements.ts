@@ -20,7 +20,7 @@ export interface TransactionStatements {
    * inside that transaction or not at all. If the transaction has ended, the insert rejects with
    * `TRANSACTION_NOT_ACTIVE`. That rejection does not abort a newer transaction on the same connection.
    *
-   * @returns The isolation level as PostgreSQL spells it, such as `read committed`. If `transaction.unheard` is set,
+   * @returns The isolation level as PostgreSQL spells it, such as `read committed`. If `transaction.unreported` is set,
    * the result also has the `id` to pass to `transactionEnds`.
    */
   enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string; readonly id?: string }>;

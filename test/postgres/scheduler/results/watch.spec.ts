@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { Agent, get, type IncomingMessage, type Server } from 'node:http';
 import { describe, expect, it, jest } from '@jest/globals';
 import { Controller, type INestApplication, Inject, Module, Param, Sse } from '@nestjs/common';
-import { defineJob, JobScheduler, type JobState, RatchetEvents } from 'nestjs-ratchet';
+import { defineJob, JobScheduler, type JobState, RatchetEvents, RatchetMonitor } from 'nestjs-ratchet';
 import { firstValueFrom, lastValueFrom, map, repeat, toArray } from 'rxjs';
 import { compileLibrary, WorkerProcess } from '../../../chaos/worker-process.js';
 import { deferred } from '../../../support/engine-node.js';
@@ -107,8 +107,9 @@ describe('an @Sse route', () => {
       open('events'),
     ]);
     await Promise.all([waiting.has('pending'), running.has('running')]);
+    const monitor = app.get(RatchetMonitor);
     const closed = app.close();
-    await until(() => !app.getHttpServer().listening);
+    await until(() => monitor.snapshot().state === 'draining');
     end.resolve();
     await Promise.all([closed, waiting.ended, running.ended, events.ended]);
     expect(waiting.data()).toMatchObject([{ status: 'pending', ended: false }]);

@@ -29,6 +29,19 @@ export function describeFiring(bench: ScheduleBench): void {
     },
   );
 
+  bench.it('leaves out the due schedules whose ids are in except', async (each) => {
+    const [skipped, other] = [await each.createSchedule(), await each.createSchedule()];
+    await each.later(2 * LEASE_MS, async () => {
+      const answer = await each.store.due({
+        node: HOLDER,
+        leaseMs: LEASE_MS,
+        limit: 1,
+        except: [skipped.id],
+      });
+      each.expect(answer).toMatchObject({ due: [{ id: other.id }], more: false });
+    });
+  });
+
   bench.it('gives the lease to no node while no schedule is due', async (each) => {
     await each.createSchedule({}, each.at(3_600_000));
     await each.later(10 * LEASE_MS, async () => {
