@@ -46,7 +46,7 @@ export function urlWarning(inFiles: string | undefined, inUse: string | undefine
     );
   return /\$[{a-z_]/i.test(inFiles)
     ? 'The DATABASE_URL from --env-file seems to contain a variable that was not replaced. Write the variable as ' +
-        '${NAME}, and set it in an earlier line or in the environment. ' +
+        '${NAME}, and set it in the environment or above the first line with DATABASE_URL. ' +
         'If the $ is part of a password, write it as %24.'
     : undefined;
 }

@@ -171,6 +171,11 @@ async function runCommand(
   const mistake = flags.findUsageError([...(command.flags ?? []), ...COMMON_FLAGS], filtersOf(command));
   if (mistake) throwUsageError(mistake);
   const surplus = words[command.maxWords ?? 0];
+  // The shell splits a payload at its spaces, so the argument may be a part of the payload.
+  if (surplus !== undefined && flags.has('payload'))
+    throwUsageError(
+      'There are too many arguments. Put the payload in quotes, so that the shell does not split it.',
+    );
   if (surplus !== undefined) throwUsageError(`Unexpected argument ${showValue(surplus)}.`);
   const inFiles = loadEnvFiles(flags.texts('envFile'), env);
   const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);

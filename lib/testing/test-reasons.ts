@@ -63,6 +63,7 @@ function singleNode(id: string, handlers: HandlerRegistry, lane: string, now: Da
           expiresInMs === undefined ? [] : [[name, expiresInMs]],
         ),
       ),
+      priorityBoostMs: 0,
       slots: Infinity,
       lanes: [],
     },

@@ -108,7 +108,7 @@ export interface NodeProfile {
   /** A job that is canceled on this node keeps its permits until the node releases them, for at most this long. */
   readonly permitGraceMs?: number;
   /** The module option `priorityBoost`. The migrations recognize a release before 0.4.0 by the lack of this field. */
-  readonly priorityBoostMs?: number;
+  readonly priorityBoostMs: number;
   /** The node's retention periods, after which only needed data is kept. A node of 0.4.0 may lack this field. */
   readonly keepsNeededAfter?: { readonly historyMs: number; readonly deadLetterMs: number };
   readonly slots: number;

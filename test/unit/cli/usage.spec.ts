@@ -27,6 +27,7 @@ describe('the command line without a database', () => {
     ['jobs --status faild', "Did you mean 'failed'?"],
     ['jobs --limit 0', '--limit must be an integer from 1 to 1000, but it is the number 0'],
     ['jobs failed', 'Unexpected argument "failed"'],
+    ['enqueue mail --payload {"token": "secret"}', 'There are too many arguments. Put the payload in quotes'],
     ['status', 'Set DATABASE_URL'],
     ['status --url=', '--url needs a value'],
     ['status postgres://app:hunter2@127.0.0.1/shop', 'Pass it with --url'],

@@ -54,7 +54,12 @@ export function describeJobFacts({ it, expect }: Cases): void {
   });
 
   it('reasons.job lists the nodes with their buckets, profile and stats, and marks nodes without a recent heartbeat', async (scene) => {
-    const profile = { versions: [1], slots: 5, lanes: [{ lane: LANE, concurrency: 5, reserved: 0 }] };
+    const profile = {
+      versions: [1],
+      priorityBoostMs: 0,
+      slots: 5,
+      lanes: [{ lane: LANE, concurrency: 5, reserved: 0 }],
+    };
     scene.travel(HOUR_MS);
     const { node } = await scene.peer({ id: 'second', process: 'one', profile });
     await node.claimOne();

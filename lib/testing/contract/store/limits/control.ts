@@ -140,7 +140,7 @@ export function describeKeptPermits({ it, expect }: Cases): void {
   });
 
   it('a cancel keeps the permit of a running job whose node has registered a permitGraceMs', async (scene) => {
-    const profile = { versions: [1], slots: 1, lanes: [], permitGraceMs: HOUR_MS };
+    const profile = { versions: [1], priorityBoostMs: 0, slots: 1, lanes: [], permitGraceMs: HOUR_MS };
     const peer = await scene.peer({ process: 'one', profile });
     const limited = await Limited.declare(peer, { concurrency: 1 });
     const ids = await limited.insert(2);
