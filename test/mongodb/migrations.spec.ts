@@ -8,7 +8,11 @@ import { MongoMigrations } from '../../lib/stores/mongodb/migrations.js';
  * migration. So if this test fails, add a migration to migrations.ts and its hash here. Only change the hash of a
  * migration that has not been released.
  */
-const HASHES: Record<number, string> = { 1: '46c9a3ac6883cb7b', 2: '231666d8b9320d8c' };
+const HASHES: Record<number, string> = {
+  1: '46c9a3ac6883cb7b',
+  2: '231666d8b9320d8c',
+  3: '231666d8b9320d8c',
+};
 
 it('has a new migration for every change of the collections or their indexes', () => {
   const latest = new MongoMigrations(undefined as never).all.length;

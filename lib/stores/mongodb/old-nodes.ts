@@ -20,7 +20,8 @@ import { CODE, codeOf } from './faults.js';
  * 0.3.0 and 0.4.0 have the same format and the same features, and a bundled app registers with the version `unknown`. Only the
  * profile differs, which has `priorityBoostMs` from 0.4.0 on. A node of the test kit has no profile.
  */
-const IS_OLD: Filter<NodeDocument> = { profile: { $type: 'string', $not: /"priorityBoostMs":/ } };
+const IS_OLD: Filter<NodeDocument> = { profile: { $type: 'string', $not: { $regex: '"priorityBoostMs":' } } };
+export const NODE_VALIDATOR = { $nor: [IS_OLD] };
 /** Atlas has its own code for a missing privilege. */
 const LACKS_PRIVILEGE: readonly unknown[] = [CODE.unauthorized, 8_000];
 const REPAIRS_PER_WRITE = 500;
@@ -49,7 +50,7 @@ export async function refuseOldNodes(database: Database): Promise<void> {
 export async function shutOutOldNodes(database: Database, isInUse: boolean): Promise<void> {
   // The role `readWrite` may not add a validator. That must not fail the migration, so docs/upgrading.md names this limit.
   await database.db
-    .command({ collMod: database.nameOf('node'), validator: { $nor: [IS_OLD] } })
+    .command({ collMod: database.nameOf('node'), validator: NODE_VALIDATOR })
     .catch((error: unknown) => {
       if (!LACKS_PRIVILEGE.includes(codeOf(error))) throw error;
     });

@@ -121,7 +121,10 @@ export class Claimer extends Loop {
         limits.noteWakeup(wakeup.lane);
       }),
       messages.onAvailability((availability) => this.#noteAvailability(availability)),
-      messages.onCatchUp(() => this.wake({ behind: true })),
+      messages.onCatchUp(() => {
+        this.wake({ behind: true });
+        this.parts.limits.checkNow();
+      }),
       messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.cancel(signal.jobId, signal.claimSeq);
       }),

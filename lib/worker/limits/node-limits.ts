@@ -142,7 +142,10 @@ export class NodeLimits {
     });
   }
 
-  /** Looks for jobs of new handlers that wait for permits, because a node without limits would not claim those jobs. */
+  /**
+   * Looks for jobs that wait for permits, because a node without limits would not claim those jobs. This is needed when the
+   * node has a new handler, or may have missed a wakeup.
+   */
   checkNow(): void {
     if (!this.#isChecking || this.#hasLimits) return;
     void Promise.all([this.reserved.check(), this.#checkForUnknownLimits()]).catch(

@@ -4,6 +4,7 @@ import {
   defineLimit,
   type JobDefinition,
   type JobPolicy,
+  NoCoordinator,
   RatchetBuckets,
   UnrecoverableError,
 } from 'nestjs-ratchet';
@@ -37,7 +38,7 @@ describe('the option orderKey', () => {
       if (no < 0) throw new UnrecoverableError('The entry is invalid.');
     };
     const buckets = app.get(RatchetBuckets);
-    const bootWorker = () => apps.boot({ book: [Book, handle] });
+    const bootWorker = (workerOptions?: Options) => apps.boot({ book: [Book, handle] }, workerOptions);
     return {
       app,
       scheduler,
@@ -202,6 +203,22 @@ describe('the option orderKey', () => {
     await until(() => runs.length === 1);
     expect(nowMs() - startMs).toBeLessThan(10_000);
     expect(apps.lines(/neither debounce nor an ordered limit/)).toHaveLength(1);
+  });
+
+  it('runs a job without limits as soon as the worker learns that it has missed the wakeup', async () => {
+    const catchUps: (() => void)[] = [];
+    class Deaf extends NoCoordinator {
+      override registerCatchUpListener(listener: () => void): () => void {
+        catchUps.push(listener);
+        return () => undefined;
+      }
+    }
+    const { runs, named, bootWorker } = await boot({});
+    await bootWorker({ coordinator: Deaf });
+    await named('a', 1);
+    for (const catchUp of catchUps) catchUp();
+    await until(() => runs.length === 1, 10_000);
+    expect(runs).toEqual(['a1']);
   });
 
   it('runs the jobs of one key together if the definition has no limits', async () => {
