@@ -466,7 +466,7 @@ describe('the dashboard in a browser', () => {
 
     await button('Send signal').click();
     await page.getByLabel('Payload (JSON)').fill('{ signedBy');
-    await sees('put it in double quotes', page.getByRole('dialog'));
+    await sees('Put strings and keys in double quotes', page.getByRole('dialog'));
     await page.getByLabel('Payload (JSON)').fill('{ "signedBy": "Ann" }');
     await sees('Would send signal "shipment.delivered" for key "42"');
     await button('Send signal', page.getByRole('dialog')).click();

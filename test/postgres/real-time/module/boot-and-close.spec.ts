@@ -44,7 +44,7 @@ describe('the shutdown of an app', () => {
   });
 
   it.each([true, false])(
-    'ends within drainTimeout plus 2 s while an enqueue waits for an unresponsive database (worker: %s)',
+    'drains within drainTimeout plus 2 s, and then closes within 2 s, while an enqueue waits for an unresponsive database (worker: %s)',
     async (worker) => {
       const network = await createFlakyNetwork(apps.database.url);
       const { app, scheduler } = await apps.boot(
@@ -54,7 +54,10 @@ describe('the shutdown of an app', () => {
       await scheduler.enqueueNamed('work', {});
       network.swallow();
       const enqueued = scheduler.enqueueNamed('work', {}).catch(() => 'refused');
-      expect(await tookMs(app.close())).toBeLessThan(2_500);
+      const runtime = app.get(RatchetRuntime);
+      const closed = app.close();
+      expect(await tookMs(runtime.drained())).toBeLessThan(2_500);
+      expect(await tookMs(closed)).toBeLessThan(2_000);
       expect(await enqueued).toBe('refused');
       await network.close();
     },
