@@ -122,7 +122,7 @@ describe('the option orderKey', () => {
         await typed('a', 3);
         await typed('a', 4);
       };
-      await (state === 'are busy' ? whileBusy(calls) : calls().then(bootWorker));
+      await (state === 'are busy' ? whileBusy(calls) : calls().then(() => bootWorker()));
       await untilEnded();
       expect(runs).toEqual(['a1', 'a2', 'a4']);
     },
