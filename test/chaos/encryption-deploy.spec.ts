@@ -127,7 +127,7 @@ async function isStoredPlain(text: string): Promise<boolean> {
     ]);
     await fleet.start('old', {}, oldRelease).ready();
     await fleet.start('client', { encryption, worker: false }, unchecked).ready();
-    await (await fleet.client(encryption)).get(JobScheduler).enqueue(Echo, 'secret');
-    expect(await isStoredPlain('secret')).toBe(false);
+    await (await fleet.client(encryption)).get(JobScheduler).enqueue(Echo, 'too early');
+    expect(await isStoredPlain('too early')).toBe(false);
   }, 90_000);
 });

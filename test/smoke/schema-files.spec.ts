@@ -4,7 +4,7 @@ import type pg from 'pg';
 import { COLLECTIONS } from '../../lib/stores/mongodb/collections.js';
 import { migrationSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
-import { NODE_VALIDATOR } from '../../lib/stores/mongodb/old-nodes.js';
+import { NODE_VALIDATION } from '../../lib/stores/mongodb/old-nodes.js';
 import { renderMongoSchema } from '../support/schema/mongodb-schema.js';
 import { renderPostgresSchema, SOURCES } from '../support/schema/postgres-schema.js';
 import { checkSchemaFile, readSchemaFile } from '../support/schema/schema-file.js';
@@ -76,7 +76,7 @@ describe('docs/schema.sql', () => {
 
 describe('docs/mongodb-schema.md', () => {
   it('is up to date', () => {
-    const node = { ...COLLECTIONS.node, options: { validator: NODE_VALIDATOR } };
+    const node = { ...COLLECTIONS.node, options: NODE_VALIDATION };
     checkSchemaFile('docs/mongodb-schema.md', renderMongoSchema({ ...COLLECTIONS, node }));
   });
 

@@ -9,6 +9,7 @@ const CANONICAL = { relaxed: false };
 const HOUR_MS = 3_600_000;
 /** A number with a smaller value is a duration, and not a time. */
 const MIN_TIME_MS = Date.UTC(2020, 0);
+const TIME_FIELD = /Ms$|^(debounceNo|checkedNo)$/;
 const RUN_TIMES = /(?<="ratchet:(?:scheduledFor|previous|lastSucceeded)":")[^"]+/g;
 
 export async function dumpDatabase(db) {
@@ -43,14 +44,14 @@ export async function loadDump(db, text, prefixes) {
   );
 }
 
-/** The store keeps a time as a date, as a number in a field whose name ends in `Ms`, or as text in the metadata of a schedule's job. */
+/** The store keeps a time as a date, as a number in a `TIME_FIELD`, or as text in the metadata of a schedule's job. */
 function moveTimes(value, byMs, field = '') {
   if (field === 'metadata' && typeof value === 'string')
     return value.replaceAll(RUN_TIMES, (time) => new Date(Date.parse(time) + byMs).toISOString());
   if (value === null || typeof value !== 'object') return value;
   if (typeof value.getTime === 'function') return new Date(value.getTime() + byMs);
   if (Array.isArray(value)) return value.map((item) => moveTimes(item, byMs, field));
-  if (value._bsontype === 'Double' && field.endsWith('Ms') && value.value > MIN_TIME_MS)
+  if (value._bsontype === 'Double' && TIME_FIELD.test(field) && value.value > MIN_TIME_MS)
     return new Double(value.value + byMs);
   if (value._bsontype) return value;
   return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, moveTimes(item, byMs, name)]));

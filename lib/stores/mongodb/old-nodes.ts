@@ -21,7 +21,11 @@ import { CODE, codeOf } from './faults.js';
  * profile differs, which has `priorityBoostMs` from 0.4.0 on. A node of the test kit has no profile.
  */
 const IS_OLD: Filter<NodeDocument> = { profile: { $type: 'string', $not: { $regex: '"priorityBoostMs":' } } };
-export const NODE_VALIDATOR = { $nor: [IS_OLD] };
+export const NODE_VALIDATION = {
+  validator: { $nor: [IS_OLD] },
+  validationLevel: 'strict',
+  validationAction: 'error',
+} as const;
 /** Atlas has its own code for a missing privilege. */
 const LACKS_PRIVILEGE: readonly unknown[] = [CODE.unauthorized, 8_000];
 const REPAIRS_PER_WRITE = 500;
@@ -50,7 +54,7 @@ export async function refuseOldNodes(database: Database): Promise<void> {
 export async function shutOutOldNodes(database: Database, isInUse: boolean): Promise<void> {
   // The role `readWrite` may not add a validator. That must not fail the migration, so docs/upgrading.md names this limit.
   await database.db
-    .command({ collMod: database.nameOf('node'), validator: NODE_VALIDATOR })
+    .command({ collMod: database.nameOf('node'), ...NODE_VALIDATION })
     .catch((error: unknown) => {
       if (!LACKS_PRIVILEGE.includes(codeOf(error))) throw error;
     });
