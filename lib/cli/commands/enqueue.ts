@@ -2,7 +2,7 @@
  * The command `enqueue`, which run.ts registers. The command line has no job definitions, so the live nodes say which
  * names exist, and which lane, priority and version a job gets. The command must never guess those without `--yes`.
  */
-import { createReadStream } from 'node:fs';
+import { createReadStream, existsSync } from 'node:fs';
 import { timeAt } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { readPayload } from '../../admin/operator/signal-action.js';
@@ -190,6 +190,9 @@ function readRunAt(input: Input): Date {
 async function payloadOf({ flags, throwUsageError }: CommandContext, maxBytes: number): Promise<unknown> {
   const file = flags.text('payloadFile');
   if (file && flags.has('payload')) throwUsageError('--payload cannot be combined with --payload-file.');
+  // The error of the file system would quote the payload as a path.
+  if (file && /^\s*[{[]/.test(file) && !existsSync(file))
+    throwUsageError('--payload-file must be the path of a file, but it looks like JSON. Use --payload.');
   const text = file ? await readText(file, maxBytes) : flags.text('payload');
   return readInput(text, 'payload', (...fault) => ratchetError('INVALID_ACTION', ...fault), readPayload);
 }

@@ -156,6 +156,7 @@ describe('the command enqueue', () => {
     await fails(`${line} ${file('')}`, 2, 'valid JSON');
     await fails(`${line} ${file(Buffer.from('"é"', 'latin1'))}`, 2, 'utf-8');
     await fails(`${line} ${folder}/none`, 2, 'ENOENT');
+    await fails(`${line} {"to":"zebra"}`, 2, 'looks like JSON. Use --payload.');
     const large = `${line} ${file(`"${'x'.repeat(1e6)}"`)} --delay 1h`;
     await fails(large, 2, 'limit of 1000000 bytes');
     await done(`${large} ${config({ limits: { payloadBytes: 2e6 } })}`);

@@ -30,6 +30,11 @@ describe('the option connection', () => {
       (url) =>
         `postgres://${url.username}:${url.password}@${url.pathname}?host=${url.hostname}&port=${url.port}`,
     ],
+    [
+      'the user as a parameter, and an @ in another parameter',
+      (url) =>
+        `postgres://${url.host}${url.pathname}?user=${url.username}&password=${url.password}&application_name=me@shop`,
+    ],
     ['a line end', (url) => `${url.href}?sslmode=disable\r`],
     ['spaces around it', (url) => ({ url: ` ${url.href} \n` })],
     ['a scheme in capitals', (url) => url.href.replace(/^\w+/, 'PostgreSQL')],
@@ -68,6 +73,15 @@ describe('the option connection', () => {
   ])('explains how to fix the URL %s', async (connection, fix) => {
     await expect(boot(connection)).rejects.toThrow(fix);
   });
+
+  it.each(['/zebra==', '12/zebra', '12#zebra', '?zebra'])(
+    'rejects the unescaped password %s, which begins like a port, and does not print it',
+    async (password) => {
+      const failure = boot(`postgres://localhost:${password}@localhost/shop`);
+      await expect(failure).rejects.toThrow('/ as %2F');
+      await expect(failure).rejects.not.toThrow('zebra');
+    },
+  );
 });
 
 describe('a database that has stopped replying', () => {

@@ -88,10 +88,17 @@ export function clientConfigOf(
   return configOf(given, tls);
 }
 
+/**
+ * Matches a password that begins like a port, as in `postgres://me:12/ab@db/shop`. The parser would read the user as the
+ * host, and the rest of the password as the name of the database, which messages print.
+ */
+const PASSWORD_AS_PORT = /^\w+:\/\/[^/?#@:]*:\d*([/#][^?]*|\?[^=]*)@/;
+
 /** True for the URLs and socket paths that `pg` can read. */
 export function isPostgresUrl(url: string): boolean {
   // The parser ignores the scheme, and reads any other text as the name of a database.
   if (!/^((postgres(ql)?|pg|socket):\/\/|(socket:)?\/[^/])/i.test(url)) return false;
+  if (PASSWORD_AS_PORT.test(url)) return false;
   const { parse } = requirePostgresUrlParser();
   const { address, query } = splitUrl({ url });
   try {
