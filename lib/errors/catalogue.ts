@@ -68,7 +68,7 @@ export type RatchetErrorOf<Code extends RatchetErrorCode> = Code extends unknown
 
 /**
  * True if `error` is an error of Ratchet with this code. TypeScript then knows the fields of that code. Unlike
- * `instanceof`, this also works inside Jest, and for an error from another copy of the package.
+ * `instanceof`, this also works inside Jest, and for an error from another copy of this version.
  *
  * @example
  * if (isRatchetError(error, 'PAYLOAD_INVALID')) console.log(error.issues);

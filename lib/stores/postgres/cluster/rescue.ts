@@ -230,8 +230,8 @@ export class Rescue {
     const [row] = await this.session.service(statement, parameters);
     total.recovered += row?.['recovered'] as number;
     total.failed += row?.['failed'] as number;
-    total.unstarted += row?.['unbegun'] as number;
-    const deadLettered = row?.['buried'] as string | null | undefined;
+    total.unstarted += row?.['unstarted'] as number;
+    const deadLettered = row?.['dead_lettered'] as string | null | undefined;
     for (const { tenant, ...job } of JSON.parse(deadLettered ?? '[]') as DeadLetteredJob[])
       total.deadLettered.push(withTenant(job, tenant));
   }
@@ -426,19 +426,19 @@ dead as (
   returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, j.scheduled_at, j.claim_seq, t.begun_at,
             j.executions, j.failures, j.crashes, j.progress, j.undo
 ),
-fallen as (
+crashed as (
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq, d.begun_at, c.now,
          $4::text as node, d.executions, d.failures, d.crashes + 1 as crashes, d.progress,
          case when d.undo = ${UNDO.begun} then 'undo failed: ' else '' end || ${overBudget('d')} as error
     from dead d cross join clock c
 ),
-buried as (
+to_dead_letter as (
   insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at, outcome,
          executions, failures, crashes, progress, error)
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq + 1, d.node, d.begun_at, d.now, 'crashed',
          d.executions, d.failures, d.crashes, d.progress, d.error
-    from fallen d
-),${failureJobs(schema, 'fallen', '(select now from clock)')},
+    from crashed d
+),${failureJobs(schema, 'crashed', '(select now from clock)')},
 back as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false,
@@ -460,7 +460,7 @@ undoing as (
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane, j.metadata
 ),
 ${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error, 'crashed', true)`, '(select now from clock)')},
-unbegun as (
+unstarted as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,
          executions = j.executions + 1
@@ -475,15 +475,15 @@ closed as (
           union all select id, claim_seq, executions, begun_at from dead) e cross join clock c
   union all
   select u.id, u.claim_seq, u.executions, $4::text, 'released', c.error || '; it was claimed ahead and may have begun', null, c.now
-    from unbegun u cross join clock c
+    from unstarted u cross join clock c
 )
 select ((select count(*) from back) + (select count(*) from undoing))::int as recovered, (select count(*) from dead)::int as failed,
-       (select count(*) from unbegun)::int as unbegun,
+       (select count(*) from unstarted)::int as unstarted,
        (select json_agg(b.job) from (
           select json_build_object('id', f.id, 'name', f.name, 'lane', f.lane, 'claimSeq', f.claim_seq::text, 'node', f.node,
-                   'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes, 'tenant', ${tenantIn('f')}) as job from fallen f
+                   'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes, 'tenant', ${tenantIn('f')}) as job from crashed f
           union all
           select json_build_object('id', u.id, 'name', u.name, 'lane', u.lane, 'claimSeq', u.claim_seq::text, 'node', $4::text,
                    'error', u.last_error, 'executions', u.executions, 'failures', 0, 'crashes', 0, 'undoing', true, 'tenant', ${tenantIn('u')}) from undoing u
-        ) b)::text as buried`;
+        ) b)::text as dead_lettered`;
 }

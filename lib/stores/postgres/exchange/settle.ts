@@ -256,10 +256,10 @@ function deadLetteredJobs(schema: string, now: string): string {
          e.executions, e.failures + 1, e.crashes, e.progress, e.error
     from ended e where e.kind = ${KIND.failed}
 ),
-buried as (
+dead_lettered as (
   select ${columnsOf('e', KEPT)}, e.trace, @node::text as node, e.executions, e.failures + 1 as failures, e.crashes, e.error
     from ended e where e.kind = ${KIND.failed}
-),${failureJobs(schema, 'buried', now)},
+),${failureJobs(schema, 'dead_lettered', now)},
 undoing as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,

@@ -223,9 +223,9 @@ export function describeOwnership(bench: JobBench): void {
   });
 
   it('reconcile lists the buckets of a superseded node', async () => {
-    const node = await bench.node('deposed-node');
+    const node = await bench.node('superseded-node');
     const job = await node.claimOne();
-    await bench.nodes.rescueOwn((await bench.nodeIn(node.bucket.lane, 'deposed-node')).ref, 3);
+    await bench.nodes.rescueOwn((await bench.nodeIn(node.bucket.lane, 'superseded-node')).ref, 3);
     const answer = await bench.queue.reconcile({ buckets: [node.bucket], known: [job], unsettled: [job] });
     bench
       .expect(answer)
