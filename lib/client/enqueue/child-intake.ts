@@ -48,11 +48,16 @@ export class SchedulerChildIntake extends ChildIntake {
     requireSaved(definition, options);
     const inTransaction = (): boolean => parent.transaction !== undefined || this.intake.inTransaction();
     const given = transactionOf(definition, options, inTransaction) ?? parent.transaction;
+    const made = this.maker.make(
+      id,
+      definition,
+      payload,
+      options,
+      ['transaction', 'durability'],
+      parent.extras,
+    );
     return await this.intake.choose({ name: 'ctx.enqueue', isChild: true }, given, async (transaction) => {
-      const validating = andThen(
-        this.maker.make(id, definition, payload, options, ['transaction', 'durability'], parent.extras),
-        (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),
-      );
+      const validating = andThen(made, (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
       const inserted = await submitOneTraced(this.events, validating, (job) =>
         this.intake.submit(job, transaction),
       );

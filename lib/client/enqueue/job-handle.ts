@@ -40,8 +40,8 @@ export function enqueueOne(
   const given = transactionOf(definition, options, inTransaction);
   const buffered = isBuffered(definition, options, inTransaction);
   warnIfReplayed('enqueue', () => options);
+  const validating = maker.make(id, definition, payload, options, allow);
   return intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
-    const validating = maker.make(id, definition, payload, options, allow);
     if (buffered) {
       const [handle] = await buffer(
         parts,
@@ -67,8 +67,8 @@ export async function enqueueMany(
   const given = transactionOf(definition, options, inTransaction);
   const buffered = isBuffered(definition, options, inTransaction);
   warnIfReplayed('enqueueMany', () => (items as typeof items | undefined)?.[0]?.options);
+  const validating = maker.makeMany(definition, items, options);
   return await intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
-    const validating = maker.makeMany(definition, items, options);
     if (buffered) return await buffer(parts, validating);
     const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
     if (inserted[0]?.isSpooled)

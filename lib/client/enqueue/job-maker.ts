@@ -12,7 +12,7 @@ import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../
 import { hasMethods } from '../../support/input/shapes.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
-import type { MaybePromise } from '../../support/timing/maybe-promise.js';
+import { andThen, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import { makeDefinition } from '../../jobs/definition/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../../jobs/definition/enqueue-options.js';
 import { jobStorage } from '../../jobs/current-job.js';
@@ -22,12 +22,8 @@ import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
 import { enqueueRefusal, JOB_RULES } from '../../jobs/rules/job-rules.js';
 import type { AllTags } from '../../jobs/definition/job-tags.js';
-import {
-  encodeMetadata,
-  encodePayload,
-  encodePayloadNow,
-  payloadText,
-} from '../../jobs/values/payload-codec.js';
+import { CapturedPayload, captureEarly, type EarlyPayload } from '../../jobs/values/captured-payload.js';
+import { encodeCaptured, encodeMetadata, encodePayload } from '../../jobs/values/payload-codec.js';
 import { rankOf } from '../../jobs/definition/priority.js';
 import { RECURRING_SUFFIX } from '../../jobs/definition/recurrence.js';
 import { readLimitKey } from '../../jobs/definition/limits.js';
@@ -53,6 +49,28 @@ export interface JobMakerOptions extends OriginOptions {
 
 /** The fields of a new job that come from the enqueue options and the definition. */
 type EnqueueSettings = Omit<DraftJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
+
+/** A job of a call, as it was when the app handed it over. The schema has not run yet. */
+interface CapturedJob {
+  readonly id: string;
+  readonly payload: CapturedPayload;
+  readonly settings: EnqueueSettings;
+}
+
+/** What the jobs of one call share. */
+interface JobCall {
+  readonly definition: JobDefinition;
+  readonly calledAtMs: number;
+  readonly origin: JobOrigin | undefined;
+}
+
+/** Builds the jobs of one chunk of a batch. `idOf` gets the position in that chunk. */
+export type ChunkMaker = (
+  payloads: readonly CapturedPayload[],
+  origin: JobOrigin | undefined,
+  idOf: (at: number) => string,
+) => Promise<NewJob[]>;
+
 type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /**
@@ -79,7 +97,7 @@ const ENQUEUE_RULES = {
 /** The options that `enqueueNamed` takes besides those of `ENQUEUE_RULES`. */
 export const NAMED_OPTIONS = ['transaction', 'durability', 'version', 'orderKey'];
 
-/** The number of jobs that `makeMany` validates before yielding to the event loop. */
+/** The number of captured jobs that are validated before yielding to the event loop. */
 const JOBS_PER_TICK = 1_000;
 
 /**
@@ -168,28 +186,39 @@ export class JobMaker {
     const calledAtMs = realTime.monotonicMs();
     try {
       const definition = this.overridden(original);
-      const { name, version } = definition;
       const settings = this.#settings(definition, options, allow);
       const origin = this.options.context || parent ? this.originOf(definition, parent) : undefined;
-      const build = (text: string): MaybePromise<NewJob> => {
-        const job = { id, name, version, payload: text, calledAtMs, ...settings };
-        return isComplete(definition, job, origin) ? job : this.#complete(definition, job, origin);
-      };
-      const encoding = encodePayloadNow(definition, payload, this.options.payloadBytes);
-      return typeof encoding === 'string' ? build(encoding) : encoding.then(build);
+      const captured = { id, payload: this.capture(definition, payload), settings };
+      const job = this.#build({ definition, calledAtMs, origin }, captured);
+      return types.isPromise(job) ? awaitedLater(job) : job;
     } catch (error) {
       const refusal = error as Error;
-      return Promise.reject(refusal);
+      return awaitedLater(Promise.reject(refusal));
     }
   }
 
-  /**
-   * Validates a payload as `enqueue` does, and returns the JSON. Schedules and signals use this to store a
-   * payload without creating a job.
-   */
+  /** Captures a payload now, so that it can be validated later. Never throws for an invalid payload. */
+  capture({ schema }: JobDefinition, payload: unknown, root?: string): CapturedPayload {
+    return new CapturedPayload(payload, schema !== undefined, this.options.payloadBytes, root);
+  }
+
+  /** Works like `capture`, if the definition is not known yet. */
+  captureEarly(payload: unknown): EarlyPayload {
+    return captureEarly(payload, this.options.payloadBytes);
+  }
+
+  /** Validates the payload of a signal as `enqueue` does, and returns the JSON. */
   async payload(definition: JobDefinition, payload: unknown): Promise<string> {
-    this.#requireDefinition(definition);
     return await encodePayload(definition, payload, this.options.payloadBytes);
+  }
+
+  /** Validates the payload of a schedule as `enqueue` does, and returns the JSON. */
+  async schedulePayload(
+    definition: JobDefinition,
+    { withSchema, withoutSchema }: EarlyPayload,
+  ): Promise<string> {
+    this.#requireDefinition(definition);
+    return await encodeCaptured(definition, definition.schema ? withSchema : withoutSchema);
   }
 
   /** Captures what a job takes over from its caller and its parent. See `JobOrigins.of`. */
@@ -202,46 +231,43 @@ export class JobMaker {
     return this.#completer.tagsOf(...args);
   }
 
-  /**
-   * Builds the jobs of `enqueueMany`, or one chunk of a batch.
-   *
-   * @param batch - Set if the jobs belong to a batch. `first` is the index of the first job within that batch.
-   */
-  async makeMany(
+  /** Builds the jobs of `enqueueMany`. Like `make`, this method captures all its arguments at once, and never throws. */
+  makeMany(
     original: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
     shared: object | undefined,
-    batch?: {
-      readonly first: number;
-      readonly calledAtMs: number;
-      readonly origin: JobOrigin | undefined;
-      idOf(index: number): string;
-    },
   ): Promise<NewJob[]> {
-    const calledAtMs = batch?.calledAtMs ?? realTime.monotonicMs();
+    const calledAtMs = realTime.monotonicMs();
+    const captureAndBuild = async (): Promise<NewJob[]> => {
+      const definition = this.overridden(original);
+      const origin = this.originOf(definition);
+      const given = itemsOf(definition.name, items);
+      const common = this.#settings(definition, shared, ['transaction', 'durability']);
+      const captured = given.map((item, index): CapturedJob => {
+        const path = `items[${index}]`;
+        const { payload, options } = itemOf(definition.name, item, path, shared);
+        const settings = options ? this.#settings(definition, options, [], `${path}.options`) : common;
+        return { id: newId(), payload: this.capture(definition, payload, `${path}.payload`), settings };
+      });
+      return await this.#buildAll({ definition, calledAtMs, origin }, captured);
+    };
+    return awaitedLater(captureAndBuild());
+  }
+
+  /**
+   * Captures the options of a batch, and returns the function that builds its jobs.
+   *
+   * @throws `INVALID_ENQUEUE_OPTION`
+   */
+  forBatch(original: JobDefinition, options: object): ChunkMaker {
+    const calledAtMs = realTime.monotonicMs();
     const definition = this.overridden(original);
-    const { name, version } = definition;
-    const origin = batch ? batch.origin : this.originOf(definition);
-    const given = itemsOf(name, items);
-    const { payloadBytes } = this.options;
-    const common = this.#settings(definition, shared, ['transaction', 'durability']);
-    const jobs: NewJob[] = [];
-    const ids = given.map((_, index) => batch?.idOf(batch.first + index) ?? newId());
-    for (const [index, id] of ids.entries()) {
-      const itemPath = `items[${index}]`;
-      const item = itemOf(name, given[index], itemPath, shared);
-      const settings = item.options
-        ? this.#settings(definition, item.options, [], `${itemPath}.options`)
-        : common;
-      const root = batch ? `payloads[${batch.first + index}]` : `${itemPath}.payload`;
-      const payload = definition.schema
-        ? await encodePayload(definition, item.payload, payloadBytes, root)
-        : payloadText(definition, item.payload, payloadBytes, root);
-      const job = { id, name, version, payload, calledAtMs, ...settings };
-      jobs.push(isComplete(definition, job, origin) ? job : await this.#complete(definition, job, origin));
-      if (index % JOBS_PER_TICK === JOBS_PER_TICK - 1) await new Promise(setImmediate);
-    }
-    return jobs;
+    const settings = this.#settings(definition, options, []);
+    return (payloads, origin, idOf) =>
+      this.#buildAll(
+        { definition, calledAtMs, origin },
+        payloads.map((payload, at) => ({ id: idOf(at), payload, settings })),
+      );
   }
 
   /**
@@ -277,8 +303,26 @@ export class JobMaker {
     }
   }
 
-  #complete(definition: JobDefinition, job: DraftJob, origin: JobOrigin | undefined): MaybePromise<NewJob> {
-    return this.#completer.complete(definition, job, origin, !this.#placeholders.has(definition));
+  async #buildAll(call: JobCall, captured: readonly CapturedJob[]): Promise<NewJob[]> {
+    const jobs: NewJob[] = [];
+    for (const one of captured) {
+      const job = this.#build(call, one);
+      jobs.push(types.isPromise(job) ? await job : job);
+      if (jobs.length % JOBS_PER_TICK === 0) await new Promise(setImmediate);
+    }
+    return jobs;
+  }
+
+  #build(
+    { definition, calledAtMs, origin }: JobCall,
+    { id, payload, settings }: CapturedJob,
+  ): MaybePromise<NewJob> {
+    const { name, version } = definition;
+    return andThen(encodeCaptured(definition, payload), (text) => {
+      const job = { id, name, version, payload: text, calledAtMs, ...settings };
+      if (isComplete(definition, job, origin)) return job;
+      return this.#completer.complete(definition, job, origin, !this.#placeholders.has(definition));
+    });
   }
 
   #requireDefinition(definition: unknown): asserts definition is JobDefinition {
@@ -358,6 +402,12 @@ export class JobMaker {
   }
 }
 
+/** A call may first have to wait for the end of a transaction. A refusal must not count as unhandled until then. */
+function awaitedLater<T>(making: Promise<T>): Promise<T> {
+  making.catch(() => undefined);
+  return making;
+}
+
 /** True if the job needs nothing from `JobCompleter`. */
 function isComplete(definition: JobDefinition, job: DraftJob, origin: JobOrigin | undefined): boolean {
   return !(
@@ -408,8 +458,7 @@ function readIdempotencyKey(input: Input): { key: string; expiresIn?: number } {
 const ITEM_SHAPE = '{ payload, options }';
 
 /**
- * Returns a copy of the `items` array. Validation takes many event loop ticks, and the caller could change the array in
- * the meantime.
+ * Returns the `items` array without holes, which `map` would skip.
  *
  * @throws `INVALID_ENQUEUE_OPTION`
  */

@@ -115,7 +115,7 @@ export class RecurringScheduler {
     schedule: NewRecurringSchedule<In, Out, Result>,
     options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
-    const read = readNewSchedule(schedule);
+    const read = readNewSchedule(this.#parts.maker, schedule);
     const caller = this.#control(read.job.name, true, read.tenant);
     const { row, now } = await this.#within(read.label, options, (control) => control.create(read), caller);
     return this.#info(row, now);
@@ -140,7 +140,7 @@ export class RecurringScheduler {
     patch: RecurringSchedulePatch<In, Out, Result>,
     options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
-    const read = readPatch(id, patch);
+    const read = readPatch(this.#parts.maker, id, patch);
     readId('update', id);
     const caller = this.#control(read.job?.name ?? read.label, read.payload !== undefined);
     const { row, now } = await this.#within(
@@ -198,7 +198,7 @@ export class RecurringScheduler {
    */
   async trigger(id: string, options?: TriggerOptions<TransactionOption>): Promise<TriggeredOccurrence> {
     const { intake, results } = this.#parts;
-    const read = readTrigger(id, options, () => intake.inTransaction());
+    const read = readTrigger(this.#parts.maker, id, options, () => intake.inTransaction());
     readId('trigger', id);
     if (read.transaction === undefined) intake.warnCannotJoin('recurring.trigger', TRIGGER_FIX);
     const { occurrence, end } = await this.#within(

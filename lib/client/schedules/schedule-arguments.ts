@@ -22,6 +22,8 @@ import {
 } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 import type { ListSchedulesFilter } from './schedule-types.js';
+import type { EarlyPayload } from '../../jobs/values/captured-payload.js';
+import type { JobMaker } from '../enqueue/job-maker.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 
 const MAX_SEARCH_LENGTH = 1_000;
@@ -81,14 +83,14 @@ export interface ReadNewSchedule {
   readonly source: RuleSource;
   readonly options: ReadScheduleOptions;
   readonly job: JobDefinition;
-  readonly payload: unknown;
+  readonly payload: EarlyPayload;
   readonly businessKey: string | undefined;
   readonly tenant?: TenantId | undefined;
   readonly ifExists: ReturnType<typeof CREATE_RULES.ifExists>;
 }
 
 /** @throws `INVALID_RECURRING_OPTION` */
-export function readNewSchedule(given: unknown): ReadNewSchedule {
+export function readNewSchedule(maker: Pick<JobMaker, 'captureEarly'>, given: unknown): ReadNewSchedule {
   const label = readInput(given, 'schedule', scheduleRefusal('create'), () =>
     labelOf('create', { ...(given as { id?: unknown } | null) }.id),
   );
@@ -107,7 +109,7 @@ export function readNewSchedule(given: unknown): ReadNewSchedule {
       source,
       options: scheduleOptionsOf(options),
       job,
-      payload,
+      payload: maker.captureEarly(payload),
       businessKey,
       ifExists,
       tenant,
@@ -122,7 +124,7 @@ export interface ReadPatch {
   readonly options: ReadScheduleOptions;
   readonly job: JobDefinition | undefined;
   /** The new payload, or `undefined` to keep the current payload. */
-  readonly payload: { readonly value: unknown } | undefined;
+  readonly payload: EarlyPayload | undefined;
   /** The new business key. `undefined` keeps the current key, and `null` removes it. */
   readonly businessKey: string | null | undefined;
   readonly dates: GivenDates;
@@ -130,7 +132,7 @@ export interface ReadPatch {
 }
 
 /** @throws `INVALID_RECURRING_OPTION` */
-export function readPatch(id: unknown, given: unknown): ReadPatch {
+export function readPatch(maker: Pick<JobMaker, 'captureEarly'>, id: unknown, given: unknown): ReadPatch {
   const label = labelOf('update', id);
   return readInput(given, 'patch', scheduleRefusal(label), (input) => {
     // For the options in `SCHEDULE_RULES`, only own properties of the patch object count. Inherited properties are
@@ -151,7 +153,7 @@ export function readPatch(id: unknown, given: unknown): ReadPatch {
         timeout: timeout ?? undefined,
       }),
       job,
-      payload: job || payload !== undefined ? { value: payload } : undefined,
+      payload: job || payload !== undefined ? maker.captureEarly(payload) : undefined,
       businessKey,
       dates: { from, until },
       clears: { backoff: backoff === null, timeout: timeout === null },
@@ -161,13 +163,18 @@ export function readPatch(id: unknown, given: unknown): ReadPatch {
 
 export interface ReadTrigger {
   readonly label: string;
-  readonly payload: { readonly value: unknown } | undefined;
+  readonly payload: EarlyPayload | undefined;
   readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
   readonly transaction: unknown;
 }
 
 /** @throws `INVALID_RECURRING_OPTION` */
-export function readTrigger(id: unknown, given: unknown, isInTransaction: () => boolean): ReadTrigger {
+export function readTrigger(
+  maker: Pick<JobMaker, 'captureEarly'>,
+  id: unknown,
+  given: unknown,
+  isInTransaction: () => boolean,
+): ReadTrigger {
   const label = labelOf('trigger', id);
   const { payload, overlap, transaction } = readOptions(label, given, {
     payload: accept.anything,
@@ -176,7 +183,7 @@ export function readTrigger(id: unknown, given: unknown, isInTransaction: () => 
   });
   return {
     label,
-    payload: payload === undefined ? undefined : { value: payload },
+    payload: payload === undefined ? undefined : maker.captureEarly(payload),
     ifBusy: overlap && IF_BUSY[overlap],
     transaction,
   };

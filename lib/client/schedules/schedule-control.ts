@@ -11,6 +11,7 @@ import type { Transactions } from '../../store/transactions/transactions.js';
 import { makeDefinition } from '../../jobs/definition/define-job.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { EarlyPayload } from '../../jobs/values/captured-payload.js';
 import { type JobExtras, tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import { combineTags } from '../../jobs/definition/job-tags.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
@@ -58,7 +59,14 @@ export interface ScheduleControlParts {
   readonly jobs: Pick<JobRecords, 'get'>;
   readonly maker: Pick<
     JobMaker,
-    'requireOwn' | 'overridden' | 'payload' | 'tagsOf' | 'context' | 'origins' | 'forTenant'
+    | 'requireOwn'
+    | 'overridden'
+    | 'captureEarly'
+    | 'schedulePayload'
+    | 'tagsOf'
+    | 'context'
+    | 'origins'
+    | 'forTenant'
   >;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
@@ -220,7 +228,7 @@ export class ScheduleControl {
     if (row.scope === 'node') throw ratchetError('RECURRING_SCHEDULE_OF_NODES', 'trigger', id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     const { template } = row;
-    const text = payload && (await this.#payloadOf(label, template, payload.value, id));
+    const text = payload && (await this.#payloadOf(label, template, payload, id));
     const derived = text === undefined ? undefined : await this.#derivedFrom(text, row);
     const request = { id, jobId: newId(), ifBusy, payload: text, ...(derived && { derived }) };
     const occurrence = await store.trigger(request).catch((error: unknown) => {
@@ -406,7 +414,7 @@ export class ScheduleControl {
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
     this.#parts.maker.requireOwn(job);
-    const payload = await this.#parts.maker.payload(job, request.payload);
+    const payload = await this.#parts.maker.schedulePayload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;
     return scheduleSpecOf(identity, rule, templateOf(job, payload), options, label);
   }
@@ -433,7 +441,7 @@ export class ScheduleControl {
       throw ratchetError('INVALID_RECURRING_OPTION', label, 'job', undefined, problem);
     }
     const checkedBy = definition ?? placeholderFor(row.template);
-    const text = payload && (await maker.payload(checkedBy, payload.value));
+    const text = payload && (await maker.schedulePayload(checkedBy, payload));
     const spec = patchedSpec(row, patch, text, checkedBy.version);
     const template = { ...spec.template, tags: patch.options.tags ?? givenTags(row.template) };
     // Only a new job or payload brings a context. Other changes often come from an operator who is not the tenant.
@@ -568,14 +576,14 @@ export class ScheduleControl {
     return { now, row };
   }
 
-  async #payloadOf(label: string, template: JobTemplate, value: unknown, id: string): Promise<string> {
+  async #payloadOf(label: string, template: JobTemplate, payload: EarlyPayload, id: string): Promise<string> {
     const { handlers, maker } = this.#parts;
     const annotated = handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated && !annotated.takesPayload) {
       const allowed = `cannot be passed, because ${annotated.spec.owner ?? id} takes only the context and no payload.`;
-      throw ratchetError('INVALID_RECURRING_OPTION', label, 'payload', value, allowed);
+      throw ratchetError('INVALID_RECURRING_OPTION', label, 'payload', payload.withSchema.value, allowed);
     }
-    return await maker.payload(this.#knownDefinition(template) ?? placeholderFor(template), value);
+    return await maker.schedulePayload(this.#knownDefinition(template) ?? placeholderFor(template), payload);
   }
 
   /** Returns undefined if this process has no handler with the job's name and version. */

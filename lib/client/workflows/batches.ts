@@ -1,7 +1,7 @@
 /**
  * Enqueues the jobs of a batch in chunks, and creates the handles with which an app follows or cancels a batch.
  * `JobScheduler.enqueueBatch` and `ctx.all` call this file.
- * The payloads are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
+ * The payloads of a generator are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
  */
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
@@ -10,7 +10,7 @@ import { BatchFailedError } from '../../errors/step-errors.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 import { rejectTransactions } from '../../support/input/no-transaction.js';
-import { accept, type Input, isPlainObject } from '../../support/input/reader.js';
+import { accept, type Input } from '../../support/input/reader.js';
 import { isAbortSignal } from '../../support/input/values.js';
 import type { Intake } from '../enqueue/intake/intake.js';
 import {
@@ -27,9 +27,9 @@ import {
 } from '../../jobs/definition/batches.js';
 import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
-import { isObjectLiteral } from '../../jobs/values/lazy-values.js';
+import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { keptResult } from '../../jobs/values/payload-codec.js';
-import { hashOfJson, hashOfPayload } from '../../jobs/values/payload-hash.js';
+import { hashOfCaptured, hashOfStored } from '../../jobs/values/payload-hash.js';
 import { readStepInput } from '../../jobs/definition/steps.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
@@ -37,10 +37,11 @@ import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewBatch, StepStore } from '../../store/steps/step-store.js';
 import type { WaitGraph } from '../../store/steps/wait-graph.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
+import { captureItem, captureList } from './batch-payloads.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { filterRefusal } from '../job-arguments.js';
 import type { JobOrigin } from '../enqueue/job-origin.js';
-import { type JobMaker, submitTraced, warnIfReplayed } from '../enqueue/job-maker.js';
+import { type ChunkMaker, type JobMaker, submitTraced, warnIfReplayed } from '../enqueue/job-maker.js';
 import type { ResultWaiter } from '../results/result-waiter.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 import type { Waker } from './waker.js';
@@ -85,10 +86,9 @@ export interface BatchesParts {
 /** The validated arguments of one call to `enqueueBatch` or `ctx.all`. */
 interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly call: string;
-  readonly calledAtMs: number;
   readonly definition: JobDefinition;
   readonly payloads: BatchPayloads<unknown>;
-  readonly options: object;
+  readonly makeJobs: ChunkMaker;
   readonly origin?: JobOrigin | undefined;
   readonly transaction: unknown;
   readonly onDiffering?: (index: number) => void;
@@ -111,13 +111,13 @@ export class Batches implements ChildBatches {
    * open.
    */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
-    const { intake } = this.parts;
-    const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
+    const { intake, maker } = this.parts;
+    const given = readBatchRequest(maker, 'enqueueBatch', definition, payloads, options, ['transaction']);
     const rule = transactionRule(() => intake.inTransaction());
     const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
     return await intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
       const transaction = intake.pin(chosen);
-      const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
+      const request = { ...given, transaction, origin: maker.originOf(definition) };
       warnIfReplayed('enqueueBatch');
       const id = newBatchId();
       try {
@@ -137,7 +137,10 @@ export class Batches implements ChildBatches {
     options: unknown,
     onDiffering: (index: number) => void,
   ): ReturnType<ChildBatches['prepare']> {
-    const request = { ...readBatchRequest(call, definition, payloads, options, []), onDiffering };
+    const request = {
+      ...readBatchRequest(this.parts.maker, call, definition, payloads, options, []),
+      onDiffering,
+    };
     // The context is captured now, because the returned function may be called outside the handler's async context.
     const captured = this.parts.maker.originOf(definition);
     return (id, parent, isOver) =>
@@ -196,11 +199,8 @@ export class Batches implements ChildBatches {
     parent: BatchParent | undefined,
     isOver: () => boolean,
   ): Promise<boolean> {
-    const { store, intake } = this.parts;
+    const { store, intake, maker } = this.parts;
     const { call, definition, payloads, maxFailures, failsFast, transaction } = request;
-    // Create an empty list of jobs first, only to validate the options. Otherwise invalid options would leave an empty
-    // batch behind.
-    await this.parts.maker.makeMany(definition, [], request.options);
     const tenant = request.origin?.tenant;
     const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast, tenant };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
@@ -208,25 +208,25 @@ export class Batches implements ChildBatches {
     this.#requireUnread(request);
     const enqueued = await this.#sampleHashes(id, sent);
     let index = 0;
-    let chunk: { payload: unknown }[] = [];
+    let chunk: CapturedPayload[] = [];
     const flush = async (): Promise<boolean> => {
       const items = chunk;
       chunk = [];
       return !isOver() && (await this.#sendChunk(id, index - items.length, items, request, parent));
     };
-    for await (const payload of payloads) {
+    for await (const item of payloads) {
       if (index === MAX_BATCH_JOBS) {
         const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
         throw ratchetError('INVALID_STEP', call, 'payloads', index + 1, allowed);
       }
-      if (enqueued.has(index) && enqueued.get(index) !== hashOfPayload(definition, payload))
-        request.onDiffering?.(index);
-      if (index++ < sent) continue;
-      // Copy the payload, because a database cursor may reuse one object for every row.
-      // The copy of a Map or a Date would be empty, so an object without fields is checked as in `enqueue`.
-      const isCopied =
-        isPlainObject(payload) && (isObjectLiteral(payload) || Object.keys(payload).length > 0);
-      chunk.push({ payload: isCopied ? { ...payload } : payload });
+      const at = index++;
+      if (at < sent) {
+        const hash = enqueued.get(at);
+        if (hash && hash !== hashOfCaptured(definition.name, captureItem(maker, definition, item, at)))
+          request.onDiffering?.(at);
+        continue;
+      }
+      chunk.push(captureItem(maker, definition, item, at));
       if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
     }
     if (index < sent) {
@@ -249,9 +249,7 @@ export class Batches implements ChildBatches {
     for (let at = sent - 1; at >= 0; at -= Math.ceil(sent / MAX_COMPARED)) indexes.set(childId(id, at), at);
     const { jobs } = await this.parts.jobs.find({ ids: [...indexes.keys()] }, { limit: indexes.size });
     const readable = jobs.filter(({ unreadable, payload }) => !unreadable && payload !== undefined);
-    return new Map(
-      readable.map((job) => [indexes.get(job.id), hashOfJson(job.name, JSON.stringify(job.payload))]),
-    );
+    return new Map(readable.map((job) => [indexes.get(job.id), hashOfStored(job)]));
   }
 
   /**
@@ -272,17 +270,12 @@ export class Batches implements ChildBatches {
   async #sendChunk(
     id: string,
     from: number,
-    items: readonly { payload: unknown }[],
+    items: readonly CapturedPayload[],
     request: BatchRequest,
     parent: BatchParent | undefined,
   ): Promise<boolean> {
-    const { maker, intake, events } = this.parts;
-    const made = await maker.makeMany(request.definition, items, request.options, {
-      first: from,
-      calledAtMs: request.calledAtMs,
-      origin: request.origin,
-      idOf: (index) => childId(id, index),
-    });
+    const { intake, events } = this.parts;
+    const made = await request.makeJobs(items, request.origin, (at) => childId(id, from + at));
     if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, request.call);
     const claim = parent && { id: parent.id, claimSeq: parent.claimSeq };
     const jobs = made.map((job, at): NewJob =>
@@ -396,6 +389,7 @@ export class Batches implements ChildBatches {
 }
 
 function readBatchRequest(
+  maker: JobMaker,
   call: string,
   definition: JobDefinition,
   payloads: unknown,
@@ -426,17 +420,13 @@ function readBatchRequest(
     throw ratchetError('INVALID_STEP', call, 'definition', definition.name, allowed);
   }
   const all = (given ?? {}) as Record<string, unknown>;
+  const rule = accept.when(isIterable, 'an array, an iterable or an async iterable');
+  const iterable = readStepInput(call, 'payloads', payloads, rule);
   return {
     call,
-    calledAtMs: realTime.monotonicMs(),
     definition,
-    payloads: readStepInput(
-      call,
-      'payloads',
-      payloads,
-      accept.when(isIterable, 'an array, an iterable or an async iterable'),
-    ),
-    options: Object.fromEntries(SHARED_OPTIONS.map((key) => [key, all[key]])),
+    makeJobs: maker.forBatch(definition, Object.fromEntries(SHARED_OPTIONS.map((key) => [key, all[key]]))),
+    payloads: captureList(maker, definition, iterable),
     transaction: all['transaction'],
     ...failurePolicy,
   };

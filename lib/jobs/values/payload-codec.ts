@@ -9,6 +9,7 @@ import { describeError } from '../../errors/describe-error.js';
 import type { PayloadIssue } from '../../errors/table/enqueue-errors.js';
 import { andThen, isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobDefinition } from '../definition/job-definition.js';
+import { CapturedPayload } from './captured-payload.js';
 import { EXTRAS_KEY } from './job-extras.js';
 import { JOB_LIMITS } from '../rules/job-rules.js';
 import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
@@ -29,25 +30,36 @@ export async function encodePayload(
   maxBytes: number,
   root = 'payload',
 ): Promise<string> {
-  return await encodePayloadNow(definition, value, maxBytes, root);
+  const captured = new CapturedPayload(value, definition.schema !== undefined, maxBytes, root);
+  return await encodeCaptured(definition, captured);
 }
 
-/** Works like `encodePayload`, but returns or throws immediately unless the schema is asynchronous. */
-export function encodePayloadNow(
-  definition: JobDefinition,
-  value: unknown,
-  maxBytes: number,
-  root = 'payload',
+/**
+ * Works like `encodePayload` for a payload that was captured earlier. Returns or throws immediately unless the schema is
+ * asynchronous.
+ */
+export function encodeCaptured(
+  { name, schema }: JobDefinition,
+  captured: CapturedPayload,
 ): MaybePromise<string> {
-  const { name, schema } = definition;
-  if (!schema) return payloadText(definition, value, maxBytes, root);
+  if (!schema) return captured.requireJson(name);
+  const { value, json, differsAsJson, root } = captured;
+  if (json !== undefined && !differsAsJson) {
+    // The schema gets a copy, because an asynchronous schema may read its input after the caller has changed it.
+    const copy: unknown = value === undefined ? undefined : JSON.parse(json);
+    return andThen(runSchema(name, schema, copy, root), (result) => {
+      outputOf(name, result, root);
+      return json;
+    });
+  }
   return andThen(runSchema(name, schema, value, root), (result) => {
-    outputOf(name, result, root);
-    const { text, changed } = write(definition, value, maxBytes, root);
+    const isOutdated = result.issues !== undefined && captured.isOutdated();
+    if (!isOutdated) outputOf(name, result, root);
+    const text = captured.requireJson(name);
     // Each execution validates the stored JSON form. A schema that accepts only the original value would fail every
     // execution, so check that form here too.
-    if (!changed) return text;
-    return andThen(validateStored(name, schema, JSON.parse(text), root, STORED_HINT), () => text);
+    const hint = isOutdated ? '' : STORED_HINT;
+    return andThen(validateStored(name, schema, JSON.parse(text), root, hint), () => text);
   });
 }
 
@@ -57,32 +69,8 @@ export function encodePayloadNow(
  *
  * @throws `PAYLOAD_NOT_JSON`, `PAYLOAD_TOO_LARGE`
  */
-export function payloadText(
-  definition: JobDefinition,
-  value: unknown,
-  maxBytes: number,
-  root = 'payload',
-): string {
-  return write(definition, value, maxBytes, root).text;
-}
-
-function write(
-  { name, schema }: JobDefinition,
-  value: unknown,
-  maxBytes: number,
-  root: string,
-): { readonly text: string; readonly changed: boolean } {
-  // JSON has no undefined, so a missing payload is stored as null.
-  if (value === undefined) return { text: 'null', changed: false };
-  const writer = new JsonWriter(schema ? 'schema' : 'strict', root, maxBytes);
-  try {
-    const text = writer.write(value);
-    return { text, changed: writer.changed };
-  } catch (error) {
-    if (error instanceof JsonTooLarge) throw ratchetError('PAYLOAD_TOO_LARGE', name, maxBytes, root);
-    if (!(error instanceof JsonFault)) throw error;
-    throw ratchetError('PAYLOAD_NOT_JSON', name, error.path, error.problem, { cause: error.cause });
-  }
+export function payloadText({ name, schema }: JobDefinition, value: unknown, maxBytes: number): string {
+  return new CapturedPayload(value, schema !== undefined, maxBytes).requireJson(name);
 }
 
 const STORED_HINT =

@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto';
 import { isPlainObject } from '../../support/input/reader.js';
 import type { JobDefinition } from '../definition/job-definition.js';
+import type { CapturedPayload } from './captured-payload.js';
 import { payloadText } from './payload-codec.js';
 
 /** Hashes a job's name and the JSON of its payload. The order of keys does not count, because a database may change it. */
@@ -13,6 +14,22 @@ export function hashOfJson(name: string, json: string): string {
   );
   const text = JSON.stringify([name, sorted]);
   return createHash('sha256').update(text).digest('base64url').slice(0, 22);
+}
+
+/** Returns the hash of the payload that a stored job was enqueued with. */
+export function hashOfStored({
+  name,
+  payload,
+}: {
+  readonly name: string;
+  readonly payload: unknown;
+}): string {
+  return hashOfJson(name, JSON.stringify(payload));
+}
+
+/** Returns undefined if the payload cannot be stored. */
+export function hashOfCaptured(name: string, { json }: CapturedPayload): string | undefined {
+  return json && hashOfJson(name, json);
 }
 
 /** Returns undefined if the arguments could never have been enqueued. */

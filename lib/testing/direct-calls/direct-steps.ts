@@ -2,6 +2,7 @@
  * Implements steps, waits and batches for the context of `createJobContext`. Nothing is stored and nothing waits. A
  * handler must see the same values and errors as in production, so results go through JSON and errors are wrapped.
  */
+import { types } from 'node:util';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { BatchFailedError, StepFailedError, usedTwice } from '../../errors/step-errors.js';
@@ -154,11 +155,19 @@ export class DirectSteps {
     const failsFast = onFailure === 'failFast' || maxFailures !== undefined;
     const counts = { total: 0, succeeded: 0, failed: 0, canceled: 0 };
     const items: BatchItem[] = [];
-    for await (const payload of payloads as AsyncIterable<unknown>) {
-      const { id } = await this.context.enqueue(definition, payload, shared);
+    const enqueue = async (payload: unknown) => {
+      const given = afterJson(payload);
+      return { given, id: (await this.context.enqueue(definition, payload, shared)).id };
+    };
+    // As on a node, a list is captured at the call, and any other iterable item by item.
+    const isList = Array.isArray(payloads) || types.isSet(payloads);
+    const children = isList ? await Promise.all(Array.from(payloads as Iterable<unknown>, enqueue)) : [];
+    if (!isList)
+      for await (const payload of payloads as AsyncIterable<unknown>) children.push(await enqueue(payload));
+    for (const { id, given } of children) {
       const index = counts.total++;
       const isStopped = failsFast && counts.failed > allowed;
-      const end = isStopped ? CANCELED : await endOf(() => stub(afterJson(payload), index));
+      const end = isStopped ? CANCELED : await endOf(() => stub(given, index));
       counts[end.status] += 1;
       items.push({ index, id, ...end });
     }

@@ -341,11 +341,11 @@ export class JobSteps {
   ): Promise<BatchResult> {
     return this.#call('all', givenName, 'batch', (request) => {
       const { name, label, record } = request;
+      const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
+      if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
       const send = this.parts.node.batches.prepare(label, definition, payloads, options, (index) =>
         this.parts.log.warn('BATCH_PAYLOADS_DIFFER', { label, index }),
       );
-      const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
-      if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
       return this.#startNewWork(request, answerOf, async () => {
         const ended = await this.#batches.run(name, send);
         this.#ended(ended);
