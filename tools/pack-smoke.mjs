@@ -295,11 +295,11 @@ async function classes() {
   );
 }
 
-async function declaredResults() {
+async function storedResults() {
   for (const type of ['module', 'commonjs']) {
     // The folder has its own manifest, so that the compiler does not resolve the package's name to the repository.
     const folder = join(home, type);
-    await cp(join(ROOT, 'test/unit/slow/types/declared/results.ts'), join(folder, 'results.ts'));
+    await cp(join(ROOT, 'test/unit/slow/types/stored-results.ts'), join(folder, 'results.ts'));
     await writeFile(join(folder, 'package.json'), JSON.stringify({ type }));
     const settings = { extends: join(ROOT, 'test/packaging/tsconfig.app.json'), files: ['results.ts'] };
     await writeFile(join(folder, 'tsconfig.json'), JSON.stringify(settings));
@@ -307,7 +307,7 @@ async function declaredResults() {
       () => '',
       ({ stdout, message }) => stdout || message,
     );
-    checks.equal(`an app of the type ${type} can declare results: 'json'`, errors, '');
+    checks.equal(`an app of the type ${type} gets the stored type of a result`, errors, '');
   }
 }
 
@@ -392,7 +392,7 @@ try {
   await names();
   await commandLine();
   await classes();
-  await declaredResults();
+  await storedResults();
   await withoutTerminus();
   await brokers();
   await metrics();

@@ -56,17 +56,15 @@ export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
 export type TransactionOption = AnyTransaction | false | null;
 
 /**
- * The types that an app declares once for all of its jobs. Each member is optional.
+ * The types that an app declares once for all of its jobs.
  *
- * - `transaction` is the type that transactional handlers, steps and compensations receive. Ratchet does not check that
- *   the type matches the module option `handlerTransactions`.
- * - `results: 'json'` gives each result that you read its type after the conversion to JSON, so a `Date` is a string.
+ * The member `transaction` is the type that transactional handlers, steps and compensations receive. Ratchet does not
+ * check that the type matches the module option `handlerTransactions`.
  *
  * @example
  * declare module 'nestjs-ratchet' {
  *   interface RatchetTypes {
  *     transaction: Prisma.TransactionClient;
- *     results: 'json';
  *   }
  * }
  */

@@ -4,7 +4,6 @@
  */
 import type { NODE_RESPONSE_KEYS, SUPERAGENT_RESPONSE_KEYS } from './http-values.js';
 import type { ObservableLike } from './lazy-values.js';
-import type { RatchetTypes } from '../definition/transaction-types.js';
 
 /**
  * The type of a step's result after a round trip through JSON. For an Observable, the result is its last value.
@@ -26,17 +25,12 @@ export type Recorded<T> = unknown extends T
     : Stored<T>;
 
 /**
- * The type of a job's result when you read it, where `Result` is the type that the handler returns. If the app declares
- * `results: 'json'` in {@link RatchetTypes}, the type is converted as by {@link Recorded}. Otherwise it is `Result`.
- *
- * The type cannot show the placeholders that replace a circular reference, or a cursor, query or client of MongoDB.
+ * The type of a job's result when you read it, where `Result` is the type that the handler returns. The type is converted
+ * as by {@link Recorded}, so a `Date` is a string.
  */
-export type StoredResult<Result> = RatchetTypes extends { results: 'json' }
-  ? // This condition is always true. It makes the type covariant, so that every handle still fits `JobHandle<unknown>`.
-    [Result] extends [infer Returned]
-    ? Recorded<Awaited<Returned>>
-    : Result
-  : Result;
+export type StoredResult<Result> =
+  // This condition is always true. It makes the type covariant, so that every handle still fits `JobHandle<unknown>`.
+  [Result] extends [infer Returned] ? Recorded<Awaited<Returned>> : Result;
 
 /* oxlint-disable typescript/no-invalid-void-type, typescript/no-wrapper-object-types -- these are among the values to describe */
 type Nothing = undefined | void;

@@ -1,6 +1,6 @@
 /**
- * Compares stored results with the type that `results: 'json'` gives them. The compiler checks each expected value against
- * that type, and the test checks it against the real result. test/unit/slow/types/declared/results.ts tests the declaration.
+ * Compares stored results with their type. The compiler checks each expected value against that type, and the test checks
+ * it against the real result. test/unit/slow/types/stored-results.ts checks that every reader gets that type.
  */
 import { describe, expect, it } from '@jest/globals';
 import { AxiosHeaders, type AxiosResponse } from 'axios';

@@ -66,12 +66,8 @@ describe('the public types', () => {
     expect(text(compile(file))).toEqual([]);
   });
 
-  it("give results their stored type if the app has declared results: 'json'", () => {
-    expect(text(compile('declared/results.ts'))).toEqual([]);
-  });
-
-  it('give results the type that the handler returns if the app has declared nothing', () => {
-    expect(text(compile('undeclared-results.ts'))).toEqual([]);
+  it('give results their stored type', () => {
+    expect(text(compile('stored-results.ts'))).toEqual([]);
   });
 
   it('reject every mistake in must-fail.ts', () => {

@@ -1,6 +1,6 @@
 /**
- * An app that declares `results: 'json'`. The declaration holds for a whole program, so tsconfig.json leaves this folder
- * out. types.spec.ts compiles this file against the sources, and tools/pack-smoke.mjs against the packed package.
+ * Checks the type that each reader of a result gets. types.spec.ts compiles this file against the sources, and
+ * tools/pack-smoke.mjs against the packed package. Nothing here runs.
  */
 import {
   type BatchHandle,
@@ -23,12 +23,6 @@ import {
 } from 'nestjs-ratchet';
 import type { RanJob, RatchetTester } from 'nestjs-ratchet/testing';
 import { firstValueFrom, type Observable, of } from 'rxjs';
-
-declare module 'nestjs-ratchet' {
-  interface RatchetTypes {
-    results: 'json';
-  }
-}
 
 type IsAny<T> = 0 extends 1 & T ? true : false;
 type IsSame<One, Other> = [One, Other, IsAny<One>] extends [Other, One, IsAny<Other>] ? true : false;
