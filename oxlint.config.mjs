@@ -74,6 +74,7 @@ const workerRules = workerFolders.map((folder, at) => {
  * assemble the store and lie above them all.
  */
 const postgresParts = [
+  'key-order/',
   'sql/',
   'options',
   'embedded/',

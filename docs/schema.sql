@@ -752,6 +752,8 @@ create table "ratchet".schedule (
   extras jsonb,
   -- Only nodes of 0.4.0 write and read this column.
   features text[],
+  -- The order of the keys in the payload and the context, if jsonb changes that order.
+  key_orders jsonb,
   constraint schedule_pkey primary key (id),
   constraint schedule_finite check (isfinite(anchor_at) and isfinite(next_at)),
   constraint schedule_misfire_check check (misfire = any (array['skip'::text, 'once'::text, 'catchUp'::text])),
@@ -784,6 +786,22 @@ create trigger dates_changed after update of from_at, until_at on "ratchet".sche
   for each row when (new.from_at is distinct from old.from_at or new.until_at is distinct from old.until_at)
   execute function "ratchet".skip_waiting_out_of_range();
 
+-- Removes the order of the keys in a payload or a context of a schedule or an occurrence, when that value is erased or
+-- encrypted. A trigger does this, because nodes of 0.4.0 change those values without knowing the column key_orders.
+create or replace function "ratchet".forget_key_orders()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if (jsonb_typeof(new.payload) in ('object', 'array')) is not true then new.key_orders := new.key_orders - 'payloadOrder'; end if;
+  if new.extras -> 'context' is null then new.key_orders := new.key_orders - 'contextOrder'; end if;
+  new.key_orders := nullif(new.key_orders, '{}');
+  return new;
+end
+$ratchet$;
+
+create trigger values_changed before update of payload, extras on "ratchet".schedule
+  for each row when (new.key_orders is not null)
+  execute function "ratchet".forget_key_orders();
+
 -- What became of each due time of a schedule. The primary key ensures that a due time fires only once.
 create table "ratchet".occurrence (
   schedule_id text not null,
@@ -805,6 +823,8 @@ create table "ratchet".occurrence (
   extras jsonb,
   -- Nothing reads this column. Nodes of 0.4.0 write it.
   is_checked boolean not null default false,
+  -- Like the column of schedule, for the values of a triggered occurrence that had to wait.
+  key_orders jsonb,
   constraint occurrence_pkey primary key (schedule_id, due_at),
   constraint occurrence_outcome_check check (outcome = any (array['enqueued'::text, 'waiting'::text, 'skipped'::text, 'missed'::text]))
 ) with (
@@ -814,6 +834,10 @@ create table "ratchet".occurrence (
 );
 create index occurrence_decided on "ratchet".occurrence (decided_at);
 create index occurrence_waiting on "ratchet".occurrence (schedule_id, due_at) where outcome = 'waiting'::text;
+
+create trigger values_changed before update of payload, extras on "ratchet".occurrence
+  for each row when (new.key_orders is not null)
+  execute function "ratchet".forget_key_orders();
 
 -- =====================================================================================================================
 -- Limits
@@ -2394,9 +2418,11 @@ create or replace function "ratchet".enqueue(name text, payload json, options an
 returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
   job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
-    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
+    options_text, payload::text collate "default");
 end
 $ratchet$;
 
@@ -2420,9 +2446,10 @@ create or replace function "ratchet".enqueue(
 returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
   job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, payload,
-    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text);
 end
 $ratchet$;
 
@@ -2444,9 +2471,11 @@ create or replace function "ratchet".enqueue(name text, payload text, options an
 returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
   job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
-    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
+    options_text, payload::text collate "default");
 end
 $ratchet$;
 
@@ -4322,7 +4351,11 @@ $ratchet$;
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
 -- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
-create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+-- - options_text and payload_text are those arguments as the caller wrote them, and give the order of the keys.
+create or replace function "ratchet"._enqueue_job(
+  job_name text, job_payload jsonb, options jsonb, options_text text default null::text,
+  payload_text text default null::text
+)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job%rowtype;
@@ -4340,6 +4373,8 @@ declare
   words text[];
   expires_in_ms bigint;
   order_key text;
+  payload_order text;
+  metadata_order text;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
@@ -4412,15 +4447,8 @@ begin
       perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
     end if;
     expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
-    if expires_in_ms is not null or own_tenant is not null then
-      given := jsonb_strip_nulls(jsonb_build_object('expiresInMs', expires_in_ms, 'tenant', own_tenant,
-                                                    'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false)));
-      if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
-        new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
-      else
-        if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
-        new_job.metadata := jsonb_build_object('ratchet:extras', given);
-      end if;
+    if jsonb_typeof(new_job.metadata) in ('object', 'array') then
+      metadata_order := _enqueue_key_order((options_text::json -> 'metadata')::text, new_job.metadata);
     end if;
   end if;
   if is_scoped is not null and own_tenant is null then
@@ -4444,6 +4472,19 @@ begin
     perform _enqueue_fail(job_name, format(
       'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
       payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
+  end if;
+
+  if payload_text is not null then payload_order := _enqueue_key_order(payload_text, job_payload); end if;
+  if num_nonnulls(expires_in_ms, own_tenant, payload_order, metadata_order) > 0 then
+    given := jsonb_strip_nulls(jsonb_build_object(
+      'expiresInMs', expires_in_ms, 'tenant', own_tenant, 'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false),
+      'payloadOrder', payload_order, 'metadataOrder', metadata_order));
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
+      new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
+    else
+      if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
+      new_job.metadata := jsonb_build_object('ratchet:extras', given);
+    end if;
   end if;
 
   new_job.version := coalesce(new_job.version, 1);
@@ -4517,6 +4558,27 @@ begin
   -- A node does not look for jobs with limits after the wakeup for a due job.
   if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, order_key is null and new_job.scheduled_at <= clock_timestamp()); end if;
   return new_job.id;
+end
+$ratchet$;
+
+-- Returns the order of the keys in the JSON text "written", or null if its parsed form "given" has the same order. The
+-- order is an outline, which has only the braces and the keys of the text. key-order/value-order.ts reads the outline.
+create or replace function "ratchet"._enqueue_key_order(written text, given jsonb)
+returns text language plpgsql immutable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  -- Matches a brace, a key with its colon, or another string. Strings are matched so that their braces do not count.
+  token constant text := E'[{}]|"(?:[^"\\\\]|\\\\.)*"(?:\\s*:)?';
+  json_text text collate "C";
+  outlines text[];
+begin
+  -- A text needs two colons to have two keys.
+  if written = given::text or written not like '%:%:%' then return null; end if;
+  foreach json_text in array array[written, given::text] loop
+    outlines := outlines || (
+      select string_agg(case when t.parts[1] in ('{', '}') then t.parts[1] else rtrim(t.parts[1], E': \t\n\r') || ':' end, '' order by t.no)
+        from regexp_matches(json_text, token, 'g') with ordinality as t (parts, no) where right(t.parts[1], 1) <> '"');
+  end loop;
+  return nullif(outlines[1], outlines[2]);
 end
 $ratchet$;
 

@@ -285,8 +285,8 @@ function datesOf({ from, until }: ScheduleSpec): unknown {
 }
 
 /**
- * Returns the fields of a schedule for comparison. The payload is parsed first, because the database may format JSON
- * differently.
+ * Returns the fields of a schedule for comparison. The payload is written again, because the database may format JSON
+ * differently. The order of the payload's keys counts, because a handler can see that order.
  */
 function comparable(spec: ScheduleSpec): unknown {
   const { id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled } = spec;
@@ -296,7 +296,8 @@ function comparable(spec: ScheduleSpec): unknown {
     businessKey: spec.businessKey,
     dates: datesOf(spec),
     extras: parseExtras(spec.template.extras),
-    template: [jobName, version, lane, priority, JSON.parse(payload), backoff, timeoutMs, tags],
+    template: [jobName, version, lane, priority, backoff, timeoutMs, tags],
+    payload: JSON.stringify(JSON.parse(payload)),
     attributes: SCHEDULE_ATTRIBUTES.map((attribute) => spec.template[attribute]),
   };
 }

@@ -2,6 +2,7 @@
 import { contractRunner } from './contract-runner.js';
 import { describeArchive } from './store/archive.js';
 import { describeAttributes } from './store/attributes.js';
+import { describeKeyOrder } from './store/key-order.js';
 import { describeBucketCases } from './store/buckets/cases.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
@@ -82,6 +83,7 @@ export function describeStoreContract(
     describeCases(suite, 'changed handlers', describeNodeUpdates);
     describeCases(suite, 'keys of other names and tenants', describeTakenKeys);
     describeCases(suite, 'attributes', describeAttributes);
+    describeCases(suite, 'the order of keys', describeKeyOrder);
     describeCases(suite, 'schedules: runs', describeScheduleRuns);
     describeCases(suite, 'discard', describeDiscard);
     describeCases(suite, 'move', describeMove);

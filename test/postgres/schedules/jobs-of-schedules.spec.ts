@@ -63,7 +63,7 @@ describe('jobs of schedules', () => {
     await fixture.written('a');
     const other = await fixture.database.connect();
     await other.query('begin');
-    await other.query(trigger(SCHEMA).text, [0, 'a', uuidv7(), null, null]);
+    await other.query(trigger(SCHEMA).text, [0, 'a', uuidv7(), null, null, null]);
     const outcome = fixture.schedules.trigger({ id: 'a', jobId: uuidv7(), ifBusy: undefined });
     await fixture.blocked();
     await other.query('commit');

@@ -179,6 +179,7 @@ export const SECTIONS: Sections = {
         orphaned_at: 'Since when no node declares the schedule.',
         extras: 'What each job gets under the key ratchet:extras of its metadata.',
         features: 'Only nodes of 0.4.0 write and read this column.',
+        key_orders: 'The order of the keys in the payload and the context, if jsonb changes that order.',
       },
     },
     occurrence: {
@@ -190,6 +191,7 @@ export const SECTIONS: Sections = {
         payload:
           'Like "tags" and "extras", the value that a triggered occurrence has instead of that of its schedule.',
         held_by: 'The job that held the business key.',
+        key_orders: 'Like the column of schedule, for the values of a triggered occurrence that had to wait.',
         is_checked: 'Nothing reads this column. Nodes of 0.4.0 write it.',
       },
     },

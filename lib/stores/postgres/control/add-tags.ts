@@ -1,9 +1,9 @@
 /** Adds tags to stored jobs, for `JobRecords.addTags`. The metadata must change as it does in `withInheritedTags`. */
-import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql/statements.js';
+import { extrasIn, withExtrasIn } from '../sql/stored-extras.js';
 
 /**
  * `$1` is the jobs as JSON, and `$2` is true if locked jobs are skipped. Setting the priority fires the trigger `line_changed`,
@@ -15,10 +15,7 @@ const updateIn =
     text: `
 update ${schema}.${table} j
    set priority = j.priority, tags = nullif(a.tags || array(select t from unnest(j.tags) as t where t <> all (a.tags)), '{}'),
-       metadata = case when j.metadata is null then jsonb_build_object('${EXTRAS_KEY}', a.extras)
-                       when jsonb_typeof(j.metadata) = 'object' and j.metadata <> '{}'
-                       then j.metadata || jsonb_build_object('${EXTRAS_KEY}', a.extras || coalesce(j.metadata -> '${EXTRAS_KEY}', '{}'))
-                       else jsonb_build_object('${EXTRAS_KEY}', a.extras || jsonb_build_object('metadata', j.metadata)) end
+       metadata = ${withExtrasIn('j.metadata', `a.extras || ${extrasIn('j.metadata')}`)}
   from (select *, jsonb_build_object('inheritedTags', tags) as extras from json_to_recordset($1::text::json) as r (id uuid, tags text[])) a
  where j.id = any (array[a.id])
    and (not $2::boolean or (select true from ${schema}.${table} l where l.id = a.id limit 1 for no key update skip locked))`,

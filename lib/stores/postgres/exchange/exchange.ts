@@ -24,6 +24,7 @@ import { requireGeneration } from '../sql/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
 import { withReceiptFence } from '../sql/receipt-fence.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
+import { outputOrders } from '../key-order/stored-orders.js';
 import { permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql/statements.js';
@@ -320,6 +321,8 @@ export function exchangeParameters(
     took: () => plainArray(sent, ({ ranMs = 0 }) => Math.round(ranMs * 1_000)),
     resultOf: () => jsonByPosition(sent, ({ result }) => result),
     progressOf: () => jsonByPosition(sent, ({ progress }) => progress),
+    ordersOf: () => jsonByPosition(sent.map(outputOrders), (orders) => orders),
+    orders: () => sparseArray(sent.map(outputOrders), (orders) => orders),
     results: () => sparseArray(sent, ({ result }) => result),
     errors: () => sparseArray(sent, ({ error }) => error),
     delays: () => sparseArray(sent, ({ delayMs }) => delayMs),

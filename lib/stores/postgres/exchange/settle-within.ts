@@ -8,7 +8,9 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { IDLE_TRANSACTION_TIMEOUT_MS, isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../sql/generation.js';
 import { selectParentClaimsHeld } from '../insert/insert-jobs.js';
-import { KEPT } from '../sql/job-columns.js';
+import { outputOrders } from '../key-order/stored-orders.js';
+import { columnsWithMetadata, KEPT } from '../sql/job-columns.js';
+import { withOutputOrders } from '../sql/stored-extras.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql/statements.js';
 import { STATUS } from '../sql/job-codes.js';
@@ -21,14 +23,15 @@ import { STATUS } from '../sql/job-codes.js';
  * - `$4` is true for a success, and false for a snooze.
  * - `$5` is the result, `$6` the snooze delay, `$7` true for `history: 'drop'`, and `$8` the progress.
  * - `$9` is the milliseconds since the handler started, for a job that was claimed ahead (buffered).
- * - `$10` is the mark that identifies the transaction. Only the `marked` form has this parameter.
+ * - `$10` has the orders of the keys in the result and the progress.
+ * - `$11` is the mark that identifies the transaction. Only the `marked` form has this parameter.
  *
  * Returns the job id, or no row if the claim is no longer held. Outside the marked transaction, the statement writes
  * nothing and returns a row without an id.
  */
 const recordWithin: MarkableStatement = {
   plain: (schema) => ({ text: recordText(schema, undefined) }),
-  marked: (schema) => ({ text: recordText(schema, isInside('$10')) }),
+  marked: (schema) => ({ text: recordText(schema, isInside('$11')) }),
 };
 
 function recordText(schema: string, inside: string | undefined): string {
@@ -39,14 +42,15 @@ with clock as materialized (
 ),
 locked as materialized (
   select j.id, coalesce(j.begun_at, c.now - $9::float8 * interval '1 millisecond') as begun_at, (j.begun_at is null)::int as counts, c.now,
-         (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node
+         (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node,
+         ${withOutputOrders('j.metadata', '$10::text::jsonb')} as metadata
     from clock c join ${schema}.job j on j.id = any (array[$2::uuid])
    where j.claim_seq = $3::bigint and j.status is not distinct from ${STATUS.running} and ${requireGeneration(schema)}
      for update of j
 ),
 ended as (
   delete from ${schema}.job j using locked l where j.id = any (array[l.id]) and $4::boolean
-  returning ${columnsOf('j', KEPT)}, j.scheduled_at, j.claim_seq, l.begun_at,
+  returning ${columnsWithMetadata('j', KEPT, 'l.metadata')}, j.scheduled_at, j.claim_seq, l.begun_at,
             j.executions + l.counts as executions, j.failures, j.crashes, j.progress, l.now, l.node
 ),
 to_history as (
@@ -64,7 +68,7 @@ given_back as (
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          scheduled_at = l.now + coalesce($6::float8, 0) * interval '1 millisecond', outage_since = null,
          first_due_at = coalesce(j.first_due_at, j.scheduled_at),
-         progress = coalesce($8::text::jsonb, j.progress), executions = j.executions + l.counts
+         progress = coalesce($8::text::jsonb, j.progress), metadata = l.metadata, executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and not $4::boolean
   returning j.id, j.claim_seq, j.executions, l.node, l.begun_at, l.now
 ),
@@ -138,6 +142,7 @@ export async function settleWithin(
       drop ?? false,
       progress ?? null,
       ranMs ?? null,
+      outputOrders(cleaned) ?? null,
     ],
     transaction,
   );

@@ -13,7 +13,8 @@
  */
 
 import type { Settlement } from '../../../store/queue/exchange.js';
-import { KEPT, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
+import { columnsWithMetadata, KEPT, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
+import { withOutputOrders } from '../sql/stored-extras.js';
 import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
@@ -71,10 +72,11 @@ export function succeedPart(schema: string, now: string): string {
   const isHeld = `j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${position}]`)}`;
   return `ended as (
   delete from ${schema}.job j where j.ctid = any (array(select j.ctid from ${schema}.job j where ${isHeld} for update skip locked))
-  returning ${position} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress
+  returning ${position} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress,
+            @ordersOf::jsonb -> ${position} -> 0 as orders
 ),
 succeeded as not materialized (
-  select ${columnsOf('j', KEPT)}, ${STATE},
+  select ${columnsWithMetadata('j', KEPT, withOutputOrders('j.metadata', 'j.orders'))}, ${STATE},
          coalesce(j.begun_at, (select ${now}) - (@took::bigint[])[no] * interval '1 microsecond') as begun_at,
          j.executions + (j.begun_at is null)::int as executions, (@drops::boolean[])[no] as dropped,
          @resultOf::jsonb -> no -> 0 as result, coalesce(@progressOf::jsonb -> no -> 0, j.progress) as progress
@@ -101,11 +103,12 @@ export function settlePart(
 ): string {
   return `sent as materialized (
   select s.* from unnest(@ids::uuid[], @seqs::bigint[], @kinds::smallint[], @results::text[], @errors::text[], @delays::bigint[],
-                         @drops::boolean[], @progress::text[], @ran::bigint[], @outages::boolean[])
-    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us, outage)
+                         @drops::boolean[], @progress::text[], @ran::bigint[], @outages::boolean[], @orders::jsonb[])
+    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us, outage, orders)
 ),
 locked as materialized (
   select s.id, s.seq, s.result, s.delay_ms, s.dropped, s.progress, s.outage,
+         ${withOutputOrders('j.metadata', 's.orders')} as metadata,
          case when s.kind = ${KIND.failed} and j.undo = ${UNDO.owed} then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed}
               when s.kind = ${CANCELED_BY_HANDLER} and j.undo = ${UNDO.owed} then ${TO_UNDO_CANCELED} else s.kind end as kind,
          case when s.kind = ${KIND.failed} and j.undo = ${UNDO.begun} then 'undo failed: ' || s.error else s.error end as error,
@@ -118,7 +121,7 @@ locked as materialized (
 ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled}, ${CANCELED_BY_HANDLER})
-  returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
+  returning ${columnsWithMetadata('j', KEPT_FOR_REDRIVE, 'l.metadata')}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
             coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
@@ -134,7 +137,7 @@ ${failing ? deadLetteredJobs(schema, now) : ''}${limits ? sentToWait(schema) : '
          claim_seq = j.claim_seq + case l.kind when ${KIND.released} then 1 else 0 end,
          last_error = case when l.kind = ${KIND.retried} or l.outage then l.error else j.last_error end,
          outage_since = case when l.outage then coalesce(j.outage_since, ${now}) when l.kind = ${KIND.released} then j.outage_since end,
-         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+         progress = coalesce(l.progress::jsonb, j.progress), metadata = l.metadata, executions = j.executions + l.counts
     from locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.retried}, ${KIND.snoozed}, ${KIND.released})
   returning j.id, l.seq, j.executions, l.kind, l.error, l.begun_at
@@ -147,7 +150,7 @@ closed as (
     from given_back g where g.begun_at is not null
 ),
 progressed as (
-  update ${schema}.job j set progress = l.progress::jsonb from locked l where j.id = any (array[l.id]) and l.kind = ${PROGRESS}
+  update ${schema}.job j set progress = l.progress::jsonb, metadata = l.metadata from locked l where j.id = any (array[l.id]) and l.kind = ${PROGRESS}
 ),
 ${unrecorded(schema, 'locked')}`;
 }
@@ -198,7 +201,7 @@ function waitingAndUndoneJobs(schema: string, now: string): string {
          waits = true, woken = null, outage_since = null,
          scheduled_at = case when j.woken then ${now}
                              else coalesce((select min(w.until) from ${schema}.step_wait w where w.job_id = j.id), ${NEVER_DUE}) end,
-         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+         progress = coalesce(l.progress::jsonb, j.progress), metadata = l.metadata, executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
   returning j.id, l.seq, j.executions, l.begun_at
 ),
@@ -264,7 +267,7 @@ undoing as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          undo = ${UNDO.begun}, failures = 0, crashes = 0, outage_since = null, last_error = l.error, waits = case when j.waits then false else j.waits end,
-         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+         progress = coalesce(l.progress::jsonb, j.progress), metadata = l.metadata, executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and l.kind in (${TO_UNDO}, ${TO_UNDO_CANCELED})
   returning j.id, l.seq, j.executions, l.error, l.begun_at, l.kind = ${TO_UNDO_CANCELED} as is_canceled
 ),

@@ -8,6 +8,8 @@ import { twinDebounceKeys } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
+import { metadataWithOrders } from '../key-order/stored-orders.js';
+import { orderOfText } from '../key-order/value-order.js';
 import { requireGeneration } from '../sql/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/definition/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../sql/job-columns.js';
@@ -221,33 +223,55 @@ export function insertRows(jobs: readonly NewJob[], originMs = 0): string {
   return `[${jobs.map((job) => insertRow(job, originMs)).join()}]`;
 }
 
-/** Encodes one job as a JSON object. `more` holds further fields, each with a comma before it. */
-export function insertRow(job: NewJob, originMs = 0, more = ''): string {
-  return `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job) ? ',"large":true' : ''}${more}}`;
+/**
+ * Encodes one job as a JSON object.
+ *
+ * @param more - Further fields, each with a comma before it.
+ * @param payload - The JSON to send instead of a large payload that the caller inserts separately.
+ */
+export function insertRow(job: NewJob, originMs = 0, more = '', payload = job.payload): string {
+  const fields = fieldsOf(job, payload, orderOfText(job.payload), calledUs(job, originMs));
+  return `{${fields}${isLarge(job) ? ',"large":true' : ''}${more}}`;
+}
+
+/** Jobs that share one row of `insertRuns`. */
+interface Run {
+  readonly first: NewJob;
+  readonly payloadOrder: string | undefined;
+  readonly ids: string[];
+  readonly payloads: string[];
+  traces?: unknown[];
+  calls?: unknown[];
 }
 
 /**
  * Encodes jobs more compactly than `insertRows`. The jobs must have no keys, limits or large payloads. A run of
  * consecutive jobs that differ only in id and payload becomes one JSON row, with an array of ids and an array of
- * payloads. This is faster, because parsing a JSON row costs the server more than inserting its job.
+ * payloads. This is faster, because parsing a JSON row costs the server more than inserting its job. The row's
+ * metadata holds the order of the payloads' keys, so such jobs get one row for each order.
  *
  * @param traces - True if the jobs also differ in their traces, as the jobs of concurrent requests do. Otherwise all
  * jobs must have the same trace.
  */
 export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
-  const runs: { first: NewJob; ids: string[]; payloads: string[]; traces?: unknown[]; calls?: unknown[] }[] =
-    [];
+  const runs: Run[] = [];
+  const runByOrder = new Map<string | undefined, Run>();
   const hasManyCalls = jobs.some(({ calledAtMs }) => calledAtMs !== jobs[0]?.calledAtMs);
   for (const job of jobs) {
-    let run = runs.at(-1);
-    if (!run || !areAlike(run.first, job)) runs.push((run = { first: job, ids: [], payloads: [] }));
+    const payloadOrder = orderOfText(job.payload);
+    let run = runByOrder.get(payloadOrder);
+    if (!run || !areAlike(run.first, job)) {
+      run = { first: job, payloadOrder, ids: [], payloads: [] };
+      runs.push(run);
+      runByOrder.set(payloadOrder, run);
+    }
     run.ids.push(job.id);
     run.payloads.push(job.payload);
     if (traces) (run.traces ??= []).push(job.trace ?? null);
     if (hasManyCalls) (run.calls ??= []).push(calledUs(job) ?? 'null');
   }
-  const rows = runs.map(({ first, ids, payloads, traces: each, calls }) => {
-    const fields = fieldsOf(first, `[${payloads.join()}]`, calls ? null : calledUs(first));
+  const rows = runs.map(({ first, payloadOrder, ids, payloads, traces: each, calls }) => {
+    const fields = fieldsOf(first, `[${payloads.join()}]`, payloadOrder, calls ? null : calledUs(first));
     return `{${fields},"ids":"{${ids.join()}}"${each ? `,"traces":${jsonText(each)}` : ''}${calls ? `,"calls_us":"{${calls.join()}}"` : ''}}`;
   });
   return `[${rows.join()}]`;
@@ -287,7 +311,12 @@ export function isLarge(job: NewJob): boolean {
   );
 }
 
-function fieldsOf(job: NewJob, payload: string, called: number | null): string {
+function fieldsOf(
+  job: NewJob,
+  payload: string,
+  payloadOrder: string | undefined,
+  called: number | null,
+): string {
   const text: (value: string) => string = JSON.stringify;
   let row =
     `"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
@@ -303,7 +332,8 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
-  if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
+  const metadata = metadataWithOrders(job.metadata, payloadOrder);
+  if (metadata !== undefined) row += `,"metadata":${metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${permitFields(job, job.limits)}`;
   if (job.debounce?.maxWaitMs !== undefined) row += `,"max_wait_ms":${String(job.debounce.maxWaitMs)}`;

@@ -102,9 +102,7 @@ export async function insertKeyed(
   apart?: ReadonlySet<NewJob>,
 ): Promise<Inserted[]> {
   const rows = jobs.map((job) =>
-    apart?.has(job)
-      ? encode(session, { ...job, payload: 'null' }, ',"explains":true,"large":true,"is_apart":true')
-      : encode(session, job),
+    apart?.has(job) ? encode(session, job, ',"explains":true,"is_apart":true', 'null') : encode(session, job),
   );
   const parameters = parametersFor(session, `[${rows.join()}]`, transaction);
   const briefMs = Math.min(BRIEF_LOCK_MS + Math.floor(jobs.length / JOBS_PER_LOCK_MS), MAX_KEY_WAIT_MS);
@@ -194,7 +192,12 @@ export function insertFirst(
   });
 }
 
-function encode(session: PostgresSession, job: NewJob, flags = ',"explains":true'): string {
+function encode(
+  session: PostgresSession,
+  job: NewJob,
+  flags = ',"explains":true',
+  payload = job.payload,
+): string {
   const { onConflict, keyCheck, receipt, parent } = job;
   let more = flags;
   if (onConflict) more += `,"on_conflict":"${onConflict}"`;
@@ -203,7 +206,7 @@ function encode(session: PostgresSession, job: NewJob, flags = ',"explains":true
   if (job.debounce) more += ',"debounce":true';
   if (receipt) more += `,"receipt":${jsonText(receipt.key)},"key_ms":${receipt.expiresInMs}`;
   if (parent) more += `,"parent_seq":${parent.claimSeq},"generation":${session.generation}`;
-  return insertRow(job, 0, more);
+  return insertRow(job, 0, more, payload);
 }
 
 /** The comment of `insert_job` lists the replies. */

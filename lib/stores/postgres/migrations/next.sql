@@ -8,9 +8,9 @@
 delete from "ratchet".notice t using "ratchet".node n
  where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
 
--- Drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration and heartbeat, so none of them
--- can return. Transactions use these tables in any order, so this takes all locks or none. After a failed attempt, the next attempt
--- first waits for the table that was in use, and holds no other lock.
+-- Adds the columns key_orders, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
+-- and heartbeat, so none of them can return. Transactions use these tables in any order, so this takes all locks or none. After a failed
+-- attempt, the next attempt first waits for the table that was in use, and holds no other lock.
 create function "ratchet".lock_for_migration() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
 declare
   max_attempts constant integer := 40;
@@ -18,8 +18,9 @@ declare
   step_ms constant integer := ceil(coalesce(nullif(extract(epoch from given_timeout::interval), 0), 0.5) * 1000 / max_attempts);
   changes text[] := array[
     'drop trigger if exists reserved_job_failed on dead_letter',
-    'drop trigger if exists due_time_out_of_range on schedule',
-    'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence',
+    'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb',
+    'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
+      'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
     'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
@@ -73,8 +74,12 @@ update "ratchet".bucket b set status = 'lost', epoch = b.epoch + 1, status_at = 
   from dead d where b.node_id = d.id and b.node_epoch = d.epoch and b.status in ('active', 'completing');
 
 drop function if exists "ratchet".reserve_failure_job(), "ratchet".keep_due_time_in_range(), "ratchet".complete_occurrence_job(),
-  "ratchet".drop_occurrence_after_end(), "ratchet".check_retention_lease();
+  "ratchet".drop_occurrence_after_end(), "ratchet".check_retention_lease(), "ratchet"._enqueue_job(text, jsonb, jsonb);
 
 -- <changed functions and views>
 
 create trigger features_checked before insert on "ratchet".node for each row execute function "ratchet".check_node_features();
+create trigger values_changed before update of payload, extras on "ratchet".schedule
+  for each row when (new.key_orders is not null) execute function "ratchet".forget_key_orders();
+create trigger values_changed before update of payload, extras on "ratchet".occurrence
+  for each row when (new.key_orders is not null) execute function "ratchet".forget_key_orders();

@@ -16,7 +16,10 @@ import {
 } from '../../../store/jobs/watched-jobs.js';
 import type { ShownAttributes } from '../../../jobs/definition/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
+import { restoreOrders } from '../key-order/stored-orders.js';
+import { inOrder } from '../key-order/value-order.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../sql/job-columns.js';
+import { orderIn } from '../sql/stored-extras.js';
 import { discardedKey } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, estimatedBytes } from '../sql/statements.js';
@@ -128,7 +131,7 @@ const date = (value: unknown): Date | undefined => (value === null ? undefined :
 
 export function decodeJob(row: Row): JobView {
   const v = JSON.parse(row['row'] as string) as Json;
-  return {
+  return restoreOrders<JobView>({
     id: v['id'] as string,
     name: v['name'] as string,
     version: v['version'] as number,
@@ -152,7 +155,7 @@ export function decodeJob(row: Row): JobView {
     pauseRequested: v['pause_requested'] as boolean,
     ...(typeof v['tenant'] === 'string' && { tenant: v['tenant'] }),
     ...(v['undoing'] === true && { undoing: true }),
-  };
+  });
 }
 
 function decodeAttributes(v: Json): ShownAttributes {
@@ -200,11 +203,12 @@ with gone as materialized (
 ),
 found as materialized (
   select g.id, g.place, e.*, e.result is not null as kept from gone g left join lateral (
-    select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes, ${progress} as progress
+    select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes, ${progress} as progress,
+           ${orderIn('h.metadata', 'resultOrder')} as result_order, ${progressOrder('h', progress)} as progress_order
       from ${schema}.job_history h
      where h.id = g.id and h.ended_at >= $2::timestamptz and h.ended_at < $3::timestamptz
     union all
-    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes, ${progress}
+    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes, ${progress}, null, ${progressOrder('d', progress)}
       from ${schema}.dead_letter d where d.id = g.id
      limit 1
   ) e on true
@@ -219,6 +223,10 @@ select w.id::text as id,
        case when w.name is null then 'absent' when w.bytes > ${MAX_REPLY_BYTES} and w.number > 1 then 'postponed' end as lack,
        case when w.name is not null and (w.bytes <= ${MAX_REPLY_BYTES} or w.number = 1) then to_json(w)::text end as row
   from weighed w`;
+
+/** Returns SQL for the order of the keys in `progress`. The metadata is only read for a job that has progress. */
+const progressOrder = (row: string, progress: string): string =>
+  `case when ${progress} is not null then ${orderIn(`${row}.metadata`, 'progressOrder')} end`;
 
 export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });
 
@@ -235,7 +243,7 @@ const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
 union all
 select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) as a (id, mark), lateral (
-  select j.id, j.name, s.status, j.progress, j.failures,
+  select j.id, j.name, s.status, j.progress, ${progressOrder('j', 'j.progress')} as "progressOrder", j.failures,
          left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, concat(j.xmin, s.status, s.batches) as mark, s.batches as "openBatchIds"
     from ${schema}.job j, lateral (
       select ${liveStatus('j', askedAt('$6'))} as status, case when j.undo is not null then (
@@ -293,10 +301,10 @@ function endedParameters(session: PostgresSession, ids: readonly string[], every
 }
 
 function decodeLiveJob({ row }: Row): LiveJob {
-  const job = JSON.parse(row as string) as LiveJob;
+  const { progressOrder: order, ...job } = JSON.parse(row as string) as LiveJob & { progressOrder: unknown };
   return {
     ...job,
-    progress: optional(job.progress),
+    progress: optional(inOrder(job.progress, order)),
     error: optional(job.error),
     openBatchIds: optional(job.openBatchIds),
   };
@@ -319,9 +327,9 @@ function decodeEndedJob(v: Json): EndedJob {
     id: v['id'] as string,
     name: v['name'] as string,
     status,
-    ...(v['progress'] !== null && { progress: v['progress'] }),
+    ...(v['progress'] !== null && { progress: inOrder(v['progress'], v['progress_order']) }),
     // `kept` distinguishes a handler that returned null from a job that has no stored result.
-    result: v['kept'] === true ? v['result'] : undefined,
+    result: v['kept'] === true ? inOrder(v['result'], v['result_order']) : undefined,
     error: (v['error'] as string | null) ?? undefined,
     executions: v['executions'] as number,
     failures: v['failures'] as number,

@@ -85,7 +85,7 @@ made as (
 ),${occurrenceJobs(
     schema,
     `select m.schedule_id, m.due_at, m.job_id, m.missed, m.delay_ms, null::jsonb as payload,
-            null::text[] as tags, null::jsonb as extras,
+            null::text[] as tags, null::jsonb as extras, null::jsonb as key_orders,
             lag(m.due_at) over (partition by m.schedule_id order by m.due_at) as previous
        from made m where m.outcome = 'enqueued'`,
   )},

@@ -14,6 +14,9 @@ import { INLINE_PAYLOAD_BYTES, type Row } from '../sql/statements.js';
 const isoText = (time: string): string =>
   `to_char(${time} at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"')`;
 
+/** SQL for the extras of the job for the occurrence `o` of the schedule `s`. See key-order/schedule-orders.ts for the orders. */
+const EXTRAS = `(coalesce(o.extras, s.extras, '{}') || jsonb_strip_nulls(coalesce(s.key_orders, '{}') || coalesce(o.key_orders, '{}')))`;
+
 /**
  * Returns CTEs that create a job for each occurrence, from the job template in the schedule's row. That row is read
  * from the statement's snapshot, so the caller must have locked the row and checked that it has not changed since.
@@ -23,8 +26,9 @@ const isoText = (time: string): string =>
  * transaction that has taken the key, as it would for any other lock.
  *
  * @param source - A query with the columns `schedule_id`, `due_at`, `job_id`, `missed`, `delay_ms`, `payload`,
- * `tags`, `extras` and `previous`. A non-null `payload`, `tags` or `extras` replaces the template's value. `previous`
- * is the due time of the schedule's previous run in the same statement, or null.
+ * `tags`, `extras`, `key_orders` and `previous`. A non-null `payload`, `tags` or `extras` replaces the template's value,
+ * and `key_orders` has the orders of those values. `previous` is the due time of the schedule's previous run in the same
+ * statement, or null.
  */
 export function occurrenceJobs(schema: string, source: string, { waitsForKey = false } = {}): string {
   return `
@@ -40,8 +44,7 @@ templated as materialized (
            '${RECURRENCE_KEYS.missed}', o.missed))
          || coalesce(nullif(jsonb_build_object('${LAST_SUCCEEDED_KEY}', ${schema}.last_success(s.id, ${isoText('s.last_at')})),
                             jsonb_build_object('${LAST_SUCCEEDED_KEY}', ${isoText('coalesce(o.previous, s.last_at)')})), '{}')
-         || case when coalesce(o.extras, s.extras) <> '{}' then jsonb_build_object('${EXTRAS_KEY}', coalesce(o.extras, s.extras))
-                 else '{}' end as metadata
+         || case when ${EXTRAS} <> '{}' then jsonb_build_object('${EXTRAS_KEY}', ${EXTRAS}) else '{}' end as metadata
     from (${source}) o cross join lateral (select * from ${schema}.schedule where id = o.schedule_id limit 1) s
 ),
 jobs as (

@@ -78,7 +78,7 @@ skipped as (
 made as (
   update ${schema}.occurrence o set outcome = 'enqueued', decided_at = c.now
     from oldest x cross join clock c where o.schedule_id = x.id and o.due_at = x.due_at
-  returning o.schedule_id, o.due_at, o.job_id, o.missed, o.delay_ms, o.payload, o.tags, o.extras
+  returning o.schedule_id, o.due_at, o.job_id, o.missed, o.delay_ms, o.payload, o.tags, o.extras, o.key_orders
 ),${occurrenceJobs(schema, 'select m.*, null::timestamptz as previous from made m')},
 advanced as (
   update ${schema}.schedule s set last_at = greatest(s.last_at, m.due_at), job_seq = s.job_seq + 1, untold = s.untold + m.untold

@@ -16,6 +16,8 @@ import type {
   ScheduleRow,
 } from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
+import { templateInOrder } from '../key-order/schedule-orders.js';
+import type { Orders } from '../key-order/stored-orders.js';
 import { andColumns, FROM_SCHEDULE } from '../sql/job-columns.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
@@ -32,7 +34,7 @@ export const SCHEDULE_COLUMNS = `
        s.id, s.revision::text as revision, s.name, s.expression, s.time_zone, s.origin, s.owner, s.job_name, s.job_version, s.lane,
        s.priority, coalesce(s.payload::text, 'null') as payload${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms, s.tags, s.misfire,
        s.catch_up, s.overlap, s.jitter_ms, s.scope, s.business_key, s.enabled, s.paused, s.fault, s.untold,
-       s.extras::text as extras, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
+       s.extras::text as extras, s.key_orders, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
        ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('s.next_at')} as next_at, ${epochMs('s.last_at')} as last_at,
        ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
        ${epochMs('s.removed_at')} as removed_at`;
@@ -235,7 +237,10 @@ function templateOf(columns: Columns): JobTemplate {
     version: columns.count('job_version'),
     lane: columns.text('lane'),
     priority: columns.count('priority') as PriorityRank,
-    payload: columns.text('payload'),
+    ...templateInOrder(
+      { payload: columns.text('payload'), extras: columns.optional('extras', String) },
+      columns.optional('key_orders', (orders) => orders as Orders),
+    ),
     ...Object.fromEntries(
       FROM_SCHEDULE.map(({ name, column }) => [name, columns.optional(column, (value) => value)]),
     ),
@@ -243,9 +248,6 @@ function templateOf(columns: Columns): JobTemplate {
     backoff: columns.optional('backoff', (value) => backoffOf(columns, value)),
     timeoutMs: columns.optional('timeout_ms', () => columns.count('timeout_ms')),
     tags: columns.texts('tags'),
-    ...defined({
-      extras: columns.optional('extras', String),
-    }),
   };
 }
 

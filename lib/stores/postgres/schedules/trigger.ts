@@ -12,6 +12,7 @@ import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js'
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { writeInside } from '../callers-transaction.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
+import { ordersOfTrigger } from '../key-order/schedule-orders.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { hasLiveJob, isSwitchedOff } from '../sql/next-due.js';
@@ -44,7 +45,7 @@ const MAX_DUE_TIMES_TRIED = 1_000;
  * - The schedule's priority is disabled in its lane. The row `off` is returned.
  *
  * Parameters: `$1` clock offset, `$2` schedule id, `$3` job id, `$4` what to do if the schedule is busy (null uses its
- * `overlap`), `$5` payload or null.
+ * `overlap`), `$5` payload or null, `$6` the orders of the keys in the run's own values.
  */
 const triggerText = (schema: string, tags: string, extras: string): string => `
 with clock as materialized (
@@ -66,10 +67,10 @@ locked as materialized (
 ),
 made as (
   insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, held_by, decided_at,
-         tags, extras)
+         tags, extras, key_orders)
   select x.id, x.at, x.at, x.outcome, true, case when x.outcome <> 'skipped' then $3::uuid end,
          case when x.outcome = 'waiting' then $5::jsonb end, case when x.outcome = 'skipped' then x.held_by end, x.now,
-         ${tags}::text[], ${extras}::jsonb
+         ${tags}::text[], ${extras}::jsonb, case when x.outcome = 'waiting' then nullif($6::jsonb, '{}') end
     from (
       select l.id, free.at, c.now, l.held_by,
              case when l.held_by is not null and l.if_busy <> 'run' then 'skipped'
@@ -87,7 +88,7 @@ made as (
 ),${occurrenceJobs(
   schema,
   `select m.schedule_id, m.due_at, m.job_id, 0 as missed, 0 as delay_ms, $5::jsonb as payload,
-            ${tags}::text[] as tags, ${extras}::jsonb as extras, null::timestamptz as previous
+            ${tags}::text[] as tags, ${extras}::jsonb as extras, $6::jsonb as key_orders, null::timestamptz as previous
        from made m where m.outcome = 'enqueued'`,
   { waitsForKey: true },
 )},
@@ -104,8 +105,8 @@ union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} 
 
 export const trigger: MakeStatement = (schema) => ({ text: triggerText(schema, 'null', 'null') });
 
-/** Like `trigger`, with the tags (`$6`) and extras (`$7`) that were derived from the run's own payload. */
-const triggerDerived: MakeStatement = (schema) => ({ text: triggerText(schema, '$6', '$7') });
+/** Like `trigger`, with the tags (`$7`) and extras (`$8`) that were derived from the run's own payload. */
+const triggerDerived: MakeStatement = (schema) => ({ text: triggerText(schema, '$7', '$8') });
 
 /**
  * Returns `'again'` if nothing was done and the statement must be sent again, and `undefined` if the schedule does not
@@ -148,7 +149,8 @@ export async function triggerOccurrence(
   await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp(transaction));
   const own = derived ? [[...derived.tags], derived.extras ?? '{}'] : [];
   const statement = derived ? triggerDerived : trigger;
-  const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null, ...own];
+  const orders = ordersOfTrigger({ payload, derived });
+  const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null, orders, ...own];
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
     try {
       const rows = transaction

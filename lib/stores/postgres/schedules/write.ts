@@ -11,6 +11,7 @@ import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
 import { FROM_SCHEDULE } from '../sql/job-columns.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
+import { ordersOfTemplate } from '../key-order/schedule-orders.js';
 import {
   type MakeStatement,
   quoteLiteral,
@@ -50,6 +51,7 @@ const COLUMNS = [
   'from_at',
   'until_at',
   'extras',
+  'key_orders',
 ] as const;
 
 /**
@@ -69,7 +71,7 @@ input as materialized (
          origin text, owner text, job_name text, job_version integer, lane text, priority smallint, payload jsonb,
          ${FROM_SCHEDULE.map(({ column, type }) => `${column} ${type}`).join(', ')}, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
          jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
-         keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb)
+         keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb, key_orders jsonb)
 ),
 locked as materialized (
   select i.* from input i join ${schema}.schedule s on s.id = any (array[i.id])
@@ -131,6 +133,7 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
     until_at: spec.until,
     next_at: nextAt === 'keep' ? undefined : nextAt,
     keeps_next: nextAt === 'keep',
+    key_orders: ordersOfTemplate(template),
   };
   return `${jsonText(row).slice(0, -1)},"payload":${template.payload},"extras":${template.extras ?? 'null'}}`;
 }

@@ -7,6 +7,7 @@
 
 import { claimOrder, type PriorityRank } from '../../../jobs/definition/priority.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
+import { restoreOrders } from '../key-order/stored-orders.js';
 import { ATTRIBUTE_COLUMNS } from './job-columns.js';
 import { decodePermits } from './stored-permits.js';
 
@@ -22,6 +23,8 @@ type EncodedJob = [
   executions: number,
   started: 0 | 1,
   payload: unknown,
+  // The metadata is not rare, because it holds the order of the payload's keys.
+  metadata: unknown,
   // Each of these elements is optional, and is recognized by its type. The permits (`turns`) and the trace are not in
   // `RareFields`, because apps that use them usually have them on most jobs.
   ...more: (RareFields | { turns: string[] } | string)[],
@@ -44,8 +47,10 @@ type RareFields = [
  */
 const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
 
+const RARE_ATTRIBUTES = ATTRIBUTE_COLUMNS.filter(({ name }) => name !== 'metadata');
+
 /** The columns for the fields of `RareFields` that follow `failures` and `crashes`. */
-const RARE = `${ATTRIBUTE_COLUMNS.map(({ column }) => `j.${column}`).join(', ')}, j.last_error,
+const RARE = `${RARE_ATTRIBUTES.map(({ column }) => `j.${column}`).join(', ')}, j.last_error,
                    ${micros('j.outage_since')}, ${micros('j.first_due_at')}, j.was_paused, j.limit_key, j.rate_turns`;
 
 /** Returns SQL that reads the payload of the live job `j` from `job_payload`, where large payloads are stored. */
@@ -60,7 +65,7 @@ export function claimedJob(large?: string): string {
   const separatePayload = large ? `${large}, ` : '';
   return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
               ${micros('j.scheduled_at')}, ${micros('j.created_at')},
-              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${separatePayload}'null'),
+              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${separatePayload}'null'), coalesce(j.metadata::text, 'null'),
               case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
                    then json_build_array(j.failures, j.crashes, ${RARE}) end,
               '{"turns":' || array_to_json(j.turns) || '}', to_json(j.trace))`;
@@ -101,6 +106,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     executions,
     started,
     payload,
+    metadata,
     ...more
   ] = row;
   let rare: RareFields | undefined;
@@ -135,7 +141,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     businessKey: undefined,
     idempotencyKey: undefined,
     tags: [],
-    metadata: undefined,
+    metadata: metadata ?? undefined,
     trace,
     parentId: undefined,
     lastError: undefined,
@@ -144,14 +150,14 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     permits: permits && decodePermits(permits, (rare?.at(-1) ?? null) as string[] | null),
   };
   if (rare) fillRare(job, rare, nowUs);
-  return job;
+  return restoreOrders(job);
 }
 
 function fillRare(job: Partial<Record<keyof ClaimedJob, unknown>>, rare: RareFields, nowUs: number): void {
   let index = 0;
   job.failures = rare[index++];
   job.crashes = rare[index++];
-  for (const { name } of ATTRIBUTE_COLUMNS) {
+  for (const { name } of RARE_ATTRIBUTES) {
     const value = rare[index++];
     if (value !== null) job[name] = value;
   }

@@ -11,6 +11,7 @@ import {
   type ShownAttributes,
 } from '../../../jobs/definition/job-attributes.js';
 import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
+import { columnsOf } from './statements.js';
 
 interface AttributeColumn<Name> {
   readonly column: string;
@@ -63,6 +64,11 @@ export const FROM_FAILED_JOB = FAILURE_ATTRIBUTES.map((name) => COLUMNS[name]);
 /** Returns SQL that continues a list with these columns. `prefix` is an alias with its dot. */
 export function andColumns(columns: readonly { readonly column: string }[], prefix = ''): string {
   return columns.map(({ column }) => `, ${prefix}${column}`).join('');
+}
+
+/** Works like `columnsOf`, but the column `metadata` gets the value of an SQL expression. */
+export function columnsWithMetadata(row: string, columns: string, metadata: string): string {
+  return columnsOf(row, columns).replace(`${row}.metadata`, () => `${metadata} as metadata`);
 }
 
 function typesOf(isShown: boolean): Record<string, string> {

@@ -20,6 +20,7 @@ import {
 } from '../../../store/operations/statistics-store.js';
 import { timeLimitSql } from '../connections/driver.js';
 import { type PostgresSession, retryStalePlan, type RunQuery } from '../session.js';
+import { payloadInOrder } from '../key-order/stored-orders.js';
 import {
   KEY_LOCK_TIMEOUT,
   type MakeStatement,
@@ -110,9 +111,11 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
 
   override async payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]> {
     const rows = await this.#read(selectSmallPayloads, [ids, maxBytes]);
-    return rows.map(({ id, payload }) => ({
+    return rows.map(({ id, name, payload, payload_order: order }) => ({
       id: id as string,
-      ...(typeof payload === 'string' ? { payload: JSON.parse(payload) as unknown } : { isTooLarge: true }),
+      ...(typeof payload === 'string'
+        ? { payload: payloadInOrder(name as string, JSON.parse(payload), order) }
+        : { isTooLarge: true }),
     }));
   }
 

@@ -4,9 +4,9 @@ export default { version: 22, name: 'recent nodes', oldestNode: 21, sql: String.
 delete from $schema$.notice t using $schema$.node n
  where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
 
--- Drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration and heartbeat, so none of them
--- can return. Transactions use these tables in any order, so this takes all locks or none. After a failed attempt, the next attempt
--- first waits for the table that was in use, and holds no other lock.
+-- Adds the columns key_orders, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
+-- and heartbeat, so none of them can return. Transactions use these tables in any order, so this takes all locks or none. After a failed
+-- attempt, the next attempt first waits for the table that was in use, and holds no other lock.
 create function $schema$.lock_for_migration() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
 declare
   max_attempts constant integer := 40;
@@ -14,8 +14,9 @@ declare
   step_ms constant integer := ceil(coalesce(nullif(extract(epoch from given_timeout::interval), 0), 0.5) * 1000 / max_attempts);
   changes text[] := array[
     'drop trigger if exists reserved_job_failed on dead_letter',
-    'drop trigger if exists due_time_out_of_range on schedule',
-    'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence',
+    'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb',
+    'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
+      'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
     'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
@@ -69,7 +70,7 @@ update $schema$.bucket b set status = 'lost', epoch = b.epoch + 1, status_at = c
   from dead d where b.node_id = d.id and b.node_epoch = d.epoch and b.status in ('active', 'completing');
 
 drop function if exists $schema$.reserve_failure_job(), $schema$.keep_due_time_in_range(), $schema$.complete_occurrence_job(),
-  $schema$.drop_occurrence_after_end(), $schema$.check_retention_lease();
+  $schema$.drop_occurrence_after_end(), $schema$.check_retention_lease(), $schema$._enqueue_job(text, jsonb, jsonb);
 
 -- A function may call a function that comes later, and may rely on its caller's search path.
 set local check_function_bodies = off;
@@ -253,7 +254,9 @@ begin
 end
 $ratchet$;
 
-create or replace function $schema$._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+create or replace function $schema$._enqueue_job(
+  job_name text, job_payload jsonb, options jsonb, options_text text default null, payload_text text default null
+)
 returns uuid language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job%rowtype;
@@ -271,6 +274,8 @@ declare
   words text[];
   expires_in_ms bigint;
   order_key text;
+  payload_order text;
+  metadata_order text;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
@@ -343,15 +348,8 @@ begin
       perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
     end if;
     expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
-    if expires_in_ms is not null or own_tenant is not null then
-      given := jsonb_strip_nulls(jsonb_build_object('expiresInMs', expires_in_ms, 'tenant', own_tenant,
-                                                    'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false)));
-      if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
-        new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
-      else
-        if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
-        new_job.metadata := jsonb_build_object('ratchet:extras', given);
-      end if;
+    if jsonb_typeof(new_job.metadata) in ('object', 'array') then
+      metadata_order := _enqueue_key_order((options_text::json -> 'metadata')::text, new_job.metadata);
     end if;
   end if;
   if is_scoped is not null and own_tenant is null then
@@ -375,6 +373,19 @@ begin
     perform _enqueue_fail(job_name, format(
       'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
       payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
+  end if;
+
+  if payload_text is not null then payload_order := _enqueue_key_order(payload_text, job_payload); end if;
+  if num_nonnulls(expires_in_ms, own_tenant, payload_order, metadata_order) > 0 then
+    given := jsonb_strip_nulls(jsonb_build_object(
+      'expiresInMs', expires_in_ms, 'tenant', own_tenant, 'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false),
+      'payloadOrder', payload_order, 'metadataOrder', metadata_order));
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
+      new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
+    else
+      if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
+      new_job.metadata := jsonb_build_object('ratchet:extras', given);
+    end if;
   end if;
 
   new_job.version := coalesce(new_job.version, 1);
@@ -451,9 +462,95 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$._enqueue_key_order(written text, given jsonb) returns text
+language plpgsql immutable strict set search_path = $schema$, pg_temp as $ratchet$
+declare
+  -- Matches a brace, a key with its colon, or another string. Strings are matched so that their braces do not count.
+  token constant text := E'[{}]|"(?:[^"\\\\]|\\\\.)*"(?:\\s*:)?';
+  json_text text collate "C";
+  outlines text[];
+begin
+  -- A text needs two colons to have two keys.
+  if written = given::text or written not like '%:%:%' then return null; end if;
+  foreach json_text in array array[written, given::text] loop
+    outlines := outlines || (
+      select string_agg(case when t.parts[1] in ('{', '}') then t.parts[1] else rtrim(t.parts[1], E': \t\n\r') || ':' end, '' order by t.no)
+        from regexp_matches(json_text, token, 'g') with ordinality as t (parts, no) where right(t.parts[1], 1) <> '"');
+  end loop;
+  return nullif(outlines[1], outlines[2]);
+end
+$ratchet$;
+
+create or replace function $schema$.enqueue(name text, payload jsonb default null, options anycompatible default null::jsonb) returns uuid
+language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
+begin
+  return _enqueue_job(job_name, payload,
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text);
+end
+$ratchet$;
+
+create or replace function $schema$.enqueue(name text, payload json, options anycompatible default null::jsonb) returns uuid
+language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
+begin
+  return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
+    options_text, payload::text collate "default");
+end
+$ratchet$;
+
+create or replace function $schema$.enqueue(name text, payload text, options anycompatible default null::jsonb) returns uuid
+language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
+begin
+  return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
+    options_text, payload::text collate "default");
+end
+$ratchet$;
+
+create or replace function $schema$.forget_key_orders() returns trigger language plpgsql
+set search_path = $schema$, pg_temp as $ratchet$
+begin
+  if (jsonb_typeof(new.payload) in ('object', 'array')) is not true then new.key_orders := new.key_orders - 'payloadOrder'; end if;
+  if new.extras -> 'context' is null then new.key_orders := new.key_orders - 'contextOrder'; end if;
+  new.key_orders := nullif(new.key_orders, '{}');
+  return new;
+end
+$ratchet$;
+
 set local check_function_bodies to default;
 
+create function $schema$.carry_grants() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+begin
+  execute (
+    select coalesce(string_agg(distinct format('grant execute on function %s to %s', p.oid::regprocedure,
+                                               case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from pg_class j join pg_proc p on p.pronamespace = j.relnamespace
+     cross join lateral (
+       select coalesce(j.relacl, acldefault('r', j.relowner))
+       union all
+       select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
+     ) used (acl), aclexplode(used.acl) a
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,forget_key_orders}') and not p.prosecdef
+       and not has_function_privilege('public', p.oid, 'execute'));
+end
+$ratchet$;
+select $schema$.carry_grants();
+drop function $schema$.carry_grants();
+
 create trigger features_checked before insert on $schema$.node for each row execute function $schema$.check_node_features();
+create trigger values_changed before update of payload, extras on $schema$.schedule
+  for each row when (new.key_orders is not null) execute function $schema$.forget_key_orders();
+create trigger values_changed before update of payload, extras on $schema$.occurrence
+  for each row when (new.key_orders is not null) execute function $schema$.forget_key_orders();
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_22($schema$.job) returns boolean language sql immutable return true;

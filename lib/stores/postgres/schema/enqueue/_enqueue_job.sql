@@ -6,7 +6,10 @@
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
 -- - The option orderKey follows statedPermits and placedPermits in jobs/rules/permits.ts.
-create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+-- - options_text and payload_text are those arguments as the caller wrote them, and give the order of the keys.
+create or replace function "ratchet"._enqueue_job(
+  job_name text, job_payload jsonb, options jsonb, options_text text default null, payload_text text default null
+)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job%rowtype;
@@ -24,6 +27,8 @@ declare
   words text[];
   expires_in_ms bigint;
   order_key text;
+  payload_order text;
+  metadata_order text;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
@@ -96,15 +101,8 @@ begin
       perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
     end if;
     expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
-    if expires_in_ms is not null or own_tenant is not null then
-      given := jsonb_strip_nulls(jsonb_build_object('expiresInMs', expires_in_ms, 'tenant', own_tenant,
-                                                    'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false)));
-      if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
-        new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
-      else
-        if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
-        new_job.metadata := jsonb_build_object('ratchet:extras', given);
-      end if;
+    if jsonb_typeof(new_job.metadata) in ('object', 'array') then
+      metadata_order := _enqueue_key_order((options_text::json -> 'metadata')::text, new_job.metadata);
     end if;
   end if;
   if is_scoped is not null and own_tenant is null then
@@ -128,6 +126,19 @@ begin
     perform _enqueue_fail(job_name, format(
       'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
       payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
+  end if;
+
+  if payload_text is not null then payload_order := _enqueue_key_order(payload_text, job_payload); end if;
+  if num_nonnulls(expires_in_ms, own_tenant, payload_order, metadata_order) > 0 then
+    given := jsonb_strip_nulls(jsonb_build_object(
+      'expiresInMs', expires_in_ms, 'tenant', own_tenant, 'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false),
+      'payloadOrder', payload_order, 'metadataOrder', metadata_order));
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
+      new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
+    else
+      if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
+      new_job.metadata := jsonb_build_object('ratchet:extras', given);
+    end if;
   end if;
 
   new_job.version := coalesce(new_job.version, 1);

@@ -16,9 +16,10 @@ create or replace function "ratchet".enqueue(name text, payload jsonb default nu
 language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
 declare
   job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, payload,
-    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end, options_text);
 end
 $ratchet$;
 
@@ -26,9 +27,11 @@ create or replace function "ratchet".enqueue(name text, payload json, options an
 language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
 declare
   job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
-    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
+    options_text, payload::text collate "default");
 end
 $ratchet$;
 
@@ -36,8 +39,10 @@ create or replace function "ratchet".enqueue(name text, payload text, options an
 language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
 declare
   job_name constant text collate "default" := name;
+  options_text constant text collate "default" := options::text;
 begin
   return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
-    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+    case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
+    options_text, payload::text collate "default");
 end
 $ratchet$;

@@ -1,0 +1,36 @@
+/**
+ * The SQL that reads and changes the extras in a job's metadata, for the statements that add tags or record outcomes.
+ * The metadata must keep the form that jobs/values/job-extras.ts describes.
+ */
+import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
+import { ORDER_FIELDS, type OrderField } from '../key-order/stored-orders.js';
+
+/** Returns SQL for the extras in the column `metadata`, which are an empty object if the job has none. */
+export const extrasIn = (metadata: string): string => `coalesce(${metadata} -> '${EXTRAS_KEY}', '{}')`;
+
+/** Returns SQL for `metadata` with the object `extras` as its extras. */
+export function withExtrasIn(metadata: string, extras: string): string {
+  return `case when ${metadata} is null then jsonb_build_object('${EXTRAS_KEY}', ${extras})
+              when jsonb_typeof(${metadata}) = 'object' and ${metadata} <> '{}' then ${metadata} || jsonb_build_object('${EXTRAS_KEY}', ${extras})
+              else jsonb_build_object('${EXTRAS_KEY}', ${extras} || jsonb_build_object('metadata', ${metadata})) end`;
+}
+
+/** Returns SQL for one of the orders in `metadata`, or null. */
+export const orderIn = (metadata: string, field: OrderField): string =>
+  `(${metadata} #>> '{${EXTRAS_KEY},${field}}')`;
+
+/** Returns an SQL condition that is true if `metadata` has nothing but orders, so that the job was enqueued without metadata. */
+export const hasOnlyOrders = (metadata: string): string =>
+  `case when ${metadata} -> '${EXTRAS_KEY}' is null then false
+        else ${metadata} - '${EXTRAS_KEY}' = '{}' and ${extrasIn(metadata)} - '{${ORDER_FIELDS.join()}}'::text[] = '{}' end`;
+
+/**
+ * Returns SQL for `metadata` with the `orders` that `outputOrders` has written, which may be null. Metadata that needs no
+ * change is not rebuilt, so that a progress report does not write large metadata again.
+ */
+export function withOutputOrders(metadata: string, orders: string): string {
+  return `case when ${orders} is null then ${metadata}
+              when ${orders} -> 'resultOrder' is not null or ${orders} ->> 'progressOrder' is distinct from ${orderIn(metadata, 'progressOrder')}
+              then ${withExtrasIn(metadata, `${extrasIn(metadata)} || ${orders}`)}
+              else ${metadata} end`;
+}
