@@ -23,7 +23,7 @@ import type { InstanceRoute } from '../jobs/rules/instance-route.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
 import { batchIdOf } from '../jobs/definition/batches.js';
 import type { JobFilter } from '../jobs/job-filter.js';
-import { JOB_LIMITS, JOB_RULES } from '../jobs/rules/job-rules.js';
+import { JOB_LIMITS, JOB_RULES, requireMeantDate } from '../jobs/rules/job-rules.js';
 import { type JobAction, LIVE_STATUSES, statusesFor, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { LIMIT_RULES, readLimitKey } from '../jobs/definition/limits.js';
 import { rankOf } from '../jobs/definition/priority.js';
@@ -181,7 +181,8 @@ function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined 
   // Reject a Date explicitly. It is an object without keys, so it would otherwise pass as a time range with neither
   // `from` nor `until`, and match every job.
   if (isDate(input.value)) input.refuse('a time range { from, until }. Pass the Date as from or as until.');
-  const range = input.fields({ from: accept.date, until: accept.date }, forAction ? ALL_SET : {});
+  const readEdge = (edge: Input): Date => requireMeantDate(edge, accept.date(edge));
+  const range = input.fields({ from: readEdge, until: readEdge }, forAction ? ALL_SET : {});
   const { from, until } = range;
   if (!from && !until) return forAction ? input.refuse('a time range with from, until or both') : undefined;
   return from && until && from >= until ? input.refuse('a time range whose from is before its until') : range;

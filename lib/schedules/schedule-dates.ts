@@ -4,6 +4,7 @@
  * disagree.
  */
 import type { ScheduleDates } from '../jobs/definition/recurrence.js';
+import { requireMeantDate } from '../jobs/rules/job-rules.js';
 import { accept, type Input, type InputRefusal, isDate } from '../support/input/reader.js';
 import { dayNumber, LAST_SECOND, monthLength } from './time/calendar.js';
 import { TimeZone } from './time/time-zone.js';
@@ -36,7 +37,7 @@ const ALLOWED =
 export function readScheduleDate(input: Input): GivenDate {
   const { value } = input;
   if (!isDate(value)) return (typeof value === 'string' && parseDate(value)) || input.refuse(ALLOWED);
-  const date = accept.dateUntil(LAST_MS, ALLOWED)(input);
+  const date = requireMeantDate(input, accept.dateUntil(LAST_MS, ALLOWED)(input));
   return { text: date.toISOString(), ms: date.getTime(), kind: 'instant' };
 }
 

@@ -19,6 +19,7 @@ import { readJobName } from '../jobs/definition/define-job.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/definition/job-attributes.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
 import { JOB_RULES } from '../jobs/rules/job-rules.js';
+import { readNewLane } from '../jobs/rules/lane-names.js';
 import { type JobPriority, rankOf } from '../jobs/definition/priority.js';
 import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/definition/recurrence.js';
 import { readScheduleDate, resolveDates } from './schedule-dates.js';
@@ -157,7 +158,7 @@ export const SCHEDULE_RULES = {
   until: readScheduleDate,
   enabled: accept.flag,
   priority: JOB_RULES.priority,
-  lane: JOB_RULES.lane,
+  lane: readNewLane,
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
   timeout: JOB_RULES.timeout,

@@ -15,6 +15,7 @@ import {
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
 import { JOB_RULES } from '../jobs/rules/job-rules.js';
+import { readNewLane } from '../jobs/rules/lane-names.js';
 import {
   LIMIT_RULES,
   type LimitDefinition,
@@ -215,7 +216,7 @@ function readJob(job: OptionSection, name: string) {
     backoff: job.get('backoff', readPartial),
     timeout: job.get('timeout', JOB_RULES.timeout),
     // A value from an environment file can end with a space or a carriage return.
-    lane: job.get('lane', (input) => JOB_RULES.lane(input.with(JOB_RULES.lane(input).trim()))),
+    lane: job.get('lane', (input) => readNewLane(input.with(JOB_RULES.lane(input).trim()))),
     priority: job.get('priority', JOB_RULES.priority),
     ...readNumbers(job),
   };

@@ -8,6 +8,7 @@ import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { isPlainObject, textFault } from '../support/input/reader.js';
 import { parseInteger } from '../support/input/values.js';
 import { JOB_LIMITS } from '../jobs/rules/job-rules.js';
+import { hasListSyntax } from '../jobs/rules/lane-names.js';
 import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/definition/priority.js';
 import { DEFAULTS } from './defaults.js';
 import type { LaneSettings, WorkerSettings } from './worker-settings.js';
@@ -48,6 +49,16 @@ export function readLanes(
     const names = hasTopLevelBuckets ? new Set(['default', ...lanes.keys()]) : lanes.keys();
     for (const name of names) lanes.section(name, (lane) => addLane(name, lane));
   });
+  // A name that `lanes` also lists is meant as it is, so a node can still serve stored jobs in such a lane.
+  const stray = serveLanes?.find((name) => hasListSyntax(name) && !read.has(name));
+  if (stray !== undefined) {
+    options.refuse(
+      'serveLanes',
+      `contains ${showValue(stray)}, which has a quote, a bracket or a comma of a list. If the names come from an ` +
+        'environment variable, remove its quotes, which Docker keeps, and split it at the commas. ' +
+        'If a lane really has this name, also add it to the option lanes.',
+    );
+  }
   const reserving = [...read].filter(([name, lane]) => serves(name) && lane.reserved > 0);
   const reserved = reserving.reduce((sum, [, lane]) => sum + lane.reserved, 0);
   if (reserved > concurrency) {

@@ -21,6 +21,7 @@ import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
 import { enqueueRefusal, JOB_RULES } from '../../jobs/rules/job-rules.js';
+import { readNewLane } from '../../jobs/rules/lane-names.js';
 import type { AllTags } from '../../jobs/definition/job-tags.js';
 import { CapturedPayload, captureEarly, type EarlyPayload } from '../../jobs/values/captured-payload.js';
 import { encodeCaptured, encodeMetadata, encodePayload } from '../../jobs/values/payload-codec.js';
@@ -79,7 +80,7 @@ type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
  */
 const ENQUEUE_RULES = {
   priority: (input) => rankOf(JOB_RULES.priority(input)),
-  lane: JOB_RULES.lane,
+  lane: readNewLane,
   tags: JOB_RULES.tags,
   ...pick(JOB_RULES, PLAIN_ATTRIBUTES),
   backoff: JOB_RULES.backoff,

@@ -643,6 +643,7 @@ function patchedSpec(
           owner: patch.label,
           // A form may send the stored expression back together with another change.
           isStored: source === undefined || source === spec.expression,
+          isZoneStored: options.timeZone === undefined || options.timeZone === spec.timeZone,
         })
       : undefined;
   if (parsed) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, parsed);

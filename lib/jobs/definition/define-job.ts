@@ -15,6 +15,7 @@ import { DURATION_FORMS } from '../../support/input/values.js';
 import { debounceLimit, readDebounce } from './debounce.js';
 import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
 import { JOB_LIMITS, JOB_RULES } from '../rules/job-rules.js';
+import { readNewLane } from '../rules/lane-names.js';
 import { readJobTags } from './job-tags.js';
 import type { IfJson } from '../values/json-payload.js';
 import { jsonText } from '../values/json-writer.js';
@@ -37,7 +38,7 @@ export const FAILURE_SUFFIX = '#failed';
 
 const POLICY_RULES = {
   instance: readInstanceName,
-  lane: accept.nullOr(JOB_RULES.lane),
+  lane: accept.nullOr(readNewLane),
   priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, "'lowest', 'low', 'normal', 'high' or 'critical'")),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,

@@ -4,6 +4,7 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { accept, type Input, type InputRefusal } from '../../support/input/reader.js';
+import { earlyDateProblem } from '../../support/input/timestamps.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import { readBackoff } from '../definition/backoff.js';
@@ -39,6 +40,7 @@ export const FEATURE_LIMIT = '#feature';
 
 /** The validation rules for the settings that definitions, enqueue options, schedules and filters share. */
 export const JOB_RULES = {
+  /** Any lane that may exist. The lane of a new job is read with `readNewLane`. */
   lane: accept.text(JOB_LIMITS.laneLength),
   priority: accept.oneOf(JOB_PRIORITIES),
   maxRetries: accept.integer(0, JOB_LIMITS.maxRetries),
@@ -48,7 +50,7 @@ export const JOB_RULES = {
   key: accept.textWithoutPrefix(JOB_LIMITS.keyLength, SCOPE_PREFIX, 'marks the keys of perTenant jobs'),
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,
-  runAt: readRunAt,
+  runAt: (input: Input): Date => requireMeantDate(input, readStorableDate(input)),
 } satisfies Record<keyof PlainAttributes, unknown> & Record<string, unknown>;
 
 /** Returns a stored business key or idempotency key as the app gave it. */
@@ -71,9 +73,15 @@ function readTags(input: Input): readonly string[] {
  * Checks only that the date is in a range that can be stored. The database's clock, not `Date.now()`, decides when the
  * job is due.
  */
-function readRunAt(input: Input): Date {
+export function readStorableDate(input: Input): Date {
   const allowed = 'a valid Date between 1970 and 100 years from now';
   return accept.dateUntil(wallClockMs() + MAX_DURATION_MS, allowed)(input);
+}
+
+/** Rejects a Date that was made from seconds or from a duration. */
+export function requireMeantDate(input: Input, date: Date): Date {
+  const problem = earlyDateProblem(date, wallClockMs());
+  return problem === undefined ? date : input.refuse(problem);
 }
 
 export function enqueueRefusal(jobName: string): InputRefusal {

@@ -152,11 +152,12 @@ function refuseUnsupportedOptions(owner: string, given: object): void {
 
 /**
  * Returns the time zone that the timers of this process use. If `TZ` is empty, a path or a POSIX rule (`UTC0`,
- * `JST-9`), Node.js has no zone name and uses a fixed offset. The result is then the zone with that offset.
+ * `JST-9`), Node.js has no zone name and uses a fixed offset. The result is then the zone with that offset. `EST` and
+ * `MST` are fixed offsets too, and are not accepted as names.
  */
 function processTimeZone(owner: string): string {
   const name = new Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined;
-  if (name !== undefined && !/^(Etc\/Unknown$|(GMT)?[+-])/.test(name)) return name;
+  if (name !== undefined && !/^(Etc\/Unknown$|[EM]ST$|(GMT)?[+-])/.test(name)) return name;
   const hoursWest = realTime.now().getTimezoneOffset() / 60;
   if (hoursWest === 0) return 'UTC';
   if (Number.isInteger(hoursWest)) return `Etc/GMT${hoursWest > 0 ? '+' : ''}${hoursWest}`;

@@ -65,6 +65,12 @@ export interface ParseRuleOptions {
    * input must not have, such as `TUE/THU`.
    */
   readonly isStored?: boolean;
+  /**
+   * Works like `isStored`, for a time zone such as `EST`.
+   *
+   * @defaultValue `isStored`
+   */
+  readonly isZoneStored?: boolean;
 }
 
 /**
@@ -75,9 +81,9 @@ export interface ParseRuleOptions {
  * does not affect them.
  */
 export function parseRule(source: RuleSource, timeZone: string, options: ParseRuleOptions): RecurrenceRule {
-  const { hashSeed, owner = hashSeed, isStored = false } = options;
+  const { hashSeed, owner = hashSeed, isStored = false, isZoneStored = isStored } = options;
   const every = readEvery(source, owner);
-  const zone = zoneName(timeZone, owner);
+  const zone = zoneName(timeZone, owner, isZoneStored);
   if (every !== undefined) return new IntervalRule(every, zone);
   const text = (source as string).trim();
   if (text === '') {

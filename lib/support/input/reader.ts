@@ -15,6 +15,7 @@
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { escapeControls, listOf, nearest, unknownKey } from '../../errors/wording.js';
+import { isTimestamp, timestampProblem } from './timestamps.js';
 import { DURATION_WORDS, durationMs, parseBoolean, parseInteger } from './values.js';
 
 export type InputRule<T> = (input: Input) => T;
@@ -256,6 +257,7 @@ function durationIn(minMs: number, maxMs: number, allowed: string): InputRule<nu
   return (input) => {
     const ms = durationMs(input.value);
     if (ms !== undefined && ms >= minMs && ms <= maxMs) return ms;
+    if (isTimestamp(input.value)) input.refuse(timestampProblem(input.value));
     if (typeof input.value === 'number' && input.value < 0)
       input.refuse(`${allowed}. A duration cannot be negative.`);
     const lacksUnit =

@@ -3,6 +3,7 @@
  * signals. Most folders use this file, and so does the dashboard's page, so it must also run in a browser.
  */
 import { at, hasMethods } from './shapes.js';
+import { isTimestamp } from './timestamps.js';
 
 /**
  * A length of time: a number of milliseconds, or a string with a unit from milliseconds to weeks, such as `'30s'`,
@@ -79,10 +80,11 @@ export const DURATION_FORMS = "a number of milliseconds, or a string such as '30
 export const DURATION_WORDS = `a duration of at most 100 years (${DURATION_FORMS})`;
 
 /**
- * Converts a duration to milliseconds. Returns `undefined` if the value is malformed, negative, not finite or over 100
- * years. The caller throws the error, because only the caller knows the name of the option.
+ * Converts a duration to milliseconds. Returns `undefined` if the value is malformed, negative, not finite, over 100
+ * years or a timestamp. The caller throws the error, because only the caller knows the name of the option.
  */
 export function durationMs(value: unknown): number | undefined {
+  if (isTimestamp(value)) return undefined;
   const ms = typeof value === 'string' ? sumOfParts(value.trim()) : value;
   return typeof ms === 'number' && ms >= 0 && ms <= MAX_DURATION_MS ? Math.round(ms) : undefined;
 }

@@ -10,6 +10,14 @@ import { nearest } from '../../errors/wording.js';
  * Bangladesh, and IST as India.
  */
 const THREE_LETTER_ZONES = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '));
+/**
+ * IANA defines these names as winter time all year, but people also use them for the zones that have daylight saving time.
+ * CET, EET, MET and WET do follow daylight saving time, and Hawaii (HST) has none.
+ */
+const WINTER_ZONES = new Map([
+  ['EST', { changing: 'America/New_York', fixed: 'America/Panama' }],
+  ['MST', { changing: 'America/Denver', fixed: 'America/Phoenix' }],
+]);
 const EXAMPLE = 'Use a name such as "Europe/Lisbon".';
 const known = new Set<string>();
 
@@ -17,11 +25,18 @@ const known = new Set<string>();
  * Validates a time zone, and returns its name in the official letter case. An alias is not resolved, because all nodes
  * must store the same name, and versions of Node.js disagree on whether Asia/Kolkata or Asia/Calcutta is canonical.
  *
+ * @param isStored - True for the zone of a stored schedule, which keeps its times even if new input must not have that zone.
  * @throws `RECURRING_BAD_TIME_ZONE` if the value is an unknown zone, an offset or an abbreviation.
  */
-export function zoneName(value: unknown, owner: string): string {
+export function zoneName(value: unknown, owner: string, isStored = false): string {
   const refusal = (problem: string) => ratchetError('RECURRING_BAD_TIME_ZONE', owner, value, problem);
   if (typeof value !== 'string') throw refusal(`is not an IANA time zone. ${EXAMPLE}`);
+  const winter = isStored ? undefined : WINTER_ZONES.get(value.toUpperCase());
+  if (winter)
+    throw refusal(
+      'has no daylight saving time, so the schedule would run an hour late in summer. ' +
+        `Use "${winter.changing}", or "${winter.fixed}" for the same offset all year.`,
+    );
   if (known.has(value)) return value;
   if (value.trim() === '')
     throw refusal('is empty. Use an IANA time zone such as "Europe/Lisbon", or leave the option out.');

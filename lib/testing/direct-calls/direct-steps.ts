@@ -26,6 +26,7 @@ import {
   readSignalBranches,
   readStep,
   readTimer,
+  requireMeantTimes,
   requireTenantFor,
 } from '../../worker/steps/step-arguments.js';
 import { encodeStepValue } from '../../worker/steps/step-value.js';
@@ -109,7 +110,9 @@ export class DirectSteps {
   sleep(givenName: unknown, time: unknown): Promise<void> {
     return answer(() => {
       const { name, call } = this.#reach('sleep', givenName);
-      this.recorded.sleptMs = { ...this.recorded.sleptMs, [name]: delayMsOf(readTimer(call, time)) };
+      const timer = readTimer(call, time);
+      requireMeantTimes(call, [timer]);
+      this.recorded.sleptMs = { ...this.recorded.sleptMs, [name]: delayMsOf(timer) };
     });
   }
 
@@ -270,6 +273,7 @@ export class DirectSteps {
   /** Ends a wait with the first matching signal of the test, or else with its earliest timer. */
   #firstOf(call: string, branches: readonly Branch[]): { readonly key: string; readonly value: unknown } {
     requireTenantFor(branches, this.context.tenant);
+    requireMeantTimes(call, branches);
     for (const [index, { signal, key, payload }] of this.#signals.entries()) {
       const match = branches.find(
         (branch) => branch.signal === signal.name && (key === undefined || String(key) === branch.key),

@@ -14,8 +14,10 @@ import {
   isPlainObject,
   type RulesFor,
 } from '../../support/input/reader.js';
+import { earlyDateProblem, isTimestamp, timestampProblem } from '../../support/input/timestamps.js';
 import { DURATION_WORDS, durationMs } from '../../support/input/values.js';
-import { JOB_LIMITS, JOB_RULES } from '../../jobs/rules/job-rules.js';
+import { wallClockMs } from '../../support/timing/clock.js';
+import { JOB_LIMITS, JOB_RULES, readStorableDate } from '../../jobs/rules/job-rules.js';
 import {
   readStepInput,
   SIGNAL_RULES,
@@ -93,6 +95,8 @@ export function readCancelReason(reason: unknown = 'No reason was given.'): stri
  * @throws `INVALID_SNOOZE`
  */
 export function readSnoozeMs(jobName: string, delay: unknown, nowMs: number): number {
+  const problem = misreadTimeProblem(delay);
+  if (problem) throw ratchetError('INVALID_SNOOZE', jobName, delay, problem);
   const ms = durationMs(isDate(delay) ? Math.max(0, delay.getTime() - nowMs) : delay);
   if (ms === undefined)
     throw ratchetError('INVALID_SNOOZE', jobName, delay, `a valid Date or ${DURATION_WORDS}`);
@@ -101,19 +105,43 @@ export function readSnoozeMs(jobName: string, delay: unknown, nowMs: number): nu
 
 export function readTimer(call: string, time: unknown): TimerWait {
   return readStepInput(call, 'time', time, (input) => {
-    if (isDate(time)) return { until: JOB_RULES.runAt(input) };
+    if (isDate(time)) return { until: readStorableDate(input) };
     return isPlainObject(time)
       ? input.fields({ until: readUntil }, { required: ['until'] })
-      : { delayMs: accept.duration(input) };
+      : { delayMs: readWaitMs(input) };
   });
+}
+
+/** Lets a timestamp pass, because only `requireMeantTimes` knows whether the wait is new. */
+function readWaitMs(input: Input): number {
+  return isTimestamp(input.value) ? Math.round(input.value) : accept.duration(input);
+}
+
+/**
+ * Rejects a new wait whose duration is a timestamp, or whose Date was made from seconds. A recorded wait must not be
+ * checked, because an earlier release may have accepted it, and its workflow must continue.
+ *
+ * @throws `INVALID_STEP`
+ */
+export function requireMeantTimes(call: string, branches: readonly Omit<Branch, 'branch'>[]): void {
+  for (const { delayMs, until } of branches) {
+    const problem = misreadTimeProblem(until ?? delayMs);
+    if (problem) throw ratchetError('INVALID_STEP', call, 'time', until ?? delayMs, problem);
+  }
+}
+
+function misreadTimeProblem(time: unknown): string | undefined {
+  if (isDate(time)) return earlyDateProblem(time, wallClockMs());
+  const fix = 'To wait until then, pass the Date itself to ctx.sleep, ctx.timer or ctx.snooze.';
+  return isTimestamp(time) ? timestampProblem(time, fix) : undefined;
 }
 
 /** Also accepts a string, because a `Date` that a step returns reaches the handler as a string. */
 function readUntil(input: Input): Date {
-  if (typeof input.value !== 'string') return JOB_RULES.runAt(input);
+  if (typeof input.value !== 'string') return readStorableDate(input);
   const date = parseDate(input.value);
   return date?.kind === 'instant'
-    ? JOB_RULES.runAt(input.with(new Date(date.ms)))
+    ? readStorableDate(input.with(new Date(date.ms)))
     : input.refuse('a Date or an ISO 8601 time with a zone, such as "2027-03-31T18:00:00Z"');
 }
 
@@ -139,7 +167,7 @@ export function readSignalBranches(
   options: unknown,
   route?: InstanceRoute,
 ): Branch[] {
-  const rules = { ...SIGNAL_RULES, timeout: accept.duration } satisfies RulesFor<WaitForSignalOptions>;
+  const rules = { ...SIGNAL_RULES, timeout: readWaitMs } satisfies RulesFor<WaitForSignalOptions>;
   const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {
     if (isPlainObject(options) && 'key' in options) SIGNAL_RULES.key(input.at('key'));
     return input.orEmpty().fields(rules);

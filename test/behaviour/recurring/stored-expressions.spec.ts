@@ -21,9 +21,9 @@ class Jobs {
 }
 
 /** Stores the schedule as release 0.4.0 did, and then starts a node. */
-async function bootWithStored(nextAt: Date) {
+async function bootWithStored(nextAt: Date, timing: object = { expression: MISTAKE }) {
   const { app: client } = await apps.boot({}, { worker: false }, { providers: [Jobs] });
-  const spec = scheduleSpec({ id: 'digest', expression: MISTAKE, origin: 'api', owner: undefined });
+  const spec = scheduleSpec({ id: 'digest', ...timing, origin: 'api', owner: undefined });
   await connectionOf(client).schedules.write([{ spec, revision: undefined, anchor: nextAt, nextAt }]);
   const { app } = await apps.boot({}, {}, { providers: [Jobs] });
   return { jobs: app.get(Jobs), recurring: app.get(RecurringScheduler) };
@@ -66,5 +66,25 @@ describe('a stored schedule whose expression would be rejected as new input', ()
       }
       return Declared;
     }).toThrow('RECURRING_BAD_EXPRESSION: Declared.digest');
+  });
+});
+
+describe('a stored schedule in the zone EST, which would be rejected as new input', () => {
+  const timing = { expression: '0 9 * * *', timeZone: 'EST' };
+
+  it('fires at the times at which it fired before, and can be changed', async () => {
+    const { jobs, recurring } = await bootWithStored(new Date(nowMs() - 2 * 86_400_000), timing);
+    await until(() => jobs.runs >= 1);
+    await recurring.update('digest', { expression: '0 8 * * *' });
+    await recurring.update('digest', { timeZone: 'EST', name: 'Digest' });
+    expect((await recurring.get('digest'))?.nextOccurrence?.getUTCHours()).toBe(13);
+  });
+
+  it('does not make that zone valid for other calls', async () => {
+    const { recurring } = await bootWithStored(new Date('2099-01-03T14:00Z'), timing);
+    const refusal = { code: 'RECURRING_BAD_TIME_ZONE', message: expect.stringContaining('Use "America/') };
+    await recurring.get('digest');
+    await expect(recurring.create({ id: 'other', ...timing, job: Work })).rejects.toMatchObject(refusal);
+    await expect(recurring.update('digest', { timeZone: 'MST' })).rejects.toMatchObject(refusal);
   });
 });

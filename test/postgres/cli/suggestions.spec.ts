@@ -56,8 +56,8 @@ describe('a suggested command that is pasted into a shell', () => {
 
   it.each(['lane', 'limit', 'schedule'])('resumes the %s whose name ends with a space', async (thing) => {
     const limits = ['a', 'a '].map((name) => defineLimit(name, { concurrency: 5 }));
-    const Send = defineJob('send', { lane: 'a ', limits });
-    const { app } = await apps.boot({ send: [Send, () => undefined] });
+    const Send = defineJob('send', { limits });
+    const { app } = await apps.boot({ send: [Send, () => undefined] }, { lanes: { 'a ': {} } });
     await app.get(RecurringScheduler).create({ id: 'a ', every: '1h', job: Send });
     const paused = await ratchet(thing === 'limit' ? ['pause-limit', 'a '] : ['pause', thing, 'a ']);
     const resumed = await ratchet([...pasted(paused.err), '--json']);

@@ -57,11 +57,11 @@ describe('a job filter', () => {
 
   it('accepts a Date from another realm, and copies it at the call', async () => {
     const { scheduler, queries } = asked();
-    const from = runInNewContext('new Date(5000)') as Date;
+    const from = runInNewContext('new Date(5e12)') as Date;
     const counting = scheduler.count({ created: { from } });
     from.setTime(9_000);
     await counting;
-    expect(queries).toEqual([{ created: { from: new Date(5_000) } }]);
+    expect(queries).toEqual([{ created: { from: new Date(5e12) } }]);
   });
 
   const trap = Object.defineProperty({}, 'status', {

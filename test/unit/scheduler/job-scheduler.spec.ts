@@ -255,7 +255,7 @@ describe('JobScheduler.enqueueMany', () => {
       [
         { payload: { orderId: '1' } },
         { payload: { orderId: '2' }, options: { priority: 'critical', businessKey: 'b' } },
-        { payload: { orderId: '3' }, options: { runAt: new Date(5_000) } },
+        { payload: { orderId: '3' }, options: { runAt: new Date(2e12) } },
       ],
       { priority: 'low', delay: '1m', transaction },
     );
@@ -265,7 +265,7 @@ describe('JobScheduler.enqueueMany', () => {
     expect(jobs.map(({ priority, delayMs, runAt }) => [priority, delayMs, runAt?.getTime()])).toEqual([
       [1, 60_000, undefined],
       [4, 60_000, undefined],
-      [1, 0, 5_000],
+      [1, 0, 2e12],
     ]);
     expect(jobs[1]?.businessKey).toBe('b');
   });

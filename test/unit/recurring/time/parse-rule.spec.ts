@@ -196,6 +196,8 @@ describe('parseRule', () => {
     ['Etc/Unknown', 'when the environment variable TZ is empty'],
     ['+05:30', 'is an offset'],
     ['BST', 'is an abbreviation, which can mean several time zones'],
+    ['EST', 'an hour late in summer. Use "America/New_York"'],
+    ['mst', 'Use "America/Denver", or "America/Phoenix"'],
     ['pst', 'is an abbreviation'],
     [undefined, 'undefined is not an IANA time zone'],
     [null, 'null is not an IANA time zone'],
@@ -209,8 +211,8 @@ describe('parseRule', () => {
   it('corrects the letter case of a time zone, and leaves aliases as they are on all versions of Node', () => {
     const name = (zone: string) => parse('0 6 * * *', zone).timeZone;
     expect(
-      ['europe/lisbon', 'utc', 'Asia/Kolkata', 'Asia/Calcutta', 'US/Pacific', 'Etc/GMT-2', 'EST'].map(name),
-    ).toEqual(['Europe/Lisbon', 'UTC', 'Asia/Kolkata', 'Asia/Calcutta', 'US/Pacific', 'Etc/GMT-2', 'EST']);
+      ['europe/lisbon', 'utc', 'Asia/Kolkata', 'Asia/Calcutta', 'US/Pacific', 'Etc/GMT-2', 'CET'].map(name),
+    ).toEqual(['Europe/Lisbon', 'UTC', 'Asia/Kolkata', 'Asia/Calcutta', 'US/Pacific', 'Etc/GMT-2', 'CET']);
   });
 
   it('keeps error messages short for very long input', () => {
