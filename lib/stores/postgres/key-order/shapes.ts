@@ -9,11 +9,20 @@ const KEY_OVERHEAD = 100;
 const RADIX = 36;
 const MAX_ARRAY_INDEX = 2 ** 32 - 2;
 
-/** One list of keys. `KeyPath.start()` is the empty list, and `followedBy` appends a key. */
-export class KeyPath {
-  static #empty = new KeyPath(undefined, '');
-  static #rememberedSize = 0;
+let empty: KeyPath | undefined;
+let rememberedSize = 0;
 
+/** Call this once for each value, because the paths of two calls may be different objects for the same keys. */
+export function emptyPath(): KeyPath {
+  if (!empty || rememberedSize > MAX_REMEMBERED_SIZE) {
+    empty = new KeyPath(undefined, '');
+    rememberedSize = 0;
+  }
+  return empty;
+}
+
+/** One list of keys. `emptyPath()` is the empty list, and `followedBy` appends a key. */
+export class KeyPath {
   /** The path that `followedBy` has returned last. The next object probably has the same key at this position. */
   likelyNext: KeyPath | undefined;
   /** True if JSON writes the last key without an escape. */
@@ -21,20 +30,11 @@ export class KeyPath {
   #next: Map<string, KeyPath> | undefined;
   #shape: Shape | undefined;
 
-  private constructor(
+  constructor(
     readonly before: KeyPath | undefined,
     readonly key: string,
   ) {
     this.isVerbatim = !/["\\]/.test(key);
-  }
-
-  /** Call this once for each value, because the paths of two calls may be different objects for the same keys. */
-  static start(): KeyPath {
-    if (KeyPath.#rememberedSize > MAX_REMEMBERED_SIZE) {
-      KeyPath.#empty = new KeyPath(undefined, '');
-      KeyPath.#rememberedSize = 0;
-    }
-    return KeyPath.#empty;
   }
 
   followedBy(key: string): KeyPath {
@@ -50,7 +50,7 @@ export class KeyPath {
   }
 
   #add(key: string): KeyPath {
-    KeyPath.#rememberedSize += key.length + KEY_OVERHEAD;
+    rememberedSize += key.length + KEY_OVERHEAD;
     // A key may be a slice of a large JSON text, which would keep that text in memory. Parsing makes a copy.
     const path = new KeyPath(this, JSON.parse(JSON.stringify(key)) as string);
     this.#next?.set(path.key, path);

@@ -12,7 +12,7 @@
  * The SQL function `enqueue` stores an outline instead, which is the JSON text with only its braces and keys, such as
  * `{"b":{"y":"x":}"a":}`. `_enqueue_key_order` writes the outline, and this file turns it into an order.
  */
-import { decodeNumbers, encodeNumbers, KeyPath, type Shape } from './shapes.js';
+import { decodeNumbers, emptyPath, encodeNumbers, type KeyPath, type Shape } from './shapes.js';
 
 const QUOTE = 0x22;
 const COLON = 0x3a;
@@ -33,7 +33,7 @@ export function orderOfText(json: string | undefined): string | undefined {
 
 /** Works like `orderOfText` for a value that was parsed from JSON. */
 export function orderOfValue(value: unknown): string | undefined {
-  const empty = KeyPath.start();
+  const empty = emptyPath();
   const shapes: Shape[] = [];
   const visit = (part: unknown): void => {
     if (typeof part !== 'object' || part === null) return;
@@ -55,7 +55,7 @@ export function inOrder(value: unknown, order: unknown): unknown {
 
 /** Lists the shape of each object in the text. This is several times faster than parsing the text. */
 function shapesInText(json: string): Shape[] {
-  const empty = KeyPath.start();
+  const empty = emptyPath();
   const shapes: (Shape | undefined)[] = [];
   // These two stacks have an element for each object that has started and not ended.
   const outerPaths: KeyPath[] = [];
@@ -156,7 +156,7 @@ function parseOrder(order: string): EntryBySignature {
 
 /** Restores one value. It visits the objects in the order of the original text, to which the choices refer. */
 class Restorer {
-  readonly #empty = KeyPath.start();
+  readonly #empty = emptyPath();
   #usedChoices: Map<Entry, number> | undefined;
 
   constructor(private readonly entries: EntryBySignature) {}
