@@ -14,8 +14,11 @@ import { isUnrecoverable } from '../definition/retry-policy.js';
  */
 export const MAX_OUTAGE_MS = 86_400_000;
 
-/** A job whose code does not fit its recorded steps occupies a slot for seconds in each replay, so it is replayed rarely. */
-export const HOLD_PACE = { firstMs: 60_000, maxMs: 3_600_000 } as const;
+/**
+ * The delays before the replays of a job whose code does not fit its recorded steps. Each delay is shortened by up to
+ * `spreadMs`, so that jobs which were held together do not form a backlog in front of other jobs.
+ */
+export const HOLD_PACE = { firstMs: 60_000, maxMs: 3_600_000, spreadMs: 15_000 } as const;
 
 /**
  * When a job is snoozed because the database or the app's database client failed, the stored error starts with this

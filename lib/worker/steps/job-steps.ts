@@ -403,6 +403,7 @@ export class JobSteps {
     // not get such a promise, because the execution waits for that step to end. That call throws further down instead.
     if (replay.calls.isStopped && !outer) {
       this.#warnings.lateCall(method, givenName);
+      replay.noteLateCall(givenName);
       return this.#refuse(callKind);
     }
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
@@ -428,7 +429,7 @@ export class JobSteps {
       replay.changed(name, `calls ctx.${method} in place of`);
       return this.#refuse(callKind);
     }
-    if (!record && kind !== 'changed') replay.noteNewCall(label);
+    if (!record && kind !== 'changed') replay.noteNewCall(name, label);
     for (const call of this.parts.context.takeEarlyChildren() ?? []) this.children.track(call);
     this.#children?.save();
     if (callKind.isWait && transaction === undefined) this.#children?.beforeWait();

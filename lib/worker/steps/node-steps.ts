@@ -8,6 +8,7 @@ import type { ChildBatches } from '../../jobs/handler-registry.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import { Journal } from './journal.js';
+import { KnownMismatches } from './known-mismatches.js';
 import { LargeReplays } from './record-loader.js';
 import type { Replay } from './replay.js';
 import { type AmbientIntake, SurroundingTransactions } from './surrounding-transactions.js';
@@ -18,6 +19,7 @@ export interface NodeSteps {
   readonly batches: ChildBatches;
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
+  readonly mismatches: KnownMismatches;
   /**
    * Called when a handler begins a wait, such as a wait for a signal. The sender of a signal can fail to wake the
    * waiting job, so the node must then check periodically for such signals.
@@ -60,6 +62,7 @@ export function nodeSteps(
     journal: new Journal(store, realTime, parts.logger),
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),
+    mismatches: new KnownMismatches(),
     onWait: waker.used,
     onPerTenant: parts.onPerTenant,
     busy: new RenewedMap(),

@@ -11,6 +11,8 @@
  */
 import { setImmediate } from 'node:timers';
 import { ratchetError } from '../../errors/catalogue.js';
+import { HOLD_PACE } from '../../jobs/rules/outage.js';
+import { chance } from '../../support/randomness.js';
 import type { RenewedMap } from '../../support/collections/renewed-map.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { describeError } from '../../errors/describe-error.js';
@@ -25,6 +27,7 @@ import { Answers } from './answers.js';
 import { type AnyCall, HandlerCalls } from './handler-calls.js';
 import { HeldUpTime } from './held-up-time.js';
 import { type Journal, LOST } from './journal.js';
+import type { KnownMismatches, Mismatch } from './known-mismatches.js';
 import { Records } from './records.js';
 import type { StepsOutcome } from './step.js';
 import type { SurroundingTransactions } from './surrounding-transactions.js';
@@ -95,6 +98,7 @@ export interface ReplayParts {
      * next step.
      */
     readonly graceMs: number;
+    readonly mismatches: KnownMismatches;
     /** The executions on this node that have work in progress. */
     readonly busy: RenewedMap<Replay, true>;
   };
@@ -155,7 +159,11 @@ export class Replay {
   #end: ReplayEnd | undefined;
   #hasEnded = false;
   #hasNewOutcome = false;
-  #firstNewCall: string | undefined;
+  #firstNewCall: { readonly name: string; readonly label: string } | undefined;
+  /** Where the replay was stuck when it last stopped waiting for the handler. */
+  #mismatch: Mismatch | undefined;
+  /** True if the replay has given up the recorded order without waiting for the handler. No new work may follow. */
+  #isHasty = false;
 
   constructor(private readonly parts: ReplayParts) {}
 
@@ -187,8 +195,21 @@ export class Replay {
   }
 
   /** Notes a call that has no record, so that `STEPS_CHANGED` can name a step that a deploy has inserted. */
-  noteNewCall(label: string): void {
-    this.#firstNewCall ??= label;
+  noteNewCall(name: string, label: string): void {
+    this.#firstNewCall ??= { name, label };
+  }
+
+  /** Notes a call that comes after the execution has stopped. The call may show that a branch was only slow. */
+  noteLateCall(name: unknown): void {
+    const mismatch = this.#mismatch;
+    if (mismatch && mismatch.step === name) this.parts.node.mismatches.refute(mismatch);
+  }
+
+  /** Returns how long the handler may still take to reach the recorded `step`. */
+  graceMsFor(step: string | undefined): number {
+    const { graceMs, mismatches } = this.parts.node;
+    const isKnown = step !== undefined && mismatches.has(this.#mismatchAt(step));
+    return isKnown && this.#pendingChangeChecks.length === 0 ? 0 : graceMs;
   }
 
   noteWaitStarted(): void {
@@ -313,17 +334,35 @@ export class Replay {
 
   /** Holds the job or fails it with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
-    const cause = ratchetError('STEPS_CHANGED', this.parts.owner, step, how, waitedMs, this.#firstNewCall);
+    const cause = ratchetError(
+      'STEPS_CHANGED',
+      this.parts.owner,
+      step,
+      how,
+      waitedMs,
+      this.#firstNewCall?.label,
+    );
     const text = `StepsChangedError: ${cause.message}`;
     this.end(this.holdFor(step, how, waitedMs) ?? { left: 'failed', text, cause });
   }
 
   /** Returns the end that holds the job until its code matches the recorded `step`, or undefined if the job must fail. */
   holdFor(step: string, how: string, waitedMs?: number): ReplayEnd | undefined {
-    const { owner, outcome } = this.parts;
-    const delayMs = outcome.holdDelayMs();
-    const change = { owner, step, how, waitedMs, newCall: this.#firstNewCall };
-    return delayMs === undefined ? undefined : { left: 'held', change, delayMs };
+    const { owner, outcome, node } = this.parts;
+    const fullMs = outcome.holdDelayMs();
+    if (fullMs === undefined) return undefined;
+    const spreadMs = fullMs < HOLD_PACE.firstMs ? 0 : HOLD_PACE.spreadMs;
+    const delayMs = fullMs - Math.floor(chance.random() * spreadMs);
+    if (this.#records.isUndoing || step === this.#records.firstUnreached) {
+      // The replay may have been stuck at the same step before it gave up the recorded order.
+      if (this.#mismatch?.step === step) node.mismatches.add(this.#mismatch);
+      node.mismatches.add((this.#mismatch = this.#mismatchAt(step)));
+    }
+    return {
+      left: 'held',
+      change: { owner, step, how, waitedMs, newCall: this.#firstNewCall?.label },
+      delayMs,
+    };
   }
 
   /**
@@ -363,6 +402,10 @@ export class Replay {
     this.#progress?.notify();
     if (!record) return undefined;
     this.#stall?.clear();
+    if (this.#isHasty && this.#mismatch && this.#records.firstUnreached === undefined) {
+      this.parts.node.mismatches.refute(this.#mismatch);
+      this.end({ left: 'released', why: 'its replay needs more time to follow the recorded order' });
+    }
     // Continue in a microtask, so that the caller can first queue the recorded result or start the step.
     void Promise.resolve().then(() => this.#afterRecordReached());
     return record;
@@ -535,7 +578,13 @@ export class Replay {
     // A timeout that is shorter than `graceMs` would otherwise hide changed steps, and use up the job's retries.
     this.heldUp.set(isStalled === true);
     if (!isStalled) return this.#stall?.clear();
-    (this.#stall ??= new Alarm(realTime)).setIfSooner(this.parts.node.graceMs, () => this.#stalled());
+    const graceMs = this.graceMsFor(this.#records.firstUnreached);
+    (this.#stall ??= new Alarm(realTime)).setIfSooner(graceMs, () => this.#stalled(graceMs));
+  }
+
+  #mismatchAt(step: string): Mismatch {
+    const how = this.#records.isUndoing ? 'undoing' : this.#returned ? 'returned' : 'waiting';
+    return { jobName: this.parts.job.name, how, step, newCall: this.#firstNewCall?.name };
   }
 
   /**
@@ -543,13 +592,17 @@ export class Replay {
    * If `ctx.changed` calls are pending, they resolve to false. Otherwise results that are held back are delivered out
    * of their recorded order. If neither applies, the steps have changed.
    */
-  #stalled(): void {
+  #stalled(waitedMs: number): void {
     const { firstUnreached: firstUnmet } = this.#records;
     const { node, log } = this.parts;
+    // The handler has continued since the alarm was set, and is now stuck at a place that the node does not know.
+    if (waitedMs < this.graceMsFor(firstUnmet)) return this.advance();
     if (this.#pendingChangeChecks.length > 0)
       for (const answer of this.#pendingChangeChecks.splice(0)) answer(false);
     else if (this.answers.isHolding) {
-      log.warn('STEPS_REORDERED');
+      this.#mismatch = firstUnmet === undefined ? undefined : this.#mismatchAt(firstUnmet);
+      if (waitedMs < node.graceMs) this.#isHasty = true;
+      else log.warn('STEPS_REORDERED');
       this.answers.giveUpOrder();
     } else if (firstUnmet !== undefined && !this.answers.isFlowing && this.#rerunCount === 0) {
       const how = this.#returned ? 'returned without reaching' : 'no longer reaches';

@@ -182,11 +182,9 @@ export class Undo {
       else {
         // As in any replay, the wait for a recorded step does not count against the job's timeout.
         replay.heldUp.set(isMissing);
-        const hasChanged = await within(
-          realTime,
-          isMissing ? this.parts.node.graceMs : replay.patienceMs,
-          changed,
-        );
+        const [missing] = this.#missing;
+        const waitMs = isMissing ? replay.graceMsFor(missing) : replay.patienceMs;
+        const hasChanged = await within(realTime, waitMs, changed);
         replay.heldUp.set(false);
         if (!hasChanged) break;
       }
