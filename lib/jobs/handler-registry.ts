@@ -74,6 +74,10 @@ export interface StepsAwareContext {
   failIfItHasSteps(error: unknown): boolean;
   /** Called for a method of `JobScheduler` that has a second effect if a replay calls it again. */
   warnIfRepeated(method: string, options?: () => unknown): void;
+  /** Called one microtask after the handler's method has returned, so that the engine can tell what the method had awaited. */
+  noteReturn(): void;
+  /** Returns true if this unhandled rejection will fail the job, because a step or a forgotten branch has failed. */
+  takeRejection(error: unknown, isHandled: () => boolean): boolean;
   /** See `JobExtras.cleanupDepth`. */
   cleanupDepth(): number | undefined;
   /** Returns the ids of all jobs of a chunk. Only the context of a whole chunk has this method. */

@@ -262,16 +262,36 @@ export function defineSignal<Payload = void>(
     ...shared,
     // Count the arguments, so that a key that is undefined by mistake is rejected instead of becoming a wait without a
     // key.
-    for: (...given: [key?: unknown, options?: unknown]) => ({
-      signal: name,
-      ...shared,
-      key: given.length === 0 ? '' : readStepInput(call, 'key', given[0], SIGNAL_RULES.key),
-      sinceMs:
-        readStepInput(call, 'options', given[1], (input) =>
-          input.orEmpty().fields({ since: SIGNAL_RULES.since }),
-        ).since ?? 0,
-    }),
+    for: (...given: [key?: unknown, options?: unknown]) =>
+      notAwaitable(call, 'Pass it to ctx.waitForSignal or ctx.waitForAny.', {
+        signal: name,
+        ...shared,
+        key: given.length === 0 ? '' : readStepInput(call, 'key', given[0], SIGNAL_RULES.key),
+        sinceMs:
+          readStepInput(call, 'options', given[1], (input) =>
+            input.orEmpty().fields({ since: SIGNAL_RULES.since }),
+          ).since ?? 0,
+      }),
   });
+}
+
+/** Makes `await` and `Promise.race` reject for the description of a wait. They would otherwise continue at once. */
+export function notAwaitable<Description extends Wait>(
+  call: string,
+  fix: string,
+  wait: Description,
+): Description {
+  const value = (): never => {
+    throw ratchetError(
+      'INVALID_STEP',
+      call,
+      'the result',
+      undefined,
+      `cannot be awaited, because it only describes a wait. ${fix}`,
+    );
+  };
+  // oxlint-disable-next-line unicorn/no-thenable -- `await` must find this method
+  return Object.defineProperty(wait, 'then', { value });
 }
 
 /** A recorded step, wait or batch of a job. */

@@ -7,7 +7,12 @@ import type { OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
 import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
 import { differingKey } from '../../jobs/definition/define-job.js';
-import { HandlerRegistry, type HandlerWatcher, type RegisteredHandler } from '../../jobs/handler-registry.js';
+import {
+  HandlerRegistry,
+  type HandlerWatcher,
+  type RegisteredHandler,
+  type StepsAwareContext,
+} from '../../jobs/handler-registry.js';
 import type { JobContext, JobDefinition } from '../../jobs/definition/job-definition.js';
 import { type JobFailure, readFailure } from '../../jobs/definition/job-failure.js';
 import { type LazySource, runLazy } from '../../jobs/values/lazy-values.js';
@@ -276,7 +281,12 @@ export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: P
  * so a `LazySource` is only allocated for an object or a function.
  */
 export function runHandlerResult(returned: unknown, owner: string, context: JobContext): unknown {
-  if (types.isPromise(returned)) return returned.then((value) => runHandlerResult(value, owner, context));
+  if (types.isPromise(returned)) {
+    return returned.then((value) => {
+      (context as Partial<StepsAwareContext>).noteReturn?.();
+      return runHandlerResult(value, owner, context);
+    });
+  }
   const mayBeLazy = typeof returned === 'object' || typeof returned === 'function';
   return mayBeLazy ? runLazy(returned, handlerSource(owner, context)) : returned;
 }

@@ -71,19 +71,15 @@ export const HANDLER_WARNINGS = {
     right afterwards. On this node, a step of <jobName:value> no longer closes a breaker, unless a failure shows that
     the step calls the service. To avoid this, give the breaker to a child job that only calls the service.`,
 
-  STEP_NOT_AWAITED: `[once for each <jobName>] The handler returned without awaiting <call>, so the job can succeed
-    although that work is not done. Await every step and wait, and use for…of or Promise.all instead of forEach. If the
-    call is in a branch that lost a race, no change is needed.`,
+  STEP_NOT_AWAITED: `[once for each <jobName>] The handler returned without awaiting <call>, so the job succeeds without
+    it. Await every step and wait, and use for…of or Promise.all instead of forEach. If the call has lost a race, or is
+    meant to end with the handler, no change is needed.`,
   WORK_OUTSIDE_STEP: `[once for each <jobName>] The handler <what> after the job had already stopped at a wait or a long
     retry, because the handler was still awaiting async work outside any step. That code runs again only when the job
-    continues. Move the async work into a step, and use ctx.sleep instead of setTimeout. A wait that lost a
-    Promise.race stays open, and can also cause this warning.`,
-  TIMER_AWAITED: `[once for each <jobName>] The result of ctx.timer() was used as a promise, but it waits only inside
-    ctx.waitForAny. With await or Promise.race, use ctx.sleep instead. If an async function only returns the timer for
-    ctx.waitForAny, no change is needed.`,
+    continues. Move the async work into a step, and use ctx.sleep instead of setTimeout.`,
   EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
-    "<signal>" instead of the wait "<name>". A wait that loses a Promise.race stays open. Instead of Promise.race, use
-    ctx.waitForAny or the timeout option of ctx.waitForSignal.`,
+    instead of the wait "<name>". That is right for parallel branches. If "<earlier>" has lost a race, pass its promise
+    to Promise.race without an async function around it, or use ctx.waitForAny.`,
   /** A step's result was changed when it was recorded. Return plain JSON data. */
   STEP_RESULT_CHANGED: `[once for each <jobName> and <problem>] The result of step "<step>" was changed when it was
     recorded: <path> <problem>`,

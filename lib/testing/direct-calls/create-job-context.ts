@@ -36,7 +36,7 @@ import { hasMethods } from '../../support/input/shapes.js';
 import type { Duration } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
-import { readCancelReason, readCleanup, readSnoozeMs, readTimer } from '../../worker/steps/step-arguments.js';
+import { readCancelReason, readCleanup, readSnoozeMs, timerWait } from '../../worker/steps/step-arguments.js';
 import type {
   DefinitionOf,
   RecordedCalls,
@@ -392,7 +392,7 @@ class DirectContext extends JobContext implements TestJobContext {
   }
 
   override timer(time: unknown): TimerWait {
-    return readTimer('ctx.timer', time);
+    return timerWait(time);
   }
 
   override commit(name: string): Promise<void> {

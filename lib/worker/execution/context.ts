@@ -53,6 +53,7 @@ import {
   readSignalBranches,
   readSnoozeMs,
   readTimer,
+  timerWait,
 } from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
 import { guardListeners } from './guarded-signal.js';
@@ -358,11 +359,7 @@ export class ExecutionContext
   }
 
   override timer(time: unknown): TimerWait {
-    // Both `await` and `Promise.race` read `then`, and would continue at once without any sign.
-    const get = (): undefined => {
-      this.#log.warn('TIMER_AWAITED');
-    };
-    return Object.defineProperty({ ...readTimer('ctx.timer', time) }, 'then', { get });
+    return timerWait(time);
   }
 
   override commit(name: string): Promise<void> {
@@ -430,6 +427,14 @@ export class ExecutionContext
     const { steps } = this.#owner;
     steps?.handlerEnded({ error }, false);
     return steps !== undefined;
+  }
+
+  noteReturn(): void {
+    this.#owner.steps?.handlerReturn.noteTurn();
+  }
+
+  takeRejection(error: unknown, isHandled: () => boolean): boolean {
+    return this.#owner.steps?.handlerReturn.takeRejection({ error, isHandled }) ?? false;
   }
 
   engineLogger(): EngineLogger {

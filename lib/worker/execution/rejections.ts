@@ -1,10 +1,11 @@
 /**
- * Logs the unhandled promise rejections of handlers, so that they do not end the process. `RatchetRuntime` turns this
- * on while a worker runs. A rejection from outside a job must behave as it would without Ratchet.
+ * Catches the unhandled promise rejections of handlers, so that they do not end the process. The error of a step fails
+ * its job, and any other error is logged. `RatchetRuntime` turns this on while a worker runs. A rejection from outside a job must behave as it would without Ratchet.
  */
 import { setImmediate } from 'node:timers';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { currentJob } from '../../jobs/current-job.js';
@@ -14,6 +15,8 @@ import { logAbout } from './outcome.js';
 type RejectionLogger = Pick<LineLogger, 'error'>;
 
 const watchers = new Set<RejectionLogger>();
+/** The rejected promises that will fail their jobs, unless some code handles them in time. */
+const taken = new WeakSet<Promise<unknown>>();
 
 /**
  * Starts to log the unhandled rejections of job handlers, and names the job in each log line. By default, Node would
@@ -25,7 +28,9 @@ export function watchRejections(logger: RejectionLogger): () => void {
   if (watchers.size === 0) process.on('unhandledRejection', onRejection);
   watchers.add(logger);
   return () => {
-    if (watchers.delete(logger) && watchers.size === 0) process.off('unhandledRejection', onRejection);
+    if (!watchers.delete(logger) || watchers.size > 0) return;
+    process.off('unhandledRejection', onRejection);
+    process.off('rejectionHandled', onHandled);
   };
 }
 
@@ -33,8 +38,20 @@ function onRejection(reason: unknown, promise: Promise<unknown>): void {
   // Node runs this listener in the async context in which the promise was created, so `currentJob()` finds the
   // promise's job.
   const job = currentJob();
-  if (job) report(job, reason);
+  if (job) take(job, reason, promise);
   else if (process.listenerCount('unhandledRejection') === 1) rejectByDefault(promise);
+}
+
+function take(job: JobContext, reason: unknown, promise: Promise<unknown>): void {
+  const isTaken = (job as Partial<StepsAwareContext>).takeRejection?.(reason, () => !taken.has(promise));
+  if (!isTaken) return report(job, reason);
+  taken.add(promise);
+  // The listener turns off Node's warning about rejections that are handled late, so it is added only when needed.
+  process.off('rejectionHandled', onHandled).on('rejectionHandled', onHandled);
+}
+
+function onHandled(promise: Promise<unknown>): void {
+  taken.delete(promise);
 }
 
 function report(job: JobContext, reason: unknown): void {

@@ -42,6 +42,11 @@ const MAX_ANSWERS_PER_TICK = 200;
 /** The real `process.nextTick`, saved at import time, before a test can replace it with a fake timer. */
 const nextTick = process.nextTick.bind(process);
 
+/** Calls `callback` when all pending promise callbacks have run, and those that they have queued. */
+export function afterMicrotasks(callback: () => void): void {
+  void Promise.resolve().then(() => nextTick(callback));
+}
+
 export class Answers {
   /**
    * The results of steps and waits that the handler has not received yet, by their number in the delivery order. They
@@ -56,6 +61,8 @@ export class Answers {
   #readyCount = 0;
   #state: 'resting' | 'pausing' | 'loading' | 'closed' = 'resting';
   #pausesInTick = 0;
+  /** The pending call of `reserveInTurn`. There is at most one, because a job checks its waits in one place. */
+  #awaitedTurn: { readonly slot: Slot; readonly start: () => void } | undefined;
 
   /** @param onRest - Called whenever no further result can be delivered to the handler for the moment. */
   constructor(private readonly onRest: () => void) {}
@@ -109,6 +116,18 @@ export class Answers {
   }
 
   /**
+   * Works like `reserve`, but resolves only when the handler has reacted to the earlier results. The caller can then see
+   * whether the handler still wants the result.
+   */
+  reserveInTurn(): Promise<number> {
+    const no = this.reserve();
+    const slot = this.#slots.get(no);
+    if (!slot) return Promise.resolve(no);
+    if (this.#state === 'resting') this.#pause();
+    return new Promise((resolve) => (this.#awaitedTurn = { slot, start: () => resolve(no) }));
+  }
+
+  /**
    * Frees a position that `reserve` returned, when no result will be delivered for it. Later results can then proceed.
    */
   drop(no: number | undefined): void {
@@ -147,6 +166,7 @@ export class Answers {
 
   close(): void {
     this.#state = 'closed';
+    this.#startTurn();
     this.#slots.clear();
     this.#unordered.length = this.#recordedCount = 0;
   }
@@ -154,7 +174,10 @@ export class Answers {
   #giveNext(): void {
     if (this.#state !== 'resting') return;
     const answer = this.#unordered[0] ?? this.#nextInOrder();
-    if (!answer) return this.onRest();
+    if (!answer) {
+      if (this.#awaitedTurn && this.#isNextOrBlocked(this.#awaitedTurn.slot)) this.#startTurn();
+      return this.onRest();
+    }
     if (answer.load) return this.#load(answer, answer.load);
     if (answer === this.#unordered[0]) this.#unordered.shift();
     else this.#remove(...(this.#slots.entries().next().value as [number, Slot]));
@@ -170,6 +193,18 @@ export class Answers {
       this.#remove(no, slot);
     }
     return undefined;
+  }
+
+  /** A recorded result that the handler has not asked for may never be delivered, so no caller waits for that. */
+  #isNextOrBlocked(slot: Slot): boolean {
+    for (const first of this.#slots.values())
+      if (first.kind !== 'optional') return first === slot || first.kind === 'recorded';
+    return true;
+  }
+
+  #startTurn(): void {
+    this.#awaitedTurn?.start();
+    this.#awaitedTurn = undefined;
   }
 
   #first(): Slot | undefined {
@@ -203,8 +238,7 @@ export class Answers {
       });
     }
     this.#pausesInTick += 1;
-    if (this.#pausesInTick < MAX_ANSWERS_PER_TICK)
-      void Promise.resolve().then(() => nextTick(() => this.#resume('pausing')));
+    if (this.#pausesInTick < MAX_ANSWERS_PER_TICK) afterMicrotasks(() => this.#resume('pausing'));
   }
 
   #resume(from: 'pausing' | 'loading'): void {

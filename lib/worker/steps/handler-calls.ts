@@ -5,8 +5,10 @@
  * example for a long sleep) without running any more of its handler.
  */
 import { setImmediate } from 'node:timers';
+import type { StepKind } from '../../jobs/definition/steps.js';
 import { realTime } from '../../support/timing/clock.js';
-import { WatchedPromise } from './forgotten-awaits.js';
+import { PromiseUses, type Role, WatchedPromise } from './promise-uses.js';
+import { type Turn, Turns } from './turns.js';
 
 /**
  * Selects the `ctx` calls that are rejected when the execution stops. The promises of all other calls never settle.
@@ -15,6 +17,10 @@ import { WatchedPromise } from './forgotten-awaits.js';
 export type Rejected = 'all calls' | 'steps' | 'calls in a transaction';
 
 export interface CallKind {
+  readonly stepKind: StepKind;
+  /** The call as error messages show it, such as `ctx.step("charge")`. Absent if the call was refused. */
+  readonly label?: string;
+  /** True for a wait or a batch. */
   readonly isWait: boolean;
   /** The app's transaction that is open around the call, or undefined. */
   readonly transaction: unknown;
@@ -35,19 +41,38 @@ const PAUSE_MS = 5_000;
 const MAX_ROUNDS = 10_000;
 
 export class Call<T = unknown> {
-  readonly promise: Promise<T>;
+  readonly promise: WatchedPromise<T>;
+  readonly uses: PromiseUses;
+  /** The number of answers that the handler had received when it last used the promise. */
+  usedAtAnswerNo = 0;
   resolve!: (value: T) => void;
   reject!: (error: unknown) => void;
 
-  constructor(readonly kind: CallKind) {
+  /** @param turn - The turn in which the handler has made the call. */
+  constructor(
+    readonly kind: CallKind,
+    readonly turn: Turn,
+    onUse: () => void,
+  ) {
+    this.uses = new PromiseUses(onUse);
     this.promise = new WatchedPromise<T>((resolve, reject) => {
       this.resolve = resolve;
       this.reject = reject;
     });
+    this.promise.watch(this.uses);
   }
 }
 
-export type AnyCall = Pick<Call, 'kind' | 'reject'> & { readonly promise: Promise<unknown> };
+export type AnyCall = Omit<Call, 'promise' | 'resolve'> & {
+  readonly promise: Pick<WatchedPromise<unknown>, 'whenSettled'>;
+};
+
+/** Is called just before a call is settled. `roles` says how the handler waits for that call. */
+export type AnswerListener = (
+  call: AnyCall,
+  roles: ReadonlySet<Role>,
+  failure: { readonly error: unknown } | undefined,
+) => void;
 
 export class HandlerCalls {
   /**
@@ -61,22 +86,46 @@ export class HandlerCalls {
    * when the handler starts to wait, for example with `ctx.sleep`.
    */
   answeredInTransactionMs = -Infinity;
+  readonly turns = new Turns();
+  /** Returns true if the job may be suspended for this pending call. `HandlerReturn` replaces the rule. */
+  isAwaited = (call: AnyCall): boolean => call.uses.roles.size > 0;
+  onAnswer: AnswerListener | undefined;
   readonly #pending = new Set<AnyCall>();
   #halted: AnyCall[] = [];
   #stop: { readonly rejected: Rejected; readonly makeReason: () => Error; reason?: Error } | undefined;
+  #wasUnawaited = false;
   #rounds = 0;
   #pauseAfterRounds = FIRST_ROUNDS;
   #failedCommits: Map<unknown, Promise<void>> | undefined;
 
   /**
-   * @param onRound - Called each time that pending calls of a stopped execution have been rejected or left pending
-   * forever.
+   * @param onChange - Called each time that pending calls of a stopped execution have been rejected or left pending
+   * forever, and when a handler that waited for no call starts to wait for one.
    * @param failCommit - Makes the commit of a transaction fail. Called before a call inside that transaction is rejected.
    */
   constructor(
-    private readonly onRound: () => void,
+    private readonly onChange: () => void,
     private readonly failCommit: (transaction: unknown) => Promise<void>,
   ) {}
+
+  get pending(): ReadonlySet<AnyCall> {
+    return this.#pending;
+  }
+
+  /** False if the handler waits for none of its pending calls. The handler is then busy with work outside its steps. */
+  get hasAwaited(): boolean {
+    for (const call of this.#pending) if (this.isAwaited(call)) return true;
+    this.#wasUnawaited = true;
+    return false;
+  }
+
+  /** The number of the latest turn with a call that the handler waits for. */
+  get lastAwaitedTurnNo(): number {
+    return [...this.#pending].reduce(
+      (no, call) => (this.isAwaited(call) ? Math.max(no, call.turn.no) : no),
+      0,
+    );
+  }
 
   get isStopped(): boolean {
     return this.#stop !== undefined;
@@ -107,7 +156,9 @@ export class HandlerCalls {
   }
 
   open<T>(kind: CallKind): Call<T> {
-    const call = new Call<T>(kind);
+    const turn = this.turns.current();
+    const call: Call<T> = new Call<T>(kind, turn, () => this.#noteUse(call));
+    turn.callCount += 1;
     this.#pending.add(call);
     if (kind.isWait) this.answeredInTransactionMs = -Infinity;
     return call;
@@ -119,11 +170,15 @@ export class HandlerCalls {
   settle<T>(call: Call<T>, answer: () => T): void {
     if (!this.#pending.delete(call)) return;
     if (call.kind.transaction !== undefined) this.answeredInTransactionMs = realTime.monotonicMs();
+    let value: T;
     try {
-      call.resolve(answer());
+      value = answer();
     } catch (error) {
-      call.reject(error);
+      this.#noteAnswer(call, { error });
+      return call.reject(error);
     }
+    this.#noteAnswer(call, undefined);
+    call.resolve(value);
   }
 
   /**
@@ -144,11 +199,27 @@ export class HandlerCalls {
     if (this.#rounds < this.#pauseAfterRounds) return void setImmediate(() => this.#round());
     this.#pauseAfterRounds *= 2;
     realTime.timer(PAUSE_MS, () => this.#round(), true);
-    setImmediate(this.onRound);
+    setImmediate(this.onChange);
   }
 
   haltAll(): void {
     for (const call of this.#pending) this.halt(call);
+  }
+
+  #noteUse(call: AnyCall): void {
+    call.usedAtAnswerNo = this.turns.answerCount;
+    // A job that has stayed in its slot, because nobody waited for this call, may be suspended now.
+    if (!this.#wasUnawaited || !this.#pending.has(call)) return;
+    this.#wasUnawaited = false;
+    void Promise.resolve().then(this.onChange);
+  }
+
+  #noteAnswer(call: AnyCall, failure: { readonly error: unknown } | undefined): void {
+    const { roles } = call.uses;
+    const mayDecideRace =
+      roles.has('race') || roles.has('combinator') || (failure !== undefined && roles.has('all'));
+    if (roles.size > 0) this.turns.noteAnswer(call.turn, mayDecideRace, this.#pending.size > 0);
+    this.onAnswer?.(call, roles, failure);
   }
 
   #round(): void {
@@ -162,13 +233,13 @@ export class HandlerCalls {
       }
       this.hasRejected = true;
       // Prevent an unhandled rejection. A handler does not have to await every call, and did not cause this error.
-      call.promise.catch(() => undefined);
+      call.promise.whenSettled();
       const reason = (this.#stop.reason ??= this.#stop.makeReason());
       const { transaction } = call.kind;
       if (transaction === undefined) call.reject(reason);
       else void this.#failCommitOnce(transaction).then(() => call.reject(reason));
     }
-    this.onRound();
+    this.onChange();
   }
 
   #rejects({ isWait, transaction }: CallKind, rejected: Rejected): boolean {

@@ -15,9 +15,12 @@ import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.j
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { EnqueuedChildren } from './enqueued-children.js';
-import { ForgottenAwaits } from './forgotten-awaits.js';
-import type { Call, CallKind } from './handler-calls.js';
+import { failedStepsIn } from './failed-steps.js';
+import type { AnswerListener, Call, CallKind } from './handler-calls.js';
+import { HandlerReturn } from './handler-return.js';
+import { LostWaits } from './lost-waits.js';
 import { OpenWaits } from './open-waits.js';
+import { whenSettled } from './promise-uses.js';
 import { RecordLoader } from './record-loader.js';
 import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
@@ -44,9 +47,10 @@ export type WaitResult<T> = (ended: { readonly key: string; readonly value: unkn
 /** One call from the handler, such as `ctx.step`, after its name has been validated. */
 interface Request extends CallKind {
   readonly name: string;
-  /** The call as error messages show it, such as `ctx.step("charge")`. */
   readonly label: string;
   readonly record: StepRecord | undefined;
+  /** The signals and timers of a wait. */
+  readonly branches?: readonly Branch[];
 }
 
 /** The latest call with a name, if the handler made that call in a transaction that the driver may repeat. */
@@ -62,15 +66,16 @@ type AnswerOf<T> = (record: StepRecord) => T;
 export class JobSteps {
   /** True once the handler has called `ctx.step`, even if the result came from a record. */
   hasCalledStep = false;
+  readonly handlerReturn: HandlerReturn;
   readonly #replay: Replay;
   readonly #attempts: Attempts;
   readonly #batches: BatchSteps;
   readonly #warnings: StepWarnings;
-  readonly #forgotten = new ForgottenAwaits();
   /** The method that has used each name in this execution, such as `step`. */
   readonly #names = new Map<string, string>();
   #repeatable: Map<string, RepeatableCall> | undefined;
   #waits: OpenWaits | undefined;
+  #lost: LostWaits | undefined;
   #children: EnqueuedChildren | undefined;
   /** Created when the execution resumes a job that has records, or when a large result must be fetched. */
   #loader: RecordLoader | undefined;
@@ -103,6 +108,12 @@ export class JobSteps {
     replay.setHandlerAwaited(true);
     this.#replay = replay;
     this.#warnings = new StepWarnings(parts.log, replay);
+    this.handlerReturn = new HandlerReturn(replay, this.#warnings);
+    const onAnswer: AnswerListener = (call, roles, failure) => {
+      this.#lost?.noteAnswer(call, roles, replay.calls.turns.answerCount);
+      this.handlerReturn.noteAnswer(call, failure);
+    };
+    replay.calls.onAnswer = onAnswer;
     this.#batches = new BatchSteps(parts, replay, waits);
     this.#attempts = new Attempts(
       parts,
@@ -183,15 +194,8 @@ export class JobSteps {
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
     if (this.#undo) return this.#undo.handlerEnded(end);
     this.#warnings.handlerContinued('error' in end ? 'threw an error' : 'returned');
-    if (!this.#replay.isEnding) {
-      this.#lines?.flush();
-      if ('result' in end && !isSnoozed) this.#warnings.handlerReturned(this.#forgotten.first);
-      // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
-      if ((isSnoozed || 'error' in end) && this.#replay.records.hasOpenWait)
-        this.#children?.forgetLastCalls();
-      if ('error' in end) this.#noteEscaped([...failedStepsIn(end.error), ...this.#failedBatches]);
-    }
-    this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
+    if (this.#replay.isEnding || 'error' in end || isSnoozed) this.#endBy(end, isSnoozed);
+    else this.handlerReturn.returned(end.result, (realEnd) => this.#endBy(realEnd, false));
   }
 
   abort(reason: Error): void {
@@ -295,14 +299,14 @@ export class JobSteps {
     branchesOf: (label: string) => Branch[],
     result: WaitResult<T>,
   ): Promise<T> {
-    return this.#call(method, givenName, 'wait', (request) => {
-      const { name, label, record } = request;
+    return this.#call(method, givenName, 'wait', (given) => {
+      const { name, label, record } = given;
       const branches = branchesOf(label);
+      const request = { ...given, branches };
       const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);
       if (record?.state === 'succeeded') return this.#answerFromRecord(request, record, answerOf);
       // A wait that began before its signal became `perTenant` continues, even without a tenant.
       if (!record) requireTenantFor(branches, tenantOf(this.parts.job.metadata));
-      this.#warnings.waitsFor(name, branches);
       return this.#startNewWork(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });
   }
@@ -354,6 +358,17 @@ export class JobSteps {
     });
   }
 
+  #endBy(end: HandlerEnd, isSnoozed: boolean): void {
+    if (!this.#replay.isEnding) {
+      this.#lines?.flush();
+      // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
+      if ((isSnoozed || 'error' in end) && this.#replay.records.hasOpenWait)
+        this.#children?.forgetLastCalls();
+      if ('error' in end) this.#noteEscaped([...failedStepsIn(end.error), ...this.#failedBatches]);
+    }
+    this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
+  }
+
   async #resume(invokeHandler: () => void): Promise<void> {
     const replay = this.#replay;
     const loader = this.#recordLoader();
@@ -396,7 +411,7 @@ export class JobSteps {
   ): Promise<T> {
     const replay = this.#replay;
     const transaction = this.parts.node.surrounding.current();
-    const callKind = { isWait: kind === 'wait' || kind === 'batch', transaction };
+    const callKind = { stepKind: kind, isWait: kind === 'wait' || kind === 'batch', transaction };
     const scope = this.parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
     // Once the execution has stopped, a `ctx` call may get a promise that never settles. A call from inside a step must
@@ -439,8 +454,6 @@ export class JobSteps {
     }
     const result = answer({ ...callKind, name, label, record });
     this.#noteRepeatable(name, transaction, record, result);
-    // A commit needs no await, because later steps and the end of the execution wait for it.
-    if (kind !== 'commit') this.#forgotten.watch(result, label);
     return result;
   }
 
@@ -466,7 +479,7 @@ export class JobSteps {
     if (!wasRolledBack) return void this.#repeatable?.delete(name);
     const call = { wasRolledBack, before, isPending: true };
     const ended = (): void => void (call.isPending = false);
-    result.then(ended, ended);
+    whenSettled(result, ended);
     (this.#repeatable ??= new Map()).set(name, call);
   }
 
@@ -523,9 +536,14 @@ export class JobSteps {
       // upgrade.
       const ready =
         record.kind === 'step' || record.kind === 'batch' ? Promise.resolve().then() : Promise.resolve();
-      return ready.then(() => this.#deliver(record, answerOf));
+      const turn = calls.turns.current();
+      return ready.then(() => {
+        calls.turns.noteAnswer(turn, true, true);
+        return this.#deliver(record, answerOf);
+      });
     }
-    const call = calls.open<T>(request);
+    const call = this.#open<T>(request);
+    this.handlerReturn.admit(call);
     this.#give(call, record, answerOf);
     return call.promise;
   }
@@ -537,8 +555,9 @@ export class JobSteps {
    */
   #startNewWork<T>(request: Request, answerOf: AnswerOf<T>, work: () => Promise<StepRecord>): Promise<T> {
     const replay = this.#replay;
-    const call = replay.calls.open<T>(request);
+    const call = this.#open<T>(request);
     if (this.#undo) this.#undo.blocked();
+    else if (!this.handlerReturn.admit(call)) this.#warnings.leftBehind(request.label);
     else if (request.isWait && request.transaction !== undefined) {
       const error = ratchetError('WAIT_IN_TRANSACTION', request.label, this.parts.owner);
       replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error }, error);
@@ -548,7 +567,6 @@ export class JobSteps {
         (record) => {
           this.#lines?.onNewAnswer();
           if (record.kind !== 'changed') replay.noteNewOutcome();
-          this.#warnings.answered();
           this.#warnings.checkSize();
           this.#give(call, record, answerOf);
         },
@@ -556,6 +574,12 @@ export class JobSteps {
       );
     }
     return call.promise;
+  }
+
+  #open<T>(request: Request): Call<T> {
+    const call = this.#replay.calls.open<T>(request);
+    if (request.branches) this.#lostWaits().add(request.name, call, request.branches);
+    return call;
   }
 
   #give<T>(call: Call<T>, record: StepRecord, answerOf: AnswerOf<T>): void {
@@ -576,7 +600,6 @@ export class JobSteps {
   }
 
   #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
-    this.#forgotten.noteResult();
     if (record.state === 'failed') this.#hasGivenFailure = true;
     if (record.kind === 'batch') this.#noteIfFailed(record);
     return answerOf(record);
@@ -651,22 +674,16 @@ export class JobSteps {
     return (this.#loader ??= new RecordLoader(this.parts, this.#replay));
   }
 
+  #lostWaits(): LostWaits {
+    return (this.#lost ??= new LostWaits(this.parts.log));
+  }
+
   #openWaits(): OpenWaits {
     if (this.#waits) return this.#waits;
-    this.#waits = new OpenWaits(this.parts, this.#replay, () => this.#warnings.suspended());
+    this.#waits = new OpenWaits(this.parts, this.#replay, this.#lostWaits(), () =>
+      this.#warnings.suspended(),
+    );
     this.#replay.attachWaits(this.#waits);
     return this.#waits;
   }
-}
-
-/** Returns the names of the steps that an error refers to, including the errors nested in `cause` and `errors`. */
-function failedStepsIn(error: unknown, depth = 5): string[] {
-  if (error === undefined || depth === 0) return [];
-  const step = propertyOf(error, 'step');
-  const errors = propertyOf(error, 'errors');
-  const inner = [propertyOf(error, 'cause'), ...(Array.isArray(errors) ? (errors as unknown[]) : [])];
-  return [
-    ...(typeof step === 'string' ? [step] : []),
-    ...inner.flatMap((innerError) => failedStepsIn(innerError, depth - 1)),
-  ];
 }

@@ -7,6 +7,7 @@ import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import { realTime } from '../../support/timing/clock.js';
+import { HoldSpacing } from './hold-spacing.js';
 import { Journal } from './journal.js';
 import { KnownMismatches } from './known-mismatches.js';
 import { LargeReplays } from './record-loader.js';
@@ -20,6 +21,7 @@ export interface NodeSteps {
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
   readonly mismatches: KnownMismatches;
+  readonly holdSpacing: HoldSpacing;
   /**
    * Called when a handler begins a wait, such as a wait for a signal. The sender of a signal can fail to wake the
    * waiting job, so the node must then check periodically for such signals.
@@ -63,6 +65,7 @@ export function nodeSteps(
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),
     mismatches: new KnownMismatches(),
+    holdSpacing: new HoldSpacing(),
     onWait: waker.used,
     onPerTenant: parts.onPerTenant,
     busy: new RenewedMap(),

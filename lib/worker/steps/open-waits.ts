@@ -19,6 +19,7 @@ import {
 } from '../../store/steps/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import { LOST } from './journal.js';
+import type { LostWaits } from './lost-waits.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
 import type { NodeSteps } from './node-steps.js';
 import { isInternal } from './records.js';
@@ -79,13 +80,13 @@ export class OpenWaits {
   #signalsAhead = MIN_SIGNALS_AHEAD;
 
   /**
-   * @param onLeave - Called just before the job is suspended and frees its slot. Receives the names of the waits that
-   * have not ended.
+   * @param onLeave - Called just before the job is suspended and frees its slot.
    */
   constructor(
     private readonly parts: OpenWaitsParts,
     private readonly replay: Replay,
-    private readonly onLeave: (names: readonly string[]) => void,
+    private readonly lostWaits: LostWaits,
+    private readonly onLeave: () => void,
   ) {}
 
   get size(): number {
@@ -153,8 +154,7 @@ export class OpenWaits {
   advance(): void {
     const { replay } = this;
     if (this.#waiting.size === 0 || this.#isChecking || !replay.mayEndWaits || replay.isEnding) return;
-    if (this.#needsCheck || (replay.isIdle && !(this.#poll.isSet && this.#awaitsCommit())))
-      void this.#check();
+    if (this.#needsCheck || (replay.isIdle && !(this.#poll.isSet && this.#mustStay()))) void this.#check();
   }
 
   close(): void {
@@ -203,7 +203,7 @@ export class OpenWaits {
     const nowMs = realTime.monotonicMs();
     const covered = new Set(branches.map(({ source }) => source));
     this.#readAhead = { sources, covered, taken: new Set(), expiresMs: nowMs + READ_AHEAD_MS };
-    const mayLeave = isIdle && replay.isIdle && changes === replay.changes && !this.#awaitsCommit();
+    const mayLeave = isIdle && replay.isIdle && changes === replay.changes && !this.#mustStay();
     const matches = matchWaits(branches, sources, this.#readAhead.taken, completeUntil(sources, true));
     if (matches.length > 0) this.#signalsAhead = Math.min(this.#signalsAhead * 4, MAX_SIGNALS_AHEAD);
     else if (mayLeave) this.#leave();
@@ -237,10 +237,14 @@ export class OpenWaits {
       if (!came && step.startsWith(RETRY_WAIT)) this.requirePermit(step);
     const { records } = replay;
     const noOf = ({ step }: OpenBranch): number => records.get(step)?.no ?? 0;
-    const branches = state.branches
+    const open = state.branches
       .filter((branch) => records.get(branch.step)?.state === 'open' && (mayRetry || !isHeld(branch)))
       .sort((a, b) => noOf(a) - noOf(b) || (a.branch < b.branch ? -1 : 1));
-    return { branches, sources: state.sources };
+    const branches = this.lostWaits.select(open, () =>
+      replay.isIdle ? replay.calls.lastAwaitedTurnNo : Infinity,
+    );
+    const wanted = new Set(branches.map(({ source }) => source));
+    return { branches, sources: new Map([...state.sources].filter(([source]) => wanted.has(source))) };
   }
 
   /**
@@ -265,12 +269,15 @@ export class OpenWaits {
     return updates;
   }
 
-  #awaitsCommit(): boolean {
-    return realTime.monotonicMs() < this.replay.calls.answeredInTransactionMs + COMMIT_MS;
+  /** True if the handler is about to commit a transaction, or waits for none of its calls, as after a race. */
+  #mustStay(): boolean {
+    const { calls, records } = this.replay;
+    if (realTime.monotonicMs() < calls.answeredInTransactionMs + COMMIT_MS) return true;
+    return !records.isUndoing && !calls.hasAwaited;
   }
 
   #leave(): void {
-    this.onLeave([...this.#waiting.keys()]);
+    this.onLeave();
     this.replay.end({ left: 'waiting' });
   }
 
@@ -291,17 +298,32 @@ export class OpenWaits {
   async #record(matches: readonly Match[]): Promise<void> {
     // The current check has cleared the poll timer, so request another check for the waits that stay open.
     this.#needsCheck = true;
-    for (let from = 0; from < matches.length && !this.replay.isEnding; from += MAX_ENDINGS)
-      await this.#recordSome(matches.slice(from, from + MAX_ENDINGS));
+    const { replay, lostWaits } = this;
+    const isRacing = ({ branch, signal }: Match): boolean =>
+      signal !== undefined && lostWaits.isRacing(branch.step);
+    const isWanted = ({ branch }: Match): boolean => !replay.isEnding && !lostWaits.hasLost(branch.step);
+    const racing = new Set(matches.filter(isRacing));
+    for (let from = 0; from < matches.length && !replay.isEnding;) {
+      const first = matches[from] as Match;
+      let to = from + 1;
+      while (to < matches.length && to - from < MAX_ENDINGS && !racing.has(matches[to] as Match)) to += 1;
+      // An earlier answer may decide the race. The signal must then stay for a later wait, and the next check matches again.
+      const answerNo = racing.has(first) ? await replay.answers.reserveInTurn() : undefined;
+      if (answerNo !== undefined && !isWanted(first)) return replay.answers.drop(answerNo);
+      await this.#recordSome(matches.slice(from, to), answerNo);
+      from = to;
+    }
   }
 
-  async #recordSome(matches: readonly Match[]): Promise<void> {
+  /** @param firstAnswerNo - The position in the order of results that is already reserved for the first match. */
+  async #recordSome(matches: readonly Match[], firstAnswerNo: number | undefined): Promise<void> {
     const { replay } = this;
     const { answers, records } = replay;
     const { node, job, onAdvance } = this.parts;
-    const endings = matches.map(({ branch: { step, branch }, signal }) => {
+    const endings = matches.map(({ branch: { step, branch }, signal }, index) => {
       if (signal) this.#readAhead?.taken.add(signal.identity);
-      const answerNo = isInternal({ name: step }) ? undefined : answers.reserve();
+      const reservedNo = index === 0 ? firstAnswerNo : undefined;
+      const answerNo = reservedNo ?? (isInternal({ name: step }) ? undefined : answers.reserve());
       return { step, branch, signalRef: signal?.ref, answerNo };
     });
     const values = await node.journal.endWaits(

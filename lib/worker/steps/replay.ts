@@ -11,8 +11,6 @@
  */
 import { setImmediate } from 'node:timers';
 import { ratchetError } from '../../errors/catalogue.js';
-import { HOLD_PACE } from '../../jobs/rules/outage.js';
-import { chance } from '../../support/randomness.js';
 import type { RenewedMap } from '../../support/collections/renewed-map.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { describeError } from '../../errors/describe-error.js';
@@ -26,6 +24,7 @@ import { Alarm, inOwnContext, realTime, Waiters } from '../../support/timing/clo
 import { Answers } from './answers.js';
 import { type AnyCall, HandlerCalls } from './handler-calls.js';
 import { HeldUpTime } from './held-up-time.js';
+import type { HoldSpacing } from './hold-spacing.js';
 import { type Journal, LOST } from './journal.js';
 import type { KnownMismatches, Mismatch } from './known-mismatches.js';
 import { Records } from './records.js';
@@ -99,6 +98,7 @@ export interface ReplayParts {
      */
     readonly graceMs: number;
     readonly mismatches: KnownMismatches;
+    readonly holdSpacing: HoldSpacing;
     /** The executions on this node that have work in progress. */
     readonly busy: RenewedMap<Replay, true>;
   };
@@ -349,10 +349,9 @@ export class Replay {
   /** Returns the end that holds the job until its code matches the recorded `step`, or undefined if the job must fail. */
   holdFor(step: string, how: string, waitedMs?: number): ReplayEnd | undefined {
     const { owner, outcome, node } = this.parts;
-    const fullMs = outcome.holdDelayMs();
-    if (fullMs === undefined) return undefined;
-    const spreadMs = fullMs < HOLD_PACE.firstMs ? 0 : HOLD_PACE.spreadMs;
-    const delayMs = fullMs - Math.floor(chance.random() * spreadMs);
+    const baseMs = outcome.holdDelayMs();
+    if (baseMs === undefined) return undefined;
+    const delayMs = node.holdSpacing.extend(baseMs);
     if (this.#records.isUndoing || step === this.#records.firstUnreached) {
       // The replay may have been stuck at the same step before it gave up the recorded order.
       if (this.#mismatch?.step === step) node.mismatches.add(this.#mismatch);

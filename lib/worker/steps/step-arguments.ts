@@ -23,6 +23,7 @@ import {
   SIGNAL_RULES,
   type SignalDefinition,
   type SignalWait,
+  notAwaitable,
   type TimerWait,
   type TransactionalStepOptions,
   type WaitForSignalOptions,
@@ -101,6 +102,13 @@ export function readSnoozeMs(jobName: string, delay: unknown, nowMs: number): nu
   if (ms === undefined)
     throw ratchetError('INVALID_SNOOZE', jobName, delay, `a valid Date or ${DURATION_WORDS}`);
   return ms;
+}
+
+/** Implements `ctx.timer`. */
+export function timerWait(time: unknown): TimerWait {
+  const fix =
+    'To pause the job, use ctx.sleep. To race the timer against signals, pass it to ctx.waitForAny.';
+  return notAwaitable('ctx.timer', fix, readTimer('ctx.timer', time));
 }
 
 export function readTimer(call: string, time: unknown): TimerWait {

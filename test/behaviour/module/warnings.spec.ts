@@ -89,28 +89,10 @@ describe('a correct program gets no warning', () => {
     expect(warnings()).toEqual([]);
   });
 
-  it('control: a handler that returns before its step has ended gets a warning', async () => {
-    const { scheduler } = await apps.boot({ hasty: (_, ctx) => void ctx.step('send', done) });
+  it('control: a handler that returns without its sleep gets a warning', async () => {
+    const { scheduler } = await apps.boot({ hasty: (_, ctx) => void ctx.sleep('pause', '1h') });
     await (await scheduler.enqueueNamed('hasty')).result();
     expect(warnings()).toEqual(['STEP_NOT_AWAITED']);
-  });
-});
-
-describe('ctx.timer', () => {
-  const apps = new HandlerApps();
-
-  it.each<[string, (ctx: JobContext) => Promise<unknown>, string[]]>([
-    ['gets no warning in waitForAny', (ctx) => ctx.waitForAny('wait', { late: ctx.timer(10) }), []],
-    ['gets a warning when it is awaited', (ctx) => Promise.resolve(ctx.timer('1h')), ['TIMER_AWAITED']],
-    [
-      'gets a warning in Promise.race',
-      (ctx) => Promise.race([ctx.timer('1h') as unknown]),
-      ['TIMER_AWAITED'],
-    ],
-  ])('%s', async (_title, wait, expected) => {
-    const { scheduler } = await apps.boot({ remind: (_, ctx) => wait(ctx).then(done) });
-    await (await scheduler.enqueueNamed('remind')).result();
-    expect(warnings()).toEqual(expected);
   });
 });
 

@@ -203,13 +203,15 @@ describe('handler cleanup on a real node', () => {
     await draining;
   });
 
-  it('a wait that lost a race gets a warning when the handler waits for the same signal again', async () => {
+  it('a wait that may have lost a race of async functions gets a warning at the next wait for its signal', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx) => {
-      await Promise.race([ctx.waitForSignal('first', Answered), ctx.sleep('reminder', 1)]);
+      const calls = [ctx.waitForSignal('first', Answered), ctx.sleep('reminder', 1)];
+      await Promise.race(calls.map(async (call) => await call));
       await ctx.waitForSignal('second', Answered);
     });
     const job = await start();
     await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'second'));
+    await until(async () => (await scheduler.get(job.id))?.status === 'waiting');
     expect(apps.lines(/"first" is still open.*ctx\.waitForAny/)).toHaveLength(1);
   });
 

@@ -129,38 +129,16 @@ describe('the warning about a forgotten await', () => {
   }
 
   it.each<[string, string, FlowHandler]>([
-    ['a step that owes a retry', 'ctx.step("a")', (ctx) => (void ctx.step('a', fail), ctx.step('b', work))],
-    [
-      'a step before a suspension',
-      'ctx.step("a")',
-      (ctx) => (void ctx.step('a', fail), ctx.sleep('b', '1s')),
-    ],
-    ['a step that ended in time', 'ctx.step("a")', (ctx) => (void ctx.step('a', work), ctx.sleep('b', '1s'))],
     ['a sleep', 'ctx.sleep("a")', (ctx) => (void ctx.sleep('a', '7d'), ctx.step('b', work))],
-    ['a step that has only a catch', 'ctx.step("a")', (ctx) => void ctx.step('a', work).catch(work)],
     [
-      'a step in a forgotten Promise.all',
-      'ctx.step("a")',
-      (ctx) => void Promise.all([ctx.step('a', work), ctx.step('b', work)]),
+      'a sleep in a branch that may be meant to end with the handler',
+      'ctx.sleep("a")',
+      (ctx) => (void (async () => await ctx.sleep('a', '7d'))(), ctx.step('b', work)),
     ],
     [
-      'a step that is still running after it has lost against a plain promise',
+      'a step that owes a retry, and may have lost against a plain promise',
       'ctx.step("a")',
-      (ctx) => Promise.race([ctx.step('a', work), ctx.step('b', work), Promise.resolve()]),
-    ],
-    [
-      'a step in forEach',
-      'ctx.step("a")',
-      (ctx) => ['a', 'b'].forEach((name) => void (async () => await ctx.step(name, work))()),
-    ],
-    [
-      'a step that is called after the handler has returned',
-      'ctx.step("c")',
-      async (ctx) => {
-        const first = ctx.step('a', work);
-        void ctx.step('b', () => first).then(() => ctx.step('c', work));
-        await first;
-      },
+      (ctx) => Promise.race([ctx.step('a', fail), Promise.resolve()]),
     ],
   ])('names %s, once for each job name', async (_, call, handler) => {
     const warnings = await warningsOf(handler);
@@ -185,6 +163,7 @@ describe('the warning about a forgotten await', () => {
       'an async function that loses a race',
       (ctx) => Promise.race([1_000, 9_000].map(async (ms) => await ctx.sleep(`for ${ms}`, ms))),
     ],
+    ['a step that the job finishes', (ctx) => void Promise.all([ctx.step('a', work), ctx.step('b', work)])],
     ['ctx.commit, which later steps wait for', (ctx) => (void ctx.commit('a'), ctx.step('b', work))],
   ])('is not logged for %s', async (_, handler) => {
     expect(await warningsOf(handler)).toEqual([]);

@@ -59,7 +59,7 @@ it('1 000 held workflows delay a job of their limit by less than 10 s at first, 
   const first = await waitOfOtherMs();
   await haveReplayed(1_000);
 
-  travel(firstHoldMs + 45_000 - nowMs());
+  travel(firstHoldMs + 60_000 - nowMs());
   let later = 0;
   await until(async () => {
     later = Math.max(later, await waitOfOtherMs());

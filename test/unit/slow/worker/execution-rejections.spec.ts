@@ -137,3 +137,53 @@ it('all workers of a process share one unhandledRejection listener, which is rem
     console.log(counts.join());`);
   expect(out).toContain('1,1,0');
 });
+
+describe('an error in a branch that a handler with steps does not await', () => {
+  /** Runs the handler as a job, and prints how the job has ended. */
+  const asJob = (handler: string): string => `
+    import { Module } from '@nestjs/common';
+    import { NestFactory } from '@nestjs/core';
+    import { JobScheduler, RatchetHandlers, RatchetModule } from './lib/index.js';
+    import { memoryStore } from './lib/stores/memory/index.js';
+    class App {}
+    Module({ imports: [RatchetModule.forRoot({ store: memoryStore(), maxRetries: 0 })] })(App);
+    const app = await NestFactory.createApplicationContext(App, { logger: false });
+    const refuse = () => { throw new Error('refused'); };
+    await app.get(RatchetHandlers).register('flow', ${handler});
+    const handle = await app.get(JobScheduler).enqueueNamed('flow');
+    console.log(await handle.result().then(() => 'SUCCEEDED', (error) => 'FAILED ' + error.message));
+    await app.close();`;
+
+  it.each([
+    ['a step fails', `(_, ctx) => ['a'].forEach(async (name) => { await ctx.step(name, refuse); })`],
+    [
+      'the branch throws',
+      `(_, ctx) => ['a'].forEach(async (name) => { await ctx.step(name, () => 1); refuse(); })`,
+    ],
+    [
+      'a step fails before the handler returns',
+      `async (_, ctx) => { ['a'].forEach(async (name) => { await ctx.step(name, refuse); }); await ctx.sleep('b', 50); }`,
+    ],
+  ])('fails the job if %s', async (_, handler) => {
+    const { code, out } = await run(asJob(handler));
+    expect([code, out]).toEqual([0, expect.stringMatching(/FAILED .*refused/)]);
+  });
+
+  it.each([
+    [
+      'the branch catches it',
+      `(_, ctx) => ['a'].forEach(async (name) => { try { await ctx.step(name, refuse); } catch {} })`,
+    ],
+    [
+      'the handler catches it later',
+      `async (_, ctx) => {
+        const branch = (async () => { await ctx.step('a', refuse); })();
+        await ctx.step('b', () => new Promise((resolve) => setTimeout(resolve, 50)));
+        await branch.catch(() => {});
+      }`,
+    ],
+  ])('does not fail the job if %s', async (_, handler) => {
+    const { code, out, err } = await run(asJob(handler));
+    expect([code, out, err]).toEqual([0, expect.stringContaining('SUCCEEDED'), '']);
+  });
+});

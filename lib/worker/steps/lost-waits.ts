@@ -1,0 +1,112 @@
+/**
+ * Decides which of a job's open waits may take a signal. `JobSteps` reports each wait, and `OpenWaits` asks before it
+ * matches signals. A wait that has lost a race must leave the signal to a later wait. The wait stays open, because the
+ * handler may use its promise again. Every replay makes the same calls in the same order, so nothing here is stored.
+ */
+import type { OpenBranch } from '../../store/steps/step-store.js';
+import type { JobWarnings } from '../../support/logging/engine-logger.js';
+import type { AnyCall } from './handler-calls.js';
+import type { Role } from './promise-uses.js';
+import type { Branch } from './step-arguments.js';
+import type { Turn } from './turns.js';
+
+interface SignalWait {
+  readonly name: string;
+  readonly call: AnyCall;
+  /** Each source is a signal's name with a key. */
+  readonly sources: readonly string[];
+}
+
+/** A call that was answered while a wait from the same turn was still open. */
+interface Overtaker {
+  readonly answerNo: number;
+  readonly sources: readonly string[];
+  /** True if the call was passed to a function such as `Promise.race`. Otherwise an async function has awaited it. */
+  readonly isInCombinator: boolean;
+}
+
+export class LostWaits {
+  readonly #byName = new Map<string, SignalWait>();
+  readonly #byCall = new Map<AnyCall, SignalWait>();
+  readonly #bySource = new Map<string, SignalWait[]>();
+  readonly #overtakers = new Map<Turn, Overtaker>();
+
+  constructor(private readonly log: JobWarnings) {}
+
+  /** Notes a wait, even if its result is recorded, because a later wait can show that an earlier wait has lost. */
+  add(name: string, call: AnyCall, branches: readonly Branch[]): void {
+    const sources = branches.flatMap(({ signal, key }) => (signal === undefined ? [] : `${signal}\n${key}`));
+    if (sources.length === 0) return;
+    const wait = { name, call, sources };
+    this.#byName.set(name, wait);
+    this.#byCall.set(call, wait);
+    for (const source of sources) {
+      const waits = this.#bySource.get(source) ?? [];
+      this.#bySource.set(source, waits);
+      waits.push(wait);
+    }
+  }
+
+  noteAnswer(call: AnyCall, roles: ReadonlySet<Role>, answerNo: number): void {
+    const isInCombinator = roles.has('race') || roles.has('combinator');
+    const mayOvertake = isInCombinator || (call.kind.isWait && roles.has('await'));
+    if (!mayOvertake || call.turn.callCount < 2 || this.#overtakers.has(call.turn)) return;
+    const sources = this.#byCall.get(call)?.sources ?? [];
+    this.#overtakers.set(call.turn, { answerNo, sources, isInCombinator });
+  }
+
+  /** True if an answer that is on its way to the handler can still make this wait lose. */
+  isRacing(name: string): boolean {
+    const roles = this.#byName.get(name)?.call.uses.roles;
+    return roles !== undefined && (roles.has('race') || roles.has('combinator'));
+  }
+
+  hasLost(name: string): boolean {
+    return this.#byName.get(name)?.call.uses.hasLost === true;
+  }
+
+  /**
+   * Removes the branches that must take no signal now. A wait whose own timer has come is about to end, and its promise may
+   * still be used. So that wait may take a signal, but only one that no other wait takes.
+   *
+   * @param lastTurnNo - The latest turn with a call that the handler waits for. Infinity while a step is running.
+   */
+  select(branches: readonly OpenBranch[], lastTurnNo: () => number): OpenBranch[] {
+    const ending = new Set(branches.flatMap(({ step, came }) => (came ? step : [])));
+    const [first, last]: [OpenBranch[], OpenBranch[]] = [[], []];
+    let turnNo: number | undefined;
+    for (const branch of branches) {
+      const wait = branch.source === undefined ? undefined : this.#byName.get(branch.step);
+      const hasLost = wait?.call.uses.hasLost;
+      if (!wait || (!hasLost && !this.#isSuperseded(wait))) first.push(branch);
+      // A wait that only seems to have lost gets the signal if the job would otherwise wait for ever.
+      else if (ending.has(wait.name) || (!hasLost && wait.call.turn.no >= (turnNo ??= lastTurnNo())))
+        last.push(branch);
+    }
+    return [...first, ...last];
+  }
+
+  /**
+   * A race between async functions is not visible. A wait seems to have lost one if a call that started together with it
+   * was answered first, and the handler then waits for the same signal again. Parallel branches can do the same. So the
+   * first call must have been in a race, or the new wait must again have a rival.
+   */
+  #isSuperseded({ name, call, sources }: SignalWait): boolean {
+    const overtaker = this.#overtakers.get(call.turn);
+    if (!overtaker || overtaker.sources.some((source) => sources.includes(source))) return false;
+    const { roles } = call.uses;
+    if (roles.size === 0 || roles.has('race') || call.usedAtAnswerNo >= overtaker.answerNo) return false;
+    let unclear: SignalWait | undefined;
+    for (const source of sources) {
+      const waits = this.#bySource.get(source) ?? [];
+      for (let index = waits.length - 1; index >= 0; index -= 1) {
+        const later = waits[index] as SignalWait;
+        if (later.call.turn.no < overtaker.answerNo) break;
+        if (overtaker.isInCombinator || later.call.turn.callCount > 1) return true;
+        unclear = later;
+      }
+    }
+    if (unclear) this.log.warn('EARLIER_WAIT_OPEN', { earlier: name, name: unclear.name });
+    return false;
+  }
+}
