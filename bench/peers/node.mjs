@@ -16,6 +16,8 @@ const inspector = new Session();
 
 /** Makes a payload about 340 bytes long. */
 const TEXT = 'x'.repeat(300);
+/** `jsonb` would change the order of these keys, so PostgreSQL's store keeps that order beside the value. */
+const unsortedPayload = (n) => ({ userId: n, to: 'ada@example.com', n });
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 const CLOSE_TIMEOUT_MS = 3000;
 
@@ -63,9 +65,10 @@ const commands = {
 
   /**
    * Starts a worker for a backlog. Its handlers do nothing. They wait for the command `go`, unless `isUngated` is set.
+   * With `returnsPayload`, each job has its payload as its result.
    * With `sharesKeys`, other processes run jobs of the same keys, so only the runner can check the order (`takeStarts`).
    */
-  async drain({ isUngated, sharesKeys, ...workload }) {
+  async drain({ isUngated, sharesKeys, returnsPayload, ...workload }) {
     handled = 0;
     firstJob = Promise.withResolvers();
     gate = isUngated ? undefined : Promise.withResolvers();
@@ -79,6 +82,7 @@ const commands = {
       if (sharesKeys) starts.push([payload.n, now()]);
       if (gate) await atGate();
       handled += 1;
+      return returnsPayload ? payload : undefined;
     };
     queue = await system.open({ ...settings, handler, ...workload });
     if (queue.run) {
@@ -145,14 +149,15 @@ const commands = {
     }
     await Promise.all(calls);
   },
-  async enqueueBacklog({ jobs, size }) {
+  async enqueueBacklog({ jobs, size, isUnsorted }) {
+    const payloadOf = isUnsorted ? unsortedPayload : (n) => ({ n });
     for (let from = 0; from < jobs; from += size)
       await queue.enqueueMany(
-        Array.from({ length: Math.min(size, jobs - from) }, (_, n) => ({ n: from + n })),
+        Array.from({ length: Math.min(size, jobs - from) }, (_, n) => payloadOf(from + n)),
       );
   },
-  async enqueueRate({ size, bulk, ms }) {
-    const payloads = Array.from({ length: size }, (_, n) => ({ n }));
+  async enqueueRate({ size, bulk, ms, isUnsorted }) {
+    const payloads = Array.from({ length: size }, (_, n) => (isUnsorted ? unsortedPayload(n) : { n }));
     const add = (some) => (bulk ? queue.enqueueMany(some) : Promise.all(some.map(queue.enqueue)));
     await add(payloads.slice(0, 100)); // Opens the connections of the pool.
     const start = now();

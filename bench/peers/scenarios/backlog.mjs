@@ -61,13 +61,22 @@ async function timeFromStart(entry, jobs, { workload }) {
  */
 export async function drain(entry, fullSize, options = {}) {
   const jobs = Math.ceil(fullSize * entry.scale);
-  await entry.storage.fill(jobs, options.workload);
+  if (options.workload?.isUnsorted) await enqueueUnsorted(entry, jobs);
+  else await entry.storage.fill(jobs, options.workload);
   const before = options.countsRows && (await entry.storage.totals());
   const run = () => (options.includesStart ? timeFromStart : timeWorkers)(entry, jobs, options);
   const figures = await (options.pinned ? entry.storage.pinned(run) : run());
   const counts = before && growthPerJob(before, await entry.storage.totals(), jobs);
   await checkAndClear(entry, jobs);
   return { ...figures, ...counts };
+}
+
+/** The entry's own build enqueues this backlog, because each build stores the order of the payloads' keys in its own way. */
+async function enqueueUnsorted({ nodes: [node], storage }, jobs) {
+  await node.ask('connect');
+  await node.ask('enqueueBacklog', { jobs, size: 5000, isUnsorted: true });
+  await node.ask('close');
+  await storage.settle();
 }
 
 /**

@@ -54,9 +54,21 @@ const drainWith = (slots) => ({
   ],
 });
 
+const drainUnsorted = (title, returnsPayload) => ({
+  title,
+  entries: ['ratchet'],
+  ...timedDrains({ seconds: 1.5, workloadOf: () => ({ isUnsorted: true, returnsPayload }) }),
+  goals: [],
+});
+
 export const DRAINS = {
   drain24: drainWith(24),
   drain100: drainWith(100),
+  'drain-unsorted': drainUnsorted(
+    'drain jobs whose payloads have their keys in another order than jsonb',
+    false,
+  ),
+  'drain-unsorted-results': drainUnsorted('drain such jobs that return their payload', true),
   'drain-context': {
     title: 'drain no-op jobs in an app with the option `context`',
     entries: ['ratchet', 'ratchet/no-context'],
