@@ -158,8 +158,9 @@ export class JobScheduler {
     payload?: unknown,
     options?: EnqueueNamedOptions<TransactionOption>,
   ): Promise<JobHandle<Result>> {
-    const definition = this.#parts.maker.definitionByName(name, optionOf(name, options, 'version'));
-    return await enqueueOne(this.#parts, definition, payload, options, NAMED_OPTIONS);
+    const version = optionOf(name, options, 'version') ?? undefined;
+    const definition = this.#parts.maker.definitionByName(name, version);
+    return await enqueueOne(this.#parts, definition, payload, options, NAMED_OPTIONS, version !== undefined);
   }
 
   /**

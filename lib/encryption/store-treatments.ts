@@ -49,6 +49,7 @@ export const STORE_TREATMENTS = {
     failedWorkflows: 'has no values',
     discard: 'has no values',
     addTags: 'has no values',
+    pinPayloads: 'worker uses',
     declareScopes: 'has no values',
     removeTenant: 'has no values',
     holdersWithin: 'client reads',

@@ -17,7 +17,6 @@ import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
 import {
-  readClaimedJob,
   readRecord,
   readRecordValue,
   readResult,
@@ -27,6 +26,7 @@ import {
 } from './records.js';
 import { PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
 import { type StoreWrappers, wrapStore } from './wrap-store.js';
+import { readPinnedJob } from './read-pins.js';
 
 type Wrappers = StoreWrappers<'worker uses'>;
 
@@ -50,7 +50,7 @@ export function forWorker(store: StoreConnection, parts: EncryptedStoreParts): S
   const claims = new Claims(parts);
   return wrapStore<'worker uses'>(store, {
     queue: workerQueue(queue, claims, parts.cipher),
-    jobs: workerLogs(jobs, claims),
+    jobs: workerJobs(jobs, claims),
     limits: workerLimits(limits, claims),
     steps: workerSteps(steps, claims, parts.cipher),
     transactions: transactions && workerTransactions(transactions, claims),
@@ -83,7 +83,7 @@ class Claims {
     const { cipher, handlers } = this.parts;
     const isPlain = ({ name }: ClaimedJob): boolean => handlers.find(name)?.definition.encrypted === false;
     for (const job of jobs) if (isPlain(job)) addBounded(this.#plain, job.id, MAX_CLAIMED_JOBS);
-    const readAll = () => cipher.read((reader) => jobs.map((job) => readClaimedJob(reader, job)));
+    const readAll = () => cipher.read((reader) => jobs.map((job) => readPinnedJob(reader, job)));
     if (cipher.keys.writeKey() || jobs.every(isPlain)) return readAll();
     // Even a job with a plain payload must wait, because its result and its errors could not be encrypted.
     return cipher.keys.writeKeyFault().then(async (unreadable) => {
@@ -168,8 +168,14 @@ function workerLimits(limits: LimitStore, claims: Claims): Wrappers['limits'] {
   };
 }
 
-function workerLogs(jobs: JobRecords, claims: Claims): Wrappers['jobs'] {
+function workerJobs(jobs: JobRecords, claims: Claims): Wrappers['jobs'] {
   return {
+    pinPayloads(pinned) {
+      const writerOf = claims.writers();
+      return jobs.pinPayloads(
+        pinned.map((job) => ({ ...job, pins: writerOf(job.id).text('metadata', job.pins) })),
+      );
+    },
     appendLogs(lines, limits) {
       const writerOf = claims.writers();
       const stored = lines.map((line) => ({

@@ -31,6 +31,7 @@ import {
   WORKER_PARTS,
 } from './ports.js';
 import { providerWithServices, type Services } from './services.js';
+import { PayloadDecoder } from '../store/jobs/payload-decoder.js';
 
 /**
  * The services that the worker is built from. Some can be replaced by the app, and the worker shares others with the
@@ -116,9 +117,11 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
   // These services may still write to the store while closing, so the store is closed after them.
   const writers = [logs, services.results, transactions, intake, steps.waker, tally, services.keys];
   const resources = [...writers, ownCoordinator, store, disconnect];
+  const payloads = new PayloadDecoder(store.jobs);
   return assembleWorker({
     ...services,
     settings,
+    payloads,
     lateStore: lateStoreOf(services),
     tally,
     archive: options.archive,
@@ -131,6 +134,7 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
       new Executor({
         ...services,
         settings,
+        payloads,
         holdLimit,
         breakers,
         steps: nodeSteps(steps),

@@ -28,6 +28,13 @@ export function withAdditions(template: JobTemplate, additions: TemplateAddition
   };
 }
 
+/** A payload that was given without its definition may have a newer format than the schedule's version says. */
+export function withoutVersion({ tags, extras }: JobTemplate): Pick<JobTemplate, 'tags' | 'extras'> {
+  const stored = parseExtras(extras);
+  // The tenant must stay first, as in `withAdditions`.
+  return { tags, extras: jsonText({ tenant: stored.tenant, ...stored, hasNoVersion: true }) };
+}
+
 /** Call this for a schedule without a tenant. Throws `TENANT_REQUIRED` if the job or one of its limits is `perTenant`. */
 export function refusePerTenant(label: string, job: JobDefinition): void {
   if (!needsTenant(job)) return;

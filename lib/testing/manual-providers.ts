@@ -16,6 +16,7 @@ import type { ScheduleFilter } from './test-schedules.js';
 import { testReasons } from './test-reasons.js';
 import { TestSteps } from './test-steps.js';
 import { VirtualClock } from './virtual-clock.js';
+import { PayloadDecoder } from '../store/jobs/payload-decoder.js';
 
 /**
  * Returns the providers that replace Ratchet's own in an application under test.
@@ -80,8 +81,10 @@ export function testerOf(
   const store = { jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
   const settings = app.options.engine;
   const source = new JobSource({ ...app, store, shared, settings });
+  const decoding = { payloads: new PayloadDecoder(jobs) };
   return new RatchetTester({
     ...app,
+    ...decoding,
     settings,
     transactions: transactionsOf(source),
     fires,

@@ -12,6 +12,8 @@ import type { Clock } from '../support/timing/clock.js';
 import { Suspects } from '../worker/buckets/slots.js';
 import type { JobSource } from './job-source.js';
 import { isWaitingToRun } from './nothing-due.js';
+import { decodePayload } from '../jobs/values/stored-payload.js';
+import { PayloadDecoder } from '../store/jobs/payload-decoder.js';
 
 export interface TestChunksParts {
   readonly handlers: HandlerRegistry;
@@ -22,9 +24,11 @@ export interface TestChunksParts {
 
 export class TestChunks {
   readonly #gathering: Gathering;
+  readonly #payloads: PayloadDecoder;
 
   constructor(private readonly parts: TestChunksParts) {
     this.#gathering = new Gathering(parts.clock, parts.settings.maxRetries, () => undefined);
+    this.#payloads = new PayloadDecoder(parts.source.store.jobs);
   }
 
   /** The milliseconds until the `wait` of the next chunk is over, or `Infinity` if no chunk is gathering. */
@@ -37,7 +41,8 @@ export class TestChunks {
     const { handlers, clock } = this.parts;
     const handler = handlers.find(job.name);
     if (!hasChunk(handler) || Suspects.is(job)) return undefined;
-    return this.#gathering.add(handler, job, await keyedOf(handler, job), clock.monotonicMs());
+    const keyed = await keyedOf(handler, job, () => this.#payloads.decode(handler.definition, job));
+    return this.#gathering.add(handler, job, keyed, clock.monotonicMs());
   }
 
   /**
@@ -50,7 +55,9 @@ export class TestChunks {
     const ids: string[] = [];
     for (const job of await this.parts.source.jobs()) {
       if (job.name !== handler.definition.name || !isWaitingToRun(job)) continue;
-      const keyed = await keyedOf(handler, alignTenant(job, field));
+      const keyed = await keyedOf(handler, alignTenant(job, field), () =>
+        decodePayload(handler.definition, job),
+      );
       if (
         keyed &&
         keyed.key === key &&

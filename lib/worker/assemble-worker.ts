@@ -55,6 +55,7 @@ import type { WorkerParts } from './runtime.js';
 import { NodeSlots, Suspects } from './buckets/slots.js';
 import { StoreRetries } from './basics/store-retries.js';
 import { OrphanedClaims } from './claiming/orphaned-claims.js';
+import type { PayloadDecoder } from '../store/jobs/payload-decoder.js';
 
 /** The services that the app supplies: everything that `RatchetRuntime` needs, plus the dependencies of its node. */
 export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
@@ -76,6 +77,7 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly encryption: EncryptionSource | undefined;
   /** Undefined without the option `retention.archive`. */
   readonly archive: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
+  readonly payloads: PayloadDecoder;
   /** The version of this package. */
   readonly version: string;
   readonly groupMembers: readonly string[] | undefined;
@@ -268,6 +270,7 @@ function assembleRecording(
 function bucketPartsOf(
   {
     store: { queue, limits: limitStore },
+    payloads,
     settings,
     messages,
     clock,
@@ -291,12 +294,12 @@ function bucketPartsOf(
     served,
     slots,
     limits,
-    gate: new ClaimGate({ clock, events, logger, messages, settings }),
+    gate: new ClaimGate({ clock, events, logger, messages, settings, payloads }),
     claimer,
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },
     cursors: { clock, events, debug, logger, faults, queue, served },
-    chunks: { clock, faults, settings, limits, limitStore, served },
+    chunks: { clock, faults, settings, limits, limitStore, served, payloads },
   };
 }
 

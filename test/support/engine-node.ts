@@ -34,6 +34,7 @@ import { plainExecutorParts } from './executor-parts.js';
 import { faultyStore, type FaultyStore } from './faulty-store.js';
 import { pollEvery } from './poll.js';
 import { createStore, newJob } from './store.js';
+import { PayloadDecoder } from '../../lib/store/jobs/payload-decoder.js';
 
 export type TestHandler = (payload: unknown, context: JobContext) => unknown;
 
@@ -171,6 +172,7 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     groupMembers: undefined,
     settings,
     store,
+    payloads: new PayloadDecoder(store.jobs),
     locks: store.locks,
     schedules: store.schedules,
     handlers,

@@ -1,6 +1,7 @@
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type ExecutorParts } from '../../lib/worker/execution/executor-parts.js';
 import { unexpected } from './unexpected.js';
+import { PayloadDecoder } from '../../lib/store/jobs/payload-decoder.js';
 
 /** The parts of an executor for handlers that have no steps, keep no log lines, hold no limit and begin no transaction. */
 export function plainExecutorParts(): Omit<
@@ -11,6 +12,7 @@ export function plainExecutorParts(): Omit<
     route: undefined,
     steps: unexpected('steps'),
     schedules: unexpected('schedules'),
+    payloads: new PayloadDecoder(unexpected('payloads')),
     breakers: undefined,
     events: new EngineEvents(),
     logs: {

@@ -164,7 +164,9 @@ function settingsOf(name: string, flags: Arguments, live: readonly NodeFacts[], 
   const tenantField = flags.has('tenant')
     ? (typedField ?? agreed('tenantField', fields, undefined))
     : undefined;
-  return { lane, priority, version, tenantField, hints };
+  // Without a version, the worker finds out which format the payload has.
+  const isVersionKnown = typedVersion !== undefined || versions.length > 0;
+  return { lane, priority, version: isVersionKnown ? version : undefined, tenantField, hints };
 }
 
 /** The handler's context gets the tenant as a number or as a string, and an app may compare that value with `===`. */

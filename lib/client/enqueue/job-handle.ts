@@ -2,6 +2,7 @@
  * Submits the jobs of an enqueue, and converts the insert results into what the caller gets: a `JobHandle`, or an error.
  * `JobScheduler`, `ctx.enqueue` and `RecurringScheduler` call this file.
  */
+import { types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
 import { BusinessKeyHeldError } from '../../errors/enqueue-errors.js';
 import type { Submitted } from './intake/intake.js';
@@ -24,14 +25,21 @@ import {
 } from './job-maker.js';
 import type { JobSchedulerParts } from '../job-scheduler-parts.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
+import { withMoreExtras } from '../../jobs/values/job-extras.js';
+import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 
-/** Implements `JobScheduler.enqueue` and `enqueueNamed`. */
+/**
+ * Implements `JobScheduler.enqueue` and `enqueueNamed`.
+ *
+ * @param statesVersion - False if the call has neither a definition nor the option `version`.
+ */
 export function enqueueOne(
   parts: JobSchedulerParts,
   definition: JobDefinition,
   payload: unknown,
   options: unknown,
   allow: readonly string[] = ['transaction', 'durability'],
+  statesVersion = true,
 ): Promise<JobHandle<never>> {
   // Create the id before the first await, so that ids increase in call order.
   const id = newId();
@@ -40,7 +48,8 @@ export function enqueueOne(
   const given = transactionOf(definition, options, inTransaction);
   const buffered = isBuffered(definition, options, inTransaction);
   warnIfReplayed('enqueue', () => options);
-  const validating = maker.make(id, definition, payload, options, allow);
+  const made = maker.make(id, definition, payload, options, allow);
+  const validating = statesVersion ? made : markIfVersionUnknown(definition, made);
   return intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
     if (buffered) {
       const [handle] = await buffer(
@@ -229,4 +238,11 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
     case undefined:
       throw new TypeError('The job store returned fewer results than the number of jobs to insert.');
   }
+}
+
+/** Lets the worker find out the version of a job whose definition this process does not have. */
+function markIfVersionUnknown({ history }: JobDefinition, made: MaybePromise<NewJob>): MaybePromise<NewJob> {
+  // Only a placeholder definition gives a job `mayDropHistory` without asking for it. It has no schema, so a promise is a refusal.
+  if (types.isPromise(made) || !made.mayDropHistory || history === 'drop') return made;
+  return { ...made, metadata: withMoreExtras(made.metadata, { hasNoVersion: true }) };
 }

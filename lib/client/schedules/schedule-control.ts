@@ -33,7 +33,13 @@ import { whyNotStored } from '../../schedules/schedule-overrides.js';
 import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
 import { droppingOverdue } from '../../schedules/schedule-suspension.js';
-import { givenTags, parseExtras, refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
+import {
+  givenTags,
+  parseExtras,
+  refusePerTenant,
+  withAdditions,
+  withoutVersion,
+} from '../../schedules/template-extras.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type {
@@ -424,7 +430,7 @@ export class ScheduleControl {
     // The patched schedule would lose the stored payload or context.
     if (row.template.unreadable) throw row.template.unreadable;
     const { label, payload } = patch;
-    const { inheritedTags } = parseExtras(row.template.extras);
+    const { inheritedTags, hasNoVersion } = parseExtras(row.template.extras);
     const stored = this.#originOf(row);
     if (patch.job) maker.requireOwn(patch.job);
     const definition = patch.job ?? this.#knownDefinition(row.template);
@@ -448,15 +454,20 @@ export class ScheduleControl {
     const { tenant, context } = this.#caller;
     const origin = payload && context !== undefined && tenant === stored.tenant ? this.#caller : stored;
     const derivedTags = payload ? undefined : (inheritedTags ?? []);
-    return await this.#completed(label, { ...spec, template }, definition, origin, derivedTags);
+    const done = await this.#completed(label, { ...spec, template }, definition, origin, derivedTags);
+    const isVersionKnown = payload ? definition !== undefined : !hasNoVersion;
+    return isVersionKnown
+      ? done
+      : { ...done, template: { ...done.template, ...withoutVersion(done.template) } };
   }
 
   /** Returns the tags and extras for a triggered run with its own payload, or undefined if the schedule's apply. */
   async #derivedFrom(payload: string, row: ScheduleRow): Promise<TriggerRequest['derived']> {
     const { template } = row;
     const definition = this.#knownDefinition(template);
-    if (typeof definition?.tags !== 'function') return undefined;
+    if (definition && typeof definition.tags !== 'function') return undefined;
     if (template.unreadable) throw template.unreadable;
+    if (!definition) return withoutVersion(template);
     const origin = this.#originOf(row);
     const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template), origin);
     const { tags, extras } = withAdditions(template, { ...all, ...origin });

@@ -7,7 +7,7 @@ export const HANDLER_ERRORS = {
   /**
    * The definition's `upcast` function threw. Fix the function, and redrive the job.
    *
-   * `upcast` converts a payload from an older version.
+   * `upcast` converts a payload from an older version. The error also means that a job without a version fits two formats.
    */
   PAYLOAD_UPCAST_FAILED: {
     name: 'PayloadUpcastError',
@@ -15,13 +15,16 @@ export const HANDLER_ERRORS = {
       jobName: string,
       fromVersion: number,
       toVersion: number,
-      /** The message of the error that `upcast` threw. */
+      /** The message of the error that `upcast` threw, or why the version is in doubt. */
       reason: string,
-      options: { cause: unknown },
+      { isVersionUnknown, ...options }: { cause?: unknown; isVersionUnknown?: true },
     ) => ({
-      text:
-        `Job ${showValue(jobName)}: upcast from version ${fromVersion} to ${toVersion} threw ` +
-        `an error: ${withFullStop(reason)} Fix upcast, and then redrive the jobs that it has sent to the dead letter.`,
+      text: isVersionUnknown
+        ? `Job ${showValue(jobName)} was enqueued without a version, and its payload may have version ${fromVersion} or ` +
+          `${toVersion}: ${withFullStop(reason)} Pass the option version where you enqueue the job. For the jobs that exist, ` +
+          'set defaultVersion in the definition to the version that they have, and redrive them.'
+        : `Job ${showValue(jobName)}: upcast from version ${fromVersion} to ${toVersion} threw ` +
+          `an error: ${withFullStop(reason)} Fix upcast, and then redrive the jobs that it has sent to the dead letter.`,
       fields: {
         jobName,
         /** The version of the definition that stored the payload. */

@@ -53,6 +53,7 @@ const POLICY_RULES = {
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
   upcast: accept.callable<JobDefinition['upcast']>('a function of the form (stored, fromVersion) => payload'),
+  defaultVersion: accept.integer(1, JOB_LIMITS.version),
   schema: accept.when(
     isStandardSchema,
     'a Standard Schema, such as a zod, valibot or arktype schema. For a class-validator DTO, use classSchema().',
@@ -103,6 +104,9 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
         .at('upcast')
         .refuse('needs a version above 1. Version 1 has no older payloads, so upcast would never be called.');
     }
+    const { defaultVersion } = policy;
+    if (defaultVersion !== undefined && (!policy.upcast || defaultVersion > version))
+      input.at('defaultVersion').refuse('needs the option upcast, and cannot be above version.');
     const limits = limitsOf(input, limitOf(name, policy), policy.limits ?? []);
     const { debounce, tags, perTenant } = policy;
     if (debounce && limits.some(({ concurrency }) => concurrency?.order === 'held')) {
@@ -132,6 +136,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       ...(limits.length > 0 && { limits: Object.freeze(limits) }),
       schema: policy.schema,
       upcast: policy.upcast,
+      ...(defaultVersion !== undefined && { defaultVersion }),
     });
   });
 }
@@ -221,6 +226,7 @@ export function differingKey(first: JobDefinition, other: JobDefinition): keyof 
     'perTenant',
     'schema',
     'upcast',
+    'defaultVersion',
   ] as const;
   const key = keys.find((candidate) => first[candidate] !== other[candidate]);
   if (key) return key;

@@ -189,7 +189,7 @@ export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
    * For `enqueueNamed`: the version of the payload's format.
    *
    * @see docs/enqueueing.md#without-the-definition
-   * @defaultValue the definition's `version` if this process has the definition, and otherwise `1`
+   * @defaultValue the definition's `version` if this process has the definition. Otherwise the worker finds it out.
    */
   version?: number | undefined;
   /**

@@ -170,6 +170,16 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * @defaultValue none: an older payload is passed on unchanged
    */
   upcast?: ((stored: unknown, fromVersion: number) => unknown) | undefined;
+  /**
+   * The version of jobs whose enqueue states none.
+   *
+   * Such jobs come from SQL, or from `enqueueNamed` in a process without the handler. Needs `upcast`. Set this option if
+   * the formats look alike, so that such a job would fail with `PAYLOAD_UPCAST_FAILED`.
+   *
+   * @see docs/jobs/changing-definitions.md
+   * @defaultValue 1 or `version`, whichever the payload fits
+   */
+  defaultVersion?: number | undefined;
 }
 
 declare const result: unique symbol;
@@ -241,6 +251,7 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly limits?: readonly LimitDefinition[] | undefined;
   readonly schema: StandardSchemaV1 | undefined;
   readonly upcast: ((stored: unknown, fromVersion: number) => unknown) | undefined;
+  readonly defaultVersion?: number | undefined;
   /** Exists only for the compiler, and is never set at run time. */
   readonly [types]?: { readonly in: In; readonly out: Out; readonly result: Result };
 }

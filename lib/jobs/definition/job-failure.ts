@@ -14,9 +14,8 @@ import { definitionRefusal, FAILURE_SUFFIX, makeDefinition } from './define-job.
 import type { RegisteredHandler } from '../handler-registry.js';
 import type { JobContext, JobDefinition } from './job-definition.js';
 import { ownMetadata, tenantOf, withTenant } from '../values/job-extras.js';
-import { decodePayload } from '../values/payload-codec.js';
+import { decodePayload } from '../values/stored-payload.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
-import { payloadVersion } from './steps.js';
 import { bareKey } from '../rules/job-rules.js';
 import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
 
@@ -118,6 +117,9 @@ export function failureDefinition(definition: JobDefinition, policy: unknown = {
   return Object.freeze({ ...made, name, schema: FAILURE_SCHEMA });
 }
 
+/** The failed job's metadata with its extras, which the app must not see, but which have the pins of the payload. */
+const storedMetadata = new WeakMap<JobFailure, unknown>();
+
 /** The arguments of an `@OnJobFailure` method, apart from the context. */
 interface FailureCall {
   readonly payload: unknown;
@@ -147,10 +149,8 @@ export async function readFailure(
       `The upcast function or the schema did not finish within ${counted(timeoutMs, 'millisecond')}.`,
     );
   try {
-    // If an older release moved the job to the dead letter, the stored version may still include the large offset that
-    // identifies jobs with steps (such as `STEPS_MARK`). Remove that offset.
-    const version = payloadVersion(job.version, definition.version);
-    const read = await inTime(realTime, timeoutMs, decodePayload(definition, payload, version), timeoutError);
+    const stored = { payload, version: job.version, metadata: storedMetadata.get(failure) };
+    const read = await inTime(realTime, timeoutMs, decodePayload(definition, stored), timeoutError);
     return { payload: read, error, decodeError: undefined };
   } catch (cause) {
     return { payload, error, decodeError: describeError(cause).message };
@@ -195,7 +195,7 @@ const FAILURE_SCHEMA: StandardSchemaV1<StoredFailure, JobFailure> = Object.freez
 });
 
 function failureOf({ payload, error, job }: StoredFailure): JobFailure {
-  return {
+  const failure = {
     payload,
     error,
     job: {
@@ -209,4 +209,6 @@ function failureOf({ payload, error, job }: StoredFailure): JobFailure {
       metadata: ownMetadata(job.metadata) ?? undefined,
     },
   };
+  storedMetadata.set(failure, job.metadata);
+  return failure;
 }

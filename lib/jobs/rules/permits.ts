@@ -16,7 +16,6 @@ import {
   type LimitKey,
   type LimitOrder,
 } from '../definition/limits.js';
-import { decodePayload } from '../values/payload-codec.js';
 import { SCOPE_PREFIX, scopedKey, unscoped } from './tenants.js';
 
 /** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
@@ -150,11 +149,12 @@ export function withShownKey<T extends { readonly key?: string | undefined }>(va
  */
 export async function permitsOfStored(
   definition: JobDefinition,
-  job: StoredJob & { payload: unknown; version: number },
+  job: StoredJob,
+  decode: () => unknown,
 ): Promise<JobPermits | undefined> {
   const { debounce } = definition;
   const needsPayload = needsPayloadForPermits(definition, job.limitKey);
-  const payload = needsPayload ? await decodePayload(definition, job.payload, job.version) : undefined;
+  const payload = needsPayload ? await decode() : undefined;
   const permits = permitsOf(definition, payload, job.limitKey, extrasOf(job.metadata));
   const wasDebounced = job.permits?.[0]?.limit.endsWith(DEBOUNCE_SUFFIX);
   return permits && debounce && !wasDebounced ? { ...permits, delayMs: debounce.periodMs } : permits;

@@ -20,6 +20,10 @@ export interface JobExtras {
   readonly expiresInMs?: number;
   /** The tags that the job passes on to its children. */
   readonly inheritedTags?: readonly string[];
+  /** Set if the payload was given without the definition and without a version. It may then be newer than the job's version says. */
+  readonly hasNoVersion?: true | undefined;
+  /** The JSON text of the job's `Pins` (pins.ts). It is a string, so that a store neither reads nor reorders it. */
+  readonly pins?: string | undefined;
   /**
    * True for a parent that runs in a chunk. The caller's context then belongs to the whole chunk, so a child gets
    * `context` instead. This flag is never stored.
@@ -48,6 +52,19 @@ export function withInheritedTags(metadata: string | undefined, inheritedTags: r
   const extras = extrasOf(stored);
   if (!extras) return withExtras(metadata, jsonText({ inheritedTags }));
   return jsonText({ ...(stored as object), [EXTRAS_KEY]: { inheritedTags, ...extras } });
+}
+
+/** Replaces the pins in a job's metadata. The metadata and the result are JSON text. */
+export function withPins(metadata: string | undefined, pins: string): string {
+  return withMoreExtras(metadata, { pins });
+}
+
+/** Sets fields of the extras in a job's metadata, and keeps the other fields. The metadata and the result are JSON text. */
+export function withMoreExtras(metadata: string | undefined, more: JobExtras): string {
+  const stored: unknown = metadata && JSON.parse(metadata);
+  const extras = extrasOf(stored);
+  if (!extras) return withExtras(metadata, jsonText(more));
+  return jsonText({ ...(stored as object), [EXTRAS_KEY]: { ...extras, ...more } });
 }
 
 /** Reads the extras from a job's stored metadata. Returns undefined if the job has none. */

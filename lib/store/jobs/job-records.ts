@@ -26,6 +26,7 @@ import type { Inserted, NewJob } from './new-job.js';
 import type { SpooledJob } from './spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../upkeep/upkeep.js';
 import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
+import type { ClaimRef } from '../queue/exchange.js';
 
 /**
  * Inserts, reads, changes and deletes jobs, and keeps their logs. `Tx` is the store's own type for a transaction of the
@@ -127,6 +128,11 @@ export interface JobRecords<Tx = unknown> {
    */
   addTags(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
   /**
+   * Replaces the pins in the metadata of claimed jobs, as `withPins` does, and returns those claims. The pins make
+   * every later execution get the same payload. A job whose claim is no longer held is left out, and so may a locked job be.
+   */
+  pinPayloads(jobs: readonly ClaimPins[]): Promise<readonly ClaimRef[]>;
+  /**
    * Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. A call without the definition of a `perTenant` job then uses the tenant's keys.
    */
   declareScopes(scopes: readonly DeclaredScope[]): Promise<void>;
@@ -191,4 +197,14 @@ export type TagsPurpose = 'claim' | 'action' | 'optional';
 export interface AddedTags {
   readonly id: string;
   readonly tags: readonly string[];
+}
+
+/**
+ * The pins that {@link JobRecords.pinPayloads} stores for one job.
+ *
+ * @inline
+ */
+export interface ClaimPins extends ClaimRef {
+  /** A string that the store does not read. */
+  readonly pins: string;
 }

@@ -13,7 +13,7 @@ import type { StoredFailure } from '../../jobs/definition/job-failure.js';
 import { ACTS_ON, type JobStatus } from '../../jobs/job-status.js';
 import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
-import { decodePayload } from '../../jobs/values/payload-codec.js';
+import { decodePayload } from '../../jobs/values/stored-payload.js';
 import { payloadVersion } from '../../jobs/definition/steps.js';
 import { alignTenant } from '../../jobs/rules/tenants.js';
 import { defined } from '../../support/collections/defined.js';
@@ -24,6 +24,7 @@ import { withMembers } from '../../support/with-members.js';
 import type { SearchedJobs, StatisticsStore } from '../operations/statistics-store.js';
 import type { ClaimedJob } from '../queue/exchange.js';
 import { type JobQuery, type JobView, narrowedTo, type PageRequest } from '../jobs/job-control.js';
+import { PayloadDecoder, PinsNotStored } from '../jobs/payload-decoder.js';
 import type { AddedTags, JobRecords, TagsPurpose } from '../jobs/job-records.js';
 
 /** Pages are small, because every job is loaded with its payload. */
@@ -222,7 +223,8 @@ export class DefinitionTags {
       ({ name, metadata }) => this.#definitionOf(name) && !extrasOf(metadata)?.inheritedTags,
     );
     if (lacking.length === 0) return jobs;
-    const added = await this.#derive(lacking);
+    const decoder = new PayloadDecoder(this.store);
+    const added = await this.#derive(lacking, (definition, job) => decoder.decode(definition, job));
     await this.#add(added, 'claim').catch((error: unknown) =>
       this.#warn(counted(added.length, 'job'), error),
     );
@@ -239,7 +241,10 @@ export class DefinitionTags {
   }
 
   /** Leaves out the jobs whose tags cannot be derived. Never rejects. */
-  async #derive(jobs: readonly StoredJob[]): Promise<AddedTags[]> {
+  async #derive<Job extends StoredJob>(
+    jobs: readonly Job[],
+    decode: (definition: JobDefinition, job: Job) => unknown = decodePayload,
+  ): Promise<AddedTags[]> {
     const late = (): Error => new Error(`The payload was not validated within ${DECODE_TIMEOUT_MS} ms.`);
     const results = jobs.map(async (job) => {
       const { id, name } = job;
@@ -253,7 +258,7 @@ export class DefinitionTags {
           tags: await inTime(
             realTime,
             DECODE_TIMEOUT_MS,
-            tagsOf(alignTenant(job, this.tenantField), definition, warn),
+            tagsOf(alignTenant(job, this.tenantField), definition, () => decode(definition, job), warn),
             late,
           ),
         };
@@ -319,19 +324,22 @@ export class DefinitionTags {
 async function tagsOf(
   job: StoredJob,
   definition: JobDefinition,
+  decode: () => unknown,
   warn: (error: unknown, problem: string) => void,
 ): Promise<readonly string[]> {
   if (job.unreadable) throw job.unreadable;
   const version = payloadVersion(job.version, definition.version);
   const derive = (payload: unknown) =>
     derivedTags(job.name, definition.tags, payload, extrasOf(job.metadata));
-  return await decodePayload(definition, job.payload, version).then(derive, async (error: unknown) => {
-    if (version > definition.version) throw error;
-    const all = derive(await decodePayload({ ...definition, schema: undefined }, job.payload, version));
-    const usable = all.filter((tag) => !NO_VALUE.test(tag));
-    if (usable.length === 0) throw error;
-    // The schema may also normalize a value, such as an address, so even a complete tag can differ from the right one.
-    warn(error, 'has only the tags of its unvalidated payload');
-    return usable;
-  });
+  return await Promise.resolve()
+    .then(decode)
+    .then(derive, async (error: unknown) => {
+      if (version > definition.version || error instanceof PinsNotStored) throw error;
+      const all = derive(await decodePayload({ ...definition, schema: undefined }, job));
+      const usable = all.filter((tag) => !NO_VALUE.test(tag));
+      if (usable.length === 0) throw error;
+      // The schema may also normalize a value, such as an address, so even a complete tag can differ from the right one.
+      warn(error, 'has only the tags of its unvalidated payload');
+      return usable;
+    });
 }

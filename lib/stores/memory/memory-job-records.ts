@@ -23,14 +23,14 @@ import type {
   WorkflowPage,
 } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
-import type { AddedTags, JobRecords, DeclaredScope } from '../../store/jobs/job-records.js';
+import type { AddedTags, ClaimPins, JobRecords, DeclaredScope } from '../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { canceledOf, endedJobOf } from '../../store/rules/views.js';
 import { RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/jobs/watched-jobs.js';
-import { withInheritedTags } from '../../jobs/values/job-extras.js';
+import { withInheritedTags, withPins } from '../../jobs/values/job-extras.js';
 import { combineTags } from '../../jobs/definition/job-tags.js';
 import { discardJobs } from './discard.js';
 import { actOn, insertJobs, restoreJobs } from './job-actions.js';
@@ -187,6 +187,15 @@ export class MemoryJobRecords implements JobRecords {
           });
       }
     });
+  }
+
+  pinPayloads(pinned: readonly ClaimPins[]): Promise<readonly ClaimPins[]> {
+    return this.session.run(() =>
+      pinned.filter((claim) => {
+        const job = this.#jobs.held(claim)?.job;
+        return job && Object.assign(job, { metadata: withPins(job.metadata, claim.pins) });
+      }),
+    );
   }
 
   declareScopes(scopes: readonly DeclaredScope[]): Promise<void> {

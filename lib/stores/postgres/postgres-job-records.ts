@@ -8,6 +8,7 @@ import type { JobRecords } from '../../store/jobs/job-records.js';
 import { hasStatedKey } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { addTags } from './control/add-tags.js';
+import { pinPayloads } from './control/pin-payloads.js';
 import { discardStep } from './control/discard.js';
 import { BulkStep, cancelWithin, countControllable, holdersWithin } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
@@ -77,6 +78,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
     failedWorkflows: (query, page) => failedWorkflows(session, query, page),
     discard: (query, cursor, signal) => discardStep(session, query, cursor, signal),
     addTags: (jobs, purpose) => addTags(session, jobs, purpose),
+    pinPayloads: (jobs) => pinPayloads(session, jobs),
     holderOf: (id) => holderOf(session, id),
 
     appendLogs: (lines, limits) => appendLogs(session, lines, limits),

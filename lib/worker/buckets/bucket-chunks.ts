@@ -18,6 +18,7 @@ import type { RunningJobs } from './running.js';
 import { type BucketSlots, Suspects } from './slots.js';
 import { endWaitsAtFullLimits } from '../chunks/full-limits.js';
 import { type Chunk, Gathering, type HandlerWithChunk, type Keyed, keyedOf } from '../chunks/gathering.js';
+import type { PayloadDecoder } from '../../store/jobs/payload-decoder.js';
 
 /**
  * A chunk that has gathered for longer than this is checked against the database before it starts. The node may have
@@ -40,6 +41,7 @@ export interface BucketChunksParts {
   readonly settings: Pick<WorkerSettings, 'maxRetries' | 'maxCrashRedeliveries' | 'context'>;
   readonly limits: Pick<NodeLimits, 'mayAdmit'>;
   readonly limitStore: Pick<LimitStore, 'fullPermits'>;
+  readonly payloads: PayloadDecoder;
   readonly served: Pick<ServedHandlers, 'chunkHandlers'>;
 }
 
@@ -154,7 +156,9 @@ export class BucketChunks {
     };
     this.#promising.set(handler, hasPermits);
     // The app's schema and key function must not see the async context of the job that happened to free a slot.
-    const keyed = inOwnContext(() => keyedOf(handler, job));
+    const keyed = inOwnContext(() =>
+      keyedOf(handler, job, () => this.parts.payloads.decode(handler.definition, job)),
+    );
     if (!types.isPromise(keyed)) add(keyed);
     else {
       this.#decoding.set(job, countsAgainstRate);

@@ -10,7 +10,6 @@ import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registr
 import { extrasOf, type SavedOrigin } from '../../jobs/values/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import { keyText } from '../../jobs/definition/limits.js';
-import { decodePayload, decodePayloadNow } from '../../jobs/values/payload-codec.js';
 import { unscoped } from '../../jobs/rules/tenants.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
@@ -302,17 +301,13 @@ function keepsOthersOut({ isTrial, permits = [] }: ClaimedJob, chunk: Chunk): bo
 }
 
 /**
- * Decodes a job's payload and computes its key. The result is `undefined` if either fails, and is a promise only if the
- * schema is asynchronous or the payload has an older version. Never throws or rejects.
+ * Decodes a job's payload and computes its key. The result is `undefined` if either fails, and is a promise only if
+ * `decode` returns one. Never throws or rejects.
  */
 export function keyedOf(
   { definition, chunk }: HandlerWithChunk,
-  {
-    payload,
-    version,
-    metadata,
-    unreadable,
-  }: Pick<ClaimedJob, 'payload' | 'version' | 'metadata' | 'unreadable'>,
+  { version, metadata, unreadable }: Pick<ClaimedJob, 'version' | 'metadata' | 'unreadable'>,
+  decode: () => unknown,
 ): Keyed | undefined | Promise<Keyed | undefined> {
   // Only a job with recorded steps has a higher version than its handler.
   if (version > definition.version || unreadable) return undefined;
@@ -323,10 +318,7 @@ export function keyedOf(
     tenant,
   });
   try {
-    const isCurrent = version === definition.version;
-    const decoded = isCurrent
-      ? decodePayloadNow(definition, payload)
-      : decodePayload(definition, payload, version);
+    const decoded = decode();
     if (!types.isPromise(decoded)) return withKey(decoded);
     return inTime(realTime, MAX_DECODE_MS, decoded, () => new Error('The payload was not decoded in time.'))
       .then(withKey)

@@ -108,6 +108,7 @@ export function assembleExecution(
     retryDeadline,
     outcome,
     decision,
+    payloads: node.payloads,
     clock,
     claimedMs,
   });

@@ -28,12 +28,13 @@ import {
 } from '../../jobs/rules/permits.js';
 import { rankOf } from '../../jobs/definition/priority.js';
 import { recurrenceOf } from '../../jobs/definition/recurrence.js';
-import { payloadVersion } from '../../jobs/definition/steps.js';
+import { type PayloadDecoder, PinsNotStored } from '../../store/jobs/payload-decoder.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ExecutionLog } from './outcome.js';
+import { decodePayload } from '../../jobs/values/stored-payload.js';
 
 /** A job that cannot be reserved or checked is snoozed for this long. Afterwards any node can claim the job. */
 const SNOOZE_MS = 5_000;
@@ -56,6 +57,8 @@ const LACKS = {
 
 export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'messages'> {
   readonly settings: Pick<WorkerSettings, 'context' | 'limits'>;
+  /** Without it, the generated values of a payload are not stored. */
+  readonly payloads?: PayloadDecoder;
 }
 
 /** The outcome to record for a job that must not run. If the job fails, `error` is the value that was thrown. */
@@ -113,9 +116,11 @@ export class ClaimGate {
    */
   async #sendToWait(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
     const { id, claimSeq } = job;
+    const { payloads } = this.parts;
     try {
-      const version = payloadVersion(job.version, definition.version);
-      const permits = await permitsOfStored(definition, { ...job, version });
+      const permits = await permitsOfStored(definition, job, () =>
+        payloads ? payloads.decode(definition, job) : decodePayload(definition, job),
+      );
       this.#checkStatedKey(job, permits);
       // The jobs of a schedule are not calls, and are not meant to be merged.
       if (
@@ -126,6 +131,17 @@ export class ClaimGate {
         this.parts.logger.warn('DEBOUNCE_SKIPPED', { jobName: job.name });
       return releasedWith(job, reserveFor(reservedFor(job.permits), permits));
     } catch (error) {
+      if (error instanceof PinsNotStored)
+        return {
+          settlement: {
+            id,
+            claimSeq,
+            outcome: 'snoozed',
+            delayMs: SNOOZE_MS,
+            error: error.message,
+            outage: true,
+          },
+        };
       const text = cleanText(errorText(error), this.parts.settings.limits.errorBytes);
       return { settlement: { id, claimSeq, outcome: 'failed', error: text }, error };
     }

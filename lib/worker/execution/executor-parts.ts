@@ -13,12 +13,15 @@ import type { LogKeeper } from './log-keeper.js';
 import type { OutcomeParts } from './outcome.js';
 import type { HeldWorkflows } from './held-workflows.js';
 import type { HungHandlerWatch } from './hung-handler-watch.js';
+import type { PayloadDecoder } from '../../store/jobs/payload-decoder.js';
 
 export interface ExecutorParts
   extends Omit<OutcomeParts, 'lostClaims' | 'heldWorkflows'>, Omit<ContextParts, 'transactions'> {
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
+  /** Without it, the generated values of a payload are not stored. */
+  readonly payloads?: PayloadDecoder;
   readonly steps: NodeSteps;
   readonly schedules: Pick<ScheduleStore, 'byIds' | 'occurrences'>;
   /** Undefined if no limit has a circuit breaker. */

@@ -6,8 +6,9 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { decodePayload } from '../../jobs/values/payload-codec.js';
-import { HASHED_KEYS_MARK, payloadVersion } from '../../jobs/definition/steps.js';
+import { decodePayload, needsDecoding } from '../../jobs/values/stored-payload.js';
+import type { PayloadDecoder } from '../../store/jobs/payload-decoder.js';
+import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { JobSteps } from '../steps/job-steps.js';
@@ -29,6 +30,7 @@ export interface CallParts {
   readonly retryDeadline: RetryDeadline | undefined;
   readonly outcome: SettlementMaker;
   readonly decision: Pick<Decision, 'isCanceled'>;
+  readonly payloads: PayloadDecoder | undefined;
   readonly clock: Clock;
   /** When the node received the job, on the monotonic clock. */
   readonly claimedMs: number;
@@ -109,11 +111,18 @@ export class HandlerCall {
 
   /** Decodes the payload and invokes the handler. If there is nothing to decode, the handler starts synchronously. */
   #decode(runner: Runner): Promise<unknown> {
-    const { job, handler } = this.parts;
-    const { definition } = handler;
-    const version = hasRecords(job, handler) ? payloadVersion(job.version) : job.version;
-    if (!definition.schema && version >= definition.version) return this.#invoke(runner, job.payload);
-    return decodePayload(definition, job.payload, version).then((decoded) => this.#invoke(runner, decoded));
+    const { job, handler, payloads } = this.parts;
+    const { definition, ofNode } = handler;
+    if (!needsDecoding(definition, job)) return this.#invoke(runner, job.payload);
+    const { metadata } = job;
+    // The run of a node's own schedule is not stored, and is never repeated.
+    const decoding = new Promise((resolve) =>
+      resolve(ofNode || !payloads ? decodePayload(definition, job) : payloads.decode(definition, job)),
+    );
+    return decoding.then((decoded) => {
+      if (job.metadata !== metadata) runner.jobWasChanged?.();
+      return this.#invoke(runner, decoded);
+    });
   }
 
   #invoke(runner: Runner, payload: unknown): Promise<unknown> {

@@ -56,6 +56,7 @@ import type { FailedStep, StepsLog, StepsOutcome } from '../steps/step.js';
 import { troubleIn } from '../steps/trouble.js';
 import type { HeldWorkflows } from './held-workflows.js';
 import type { Streaks } from './streaks.js';
+import { PinsNotStored } from '../../store/jobs/payload-decoder.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -215,6 +216,10 @@ export class SettlementMaker implements StepsOutcome {
 
   /** Returns the settlement for an error that the handler has thrown. */
   threw(error: unknown, nowMs: number): Settlement {
+    if (error instanceof PinsNotStored) {
+      if (error.cause === undefined) return this.lostClaim();
+      return this.troubled('the generated values of the payload could not be stored', error.cause);
+    }
     const trouble = troubleIn(error);
     if (trouble) return this.troubled('the database failed a call of the handler', error, trouble);
     return this.failed(error, this.#causeOf(error, nowMs));

@@ -45,6 +45,8 @@ export interface Runner {
   readonly commit?: CommitState;
   /** Takes the execution through its stages. Calls `finish` exactly once. */
   run(): void;
+  /** Says that the job's pins were stored after the run has started. Throws if the handler must then not be called. */
+  jobWasChanged?(): void;
   /** Calls the handler's method through `invoke`. */
   enclose(invoke: () => unknown): Promise<unknown>;
   /**

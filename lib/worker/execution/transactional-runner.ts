@@ -40,9 +40,12 @@ export interface TransactionalParts {
   readonly beganMs: number;
 }
 
+const OUTDATED = 'the generated values of its payload were stored after its transaction had started';
+
 export class TransactionalRunner implements Runner {
   commit: CommitState = 'none';
   #transaction: HandlerTransaction | undefined;
+  #isOutdated = false;
 
   constructor(private readonly parts: TransactionalParts) {}
 
@@ -53,6 +56,12 @@ export class TransactionalRunner implements Runner {
 
   enclose(invoke: () => unknown): Promise<unknown> {
     return this.#transaction?.enclose(invoke) ?? Promise.resolve(invoke());
+  }
+
+  /** A transaction with a snapshot could not record its outcome in a job that has changed since, so the job starts again. */
+  jobWasChanged(): void {
+    this.#isOutdated = this.#transaction?.started.isStrict === true;
+    if (this.#isOutdated) throw new Error(OUTDATED);
   }
 
   stepsFor(method: string): never {
@@ -153,6 +162,8 @@ export class TransactionalRunner implements Runner {
     transaction.own.end(false);
     // Roll back before the failure is recorded, so that the next execution does not wait for this transaction's locks.
     await transaction.rollBack();
+    if (this.#isOutdated && this.#mayCommit())
+      return { settlement: () => this.parts.outcome.releasedFor(OUTDATED) };
     if (!this.#mayCommit() || !('error' in end)) return endOfHandler(end);
     return { ...endOfHandler(end), ...(await this.#endOfTrouble(end.error, transaction)) };
   }

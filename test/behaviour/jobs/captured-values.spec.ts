@@ -144,7 +144,11 @@ describe('a value that the caller changes after handing it over', () => {
       row.page.n = 2;
       return (await child).id;
     };
-    const { scheduler } = await apps.boot({ ...handlers, parent: [Parent, parent, { transactional: true }] });
+    const { handlerTransactions } = await apps.testStore.appData();
+    const { scheduler } = await apps.boot(
+      { ...handlers, parent: [Parent, parent, { transactional: true }] },
+      { handlerTransactions },
+    );
     const id = (await (await scheduler.enqueue(Parent)).result()) as string;
     expect(await scheduler.handle(id).result()).toBe(1);
   });

@@ -21,7 +21,8 @@ import { classSchema, type ClassSchemaOptions } from 'nestjs-ratchet/class-valid
 import { loadPeers } from '../../../lib/class-validator/peers.js';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
-import { decodePayload, encodePayload } from '../../../lib/jobs/values/payload-codec.js';
+import { encodePayload } from '../../../lib/jobs/values/payload-codec.js';
+import { decodePayload } from '../../../lib/jobs/values/stored-payload.js';
 
 /** An asynchronous validator, as one that asks a database. */
 function IsFree(): PropertyDecorator {
@@ -69,7 +70,10 @@ const plain = {
 const encode = (definition: JobDefinition, value: unknown): Promise<string> =>
   encodePayload(definition, value, 1_000_000);
 const trip = async (definition: JobDefinition, value: unknown): Promise<unknown> =>
-  decodePayload(definition, JSON.parse(await encode(definition, value)), definition.version);
+  decodePayload(definition, {
+    payload: JSON.parse(await encode(definition, value)),
+    version: definition.version,
+  });
 const refusal = async (definition: JobDefinition, value: unknown): Promise<unknown> =>
   encode(definition, value).then(
     () => 'taken',

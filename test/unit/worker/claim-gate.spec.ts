@@ -11,6 +11,7 @@ import type { ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { ClaimGate, type ClaimGateParts } from '../../../lib/worker/execution/claim-gate.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { claimed, Work } from './executor-fixture.js';
+import { PayloadDecoder } from '../../../lib/store/jobs/payload-decoder.js';
 
 const noKey = new Error('The payload has no key.');
 const Limited = defineJob<{ n: number }>('work', {
@@ -42,6 +43,7 @@ function check({ job, definition = Work, detour, context }: Facts) {
     clock: new FakeClock(),
     events: new EngineEvents(),
     logger: { warn: () => {} },
+    payloads: new PayloadDecoder({ pinPayloads: (jobs) => Promise.resolve(jobs) }),
     messages: { newWork: () => {} },
     settings: { context, limits: { errorBytes: 1_000 } },
   };

@@ -24,6 +24,7 @@ import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.j
 import { findIds, inSnapshot } from './scan-jobs.js';
 import { declareScopes, withScopes } from '../insert/job-scopes.js';
 import { isProduction } from '../../../support/input/environment.js';
+import { pinPayloads } from './pin-payloads.js';
 
 export function mongoJobRecords(database: Database): JobRecords<MongoTransaction> {
   const app = <T>(work: () => Promise<T>): Promise<T> => database.request('app', work);
@@ -95,6 +96,7 @@ export function mongoJobRecords(database: Database): JobRecords<MongoTransaction
       );
     },
     addTags: (jobs, purpose) => (purpose === 'claim' ? service : app)(() => addTags(database, jobs, purpose)),
+    pinPayloads: (jobs) => service(() => pinPayloads(database, jobs)),
 
     appendLogs: (lines, limits) => service(() => appendLogs(database, lines, limits)),
     logs: (id) => app(() => readLogs(database, id.toLowerCase())),

@@ -49,6 +49,21 @@ export function describeDiscard({ it, expect }: Cases): void {
     expect([await either(untouched.name), await either('another')]).toEqual([2, 1]);
   });
 
+  it('pinPayloads replaces the pins of a job only while its claim is held', async ({ node, jobs }) => {
+    const { id, claimSeq } = await node.claimOne({ metadata: '"text"' });
+    const other = await node.claimOne();
+    await jobs.pinPayloads([{ id, claimSeq, pins: 'first' }]);
+    const pinned = await jobs.pinPayloads([
+      { id, claimSeq, pins: '{"b":1,"a":2}' },
+      { id: other.id, claimSeq: String(Number(other.claimSeq) + 1), pins: 'stale' },
+    ]);
+    expect(pinned.map((claim) => [claim.id, claim.claimSeq])).toEqual([[id, claimSeq]]);
+    expect((await jobs.get(id))?.metadata).toEqual({
+      [EXTRAS_KEY]: { metadata: 'text', pins: '{"b":1,"a":2}' },
+    });
+    expect((await jobs.get(other.id))?.metadata).toEqual(undefined);
+  });
+
   it('discard deletes the matching jobs that have ended, and no others', async (scene) => {
     const { node, jobs } = scene;
     const tags = ['tenant'];

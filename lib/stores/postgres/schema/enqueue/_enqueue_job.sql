@@ -129,10 +129,10 @@ begin
   end if;
 
   if payload_text is not null then payload_order := _enqueue_key_order(payload_text, job_payload); end if;
-  if num_nonnulls(expires_in_ms, own_tenant, payload_order, metadata_order) > 0 then
+  if new_job.version is null or num_nonnulls(expires_in_ms, own_tenant, payload_order, metadata_order) > 0 then
     given := jsonb_strip_nulls(jsonb_build_object(
       'expiresInMs', expires_in_ms, 'tenant', own_tenant, 'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false),
-      'payloadOrder', payload_order, 'metadataOrder', metadata_order));
+      'payloadOrder', payload_order, 'metadataOrder', metadata_order, 'hasNoVersion', nullif(new_job.version is null, false)));
     if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
       new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
     else
