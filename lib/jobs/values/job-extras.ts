@@ -31,6 +31,9 @@ export interface JobExtras {
   readonly isInChunk?: boolean;
 }
 
+/** The stored metadata of a job from `enqueueNamed` that has no metadata of its own. */
+export const ONLY_NO_VERSION = `{"${EXTRAS_KEY}":{"hasNoVersion":true}}`;
+
 /** `metadata` holds the app's metadata if that is not an object with keys, to which the reserved key could be added. */
 type StoredExtras = JobExtras & { readonly metadata?: unknown };
 

@@ -41,6 +41,7 @@ import { type MemoryData, type MemorySession, viewOf } from './memory-session.js
 import { countBacklog } from './memory-statistics.js';
 import { findNeed, findOldestJob, sourceOf } from './retention.js';
 import { isInTimeFor } from './steps/step-table.js';
+import { ONLY_NO_VERSION } from '../../jobs/values/job-extras.js';
 
 const MAX_EXACT_JOBS = 10_000;
 
@@ -113,6 +114,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
         const isPlain =
           payload === 'null'
             ? metadata !== undefined &&
+              metadata !== ONLY_NO_VERSION &&
               !metadata.includes(ENVELOPE_PREFIX) &&
               !recurrenceOf(JSON.parse(metadata))
             : !payload.startsWith(`"${ENVELOPE_PREFIX}`);

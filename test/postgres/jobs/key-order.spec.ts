@@ -35,7 +35,7 @@ describe("SQL's enqueue", () => {
 
   it('stores no order if jsonb keeps the order', async () => {
     await apps.boot({}, { worker: false });
-    await select(`select ratchet.enqueue('echo', '{"a":1,"b":{"z":1,"id":2}}')`);
+    await select(`select ratchet.enqueue('echo', '{"a":1,"b":{"z":1,"id":2}}', '{"version":1}')`);
     expect(await select('select metadata as value from ratchet.job')).toEqual([null]);
   });
 });

@@ -34,6 +34,7 @@ import { sampleOf } from '../statistics/survey.js';
 import { batchesOf } from '../steps/step-documents.js';
 import { MAX_LISTED, readCluster } from './cluster-facts.js';
 import { findOwedUndos } from './owed-undos.js';
+import { ONLY_NO_VERSION } from '../../../jobs/values/job-extras.js';
 
 /** The lanes and priorities that have jobs share this number evenly. */
 const MAX_SAMPLED_JOBS = 5_000;
@@ -259,7 +260,7 @@ export async function countPlainJobs(database: Database, needsNoKey: boolean): P
   // Release 0.2.0 did not store when it added a key.
   const sinceMs = Math.max(database.now.getTime() - RECENTLY_MS, firstKey?.createdAt?.getTime() ?? 0);
   const hasPlainMetadata = {
-    metadata: { $exists: true, $not: /"encrypted":"/ },
+    metadata: { $exists: true, $ne: ONLY_NO_VERSION, $not: /"encrypted":"/ },
     scheduleId: { $exists: false },
   };
   const pipeline = [

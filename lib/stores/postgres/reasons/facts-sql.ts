@@ -310,7 +310,7 @@ export const selectPlainJobs: MakeStatement = (schema) => {
     where ${since} is not null and id >= (select ${schema}.uuid_at(${since} - interval '1 hour')) and ${condition} order by id desc limit ${MAX_CHECKED_FOR_PLAIN})`;
   const isPlain = (payload: string): string => `case jsonb_typeof(${payload})
        when 'string' then not starts_with(${payload} #>> '{}', '${ENVELOPE_PREFIX}')
-       when 'null' then metadata is not null and not ${hasOnlyOrders('metadata')} and metadata #> '{${EXTRAS_KEY},encrypted}' is null and metadata -> '${RECURRENCE_KEYS.schedule}' is null
+       when 'null' then metadata is not null and not ${hasOnlyOrders(`(metadata #- '{${EXTRAS_KEY},hasNoVersion}')`)} and metadata #> '{${EXTRAS_KEY},encrypted}' is null and metadata -> '${RECURRENCE_KEYS.schedule}' is null
        else true end`;
   return {
     text: `
