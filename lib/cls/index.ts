@@ -16,8 +16,9 @@ import {
 import type { DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
-import { jobStorage, loggerOfJob } from '../jobs/current-job.js';
+import { jobStorage } from '../jobs/current-job.js';
 import { at, hasMethods } from '../support/input/shapes.js';
+import { resolveEachProxy, resolveProxies } from './proxy-providers.js';
 import { adoptTransaction, hostFinder, isSuspended } from './transaction-host.js';
 
 type SavedValues = { readonly requestId?: string; readonly [key: string]: unknown };
@@ -38,7 +39,7 @@ export interface FromClsOptions<Saved = SavedValues> {
   keepInSchedules?: readonly string[] | undefined;
   /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
   transactionHost?: string | { readonly tx: unknown } | false | undefined;
-  /** The proxy providers to resolve before each job that has saved values. If one fails, so does the attempt. The default, `true`, resolves all and only warns. */
+  /** The proxy providers to resolve before each job that has saved values. If a listed one fails, so does the attempt. The default, `true`, resolves all, and a failed one throws its error when it is used. */
   resolveProxyProviders?: readonly InjectionToken[] | boolean | undefined;
 }
 
@@ -91,14 +92,9 @@ export function fromCls<Saved = SavedValues>(
       const host = findHost?.();
       if (host && transaction !== undefined) adoptTransaction(host, transaction);
       if (isStep || saved === undefined || !proxies) return next();
+      if (proxies === true) return resolveEachProxy().then(next);
       // nestjs-cls would resolve all providers for an empty list.
-      if (proxies !== true) return proxies.length === 0 ? next() : resolveProxies(proxies).then(next);
-      // A provider that needs the request must not fail the jobs that never use it.
-      return resolveProxies()
-        .catch((error: unknown) =>
-          loggerOfJob(ctx).named('RatchetContext').warn('CLS_PROXY_FAILED', { error }),
-        )
-        .then(next);
+      return proxies.length === 0 ? next() : resolveProxies(proxies).then(next);
     });
   };
   const context = { ...settings, keepInSchedules, capture, run };
@@ -112,16 +108,6 @@ function setIn(store: object, [key = '', ...rest]: readonly (string | symbol)[],
   const inner: unknown = Reflect.get(store, key) ?? {};
   const copy = () => Object.assign(Object.create(Object.getPrototypeOf(inner) as object) as object, inner);
   return Object.assign(store, { [key]: rest.length === 0 ? value : setIn(copy(), rest, value) });
-}
-
-function resolveProxies(tokens?: unknown[]): Promise<void> {
-  const cls = ClsServiceManager.getClsService();
-  // Older versions of nestjs-cls have this method under another name.
-  const older = cls as unknown as {
-    proxy?: unknown;
-    resolveProxyProviders(tokens?: unknown[]): Promise<void>;
-  };
-  return older.proxy ? cls.proxy.resolve(tokens) : older.resolveProxyProviders(tokens);
 }
 
 const isName = (value: unknown): boolean => typeof value === 'string' && value !== '';

@@ -71,8 +71,6 @@ export const SET_UP_WARNINGS = {
     no tenant, return { <field>: undefined } to avoid this warning.`,
   CLS_TENANT_MISSING: `[once] The CLS store has no value for "<key>", so jobs get no tenant from it. Check the spelling
     in fromCls({ tenant }). If the request really has no tenant, set the key to null to avoid this warning.`,
-  CLS_PROXY_FAILED: `[once] A job runs without all CLS proxy providers, because one failed: <error>. List the providers
-    that jobs need, as in fromCls({ resolveProxyProviders: [Account] }). A failure among those then fails the attempt.`,
   TRANSACTION_HIDDEN: `[once] <owner>: The module option transaction is set, but context is not, so your services do not
     see the job's transaction. Their writes commit separately, and a retry repeats them. Pass ctx.transaction on in the
     module option context (${DOCS}/jobs/context.md). If the job writes only through its own transaction, you need not

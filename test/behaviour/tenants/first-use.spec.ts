@@ -82,12 +82,13 @@ describe('the first use of tenants', () => {
     await expect(scheduler.enqueue(Keyed, work, { tenant: 'a' } as never)).rejects.toThrow('forTenant');
   });
 
-  it('warns and runs the job if a proxy provider fails', async () => {
+  it('fails the attempt of a job that uses a failed proxy provider', async () => {
     const { scheduler, tester } = await boot(fromCls({ tenant: 'tenantId' }));
-    const logs = captureLogs();
     await scheduler.forTenant(7).enqueue(Export, work);
-    expect((await tester.runNext()).outcome).toBe('succeeded');
-    expect(logs.filter(({ line }) => line.includes('resolveProxyProviders'))).toHaveLength(1);
+    expect(await tester.runNext()).toMatchObject({
+      outcome: 'retried',
+      error: { message: expect.stringContaining('trim') },
+    });
   });
 
   it("warns if a tenant's request changes a limit for all tenants", async () => {

@@ -3,6 +3,7 @@ import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineSignal, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
 import { ClsModule, fromCls } from '../../support/nestjs-cls.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
 const { CLS_REQ, ClsServiceManager } = await import('nestjs-cls');
@@ -11,8 +12,12 @@ const apps = new HandlerApps();
 const OPTIONS = { tenant: 'tenantId', transactionHost: false } as const;
 const Work = defineJob('work', { maxRetries: 1, backoff: { type: 'fixed', delay: 1 } });
 
-describe('fromCls with a list of proxy providers', () => {
-  async function boot(resolveProxyProviders: string[], loadAccount: () => Promise<void>) {
+describe('fromCls with proxy providers', () => {
+  async function boot(
+    resolveProxyProviders: string[] | undefined,
+    loadAccount: () => Promise<void>,
+    use: (account: { id?: string }, ctx: JobContext) => unknown = (account) => account.id,
+  ) {
     const seen: unknown[] = [];
     const useFactory = async () => (await loadAccount(), { id: cls.get('tenantId') });
     const imports = [
@@ -25,7 +30,7 @@ describe('fromCls with a list of proxy providers', () => {
       }),
     ];
     const { app, scheduler } = await apps.boot(
-      { work: [Work, (): unknown => seen.push(app.get<{ id?: string }>('account').id)] },
+      { work: [Work, async (_, ctx): Promise<unknown> => seen.push(await use(app.get('account'), ctx))] },
       fromCls({ ...OPTIONS, resolveProxyProviders }),
       { imports },
     );
@@ -33,20 +38,40 @@ describe('fromCls with a list of proxy providers', () => {
     return { seen, run };
   }
 
-  it('resolves a slow provider although an unlisted one needs the request', async () => {
-    const { seen, run } = await boot(['account'], () => new Promise((resolve) => setImmediate(resolve)));
-    await run();
-    expect([seen, apps.lines(/CLS_PROXY_FAILED/)]).toEqual([['acme'], []]);
+  it.each([[['account']], [undefined]])(
+    'resolves a slow provider although an unused one needs the request, with the list %j',
+    async (list) => {
+      const { seen, run } = await boot(list, () => sleep(20));
+      await run();
+      expect(seen).toEqual(['acme']);
+    },
+  );
+
+  it.each<[string, Parameters<typeof boot>[2]]>([
+    ['reads', (account) => account.id],
+    ['copies', (account) => ({ ...account })],
+    ['reads in a step', (account, ctx) => ctx.step('read', () => account.id)],
+  ])('without a list, fails a job with the error of the provider that it %s', async (_, use) => {
+    const { seen, run } = await boot(
+      undefined,
+      () => sleep(5).then(() => Promise.reject(new Error('It has timed out.'))),
+      use,
+    );
+    await expect(run()).rejects.toThrow('It has timed out.');
+    expect(seen).toEqual([]);
   });
 
-  it('does not call the handler in an attempt whose provider fails, and retries', async () => {
-    let loads = 0;
-    const { seen, run } = await boot(['account'], async () => {
-      if ((loads += 1) === 1) throw new Error('The account has timed out.');
-    });
-    await run();
-    expect([seen, loads]).toEqual([['acme'], 2]);
-  });
+  it.each([[['account']], [undefined]])(
+    'retries an attempt whose provider fails, with the list %j',
+    async (list) => {
+      let loads = 0;
+      const { seen, run } = await boot(list, async () => {
+        if ((loads += 1) === 1) throw new Error('The account has timed out.');
+      });
+      await run();
+      expect([seen, loads]).toEqual([['acme'], 2]);
+    },
+  );
 
   it("fails the job with the provider's error after the last retry", async () => {
     const { seen, run } = await boot(['account'], () => Promise.reject(new Error('It has timed out.')));
@@ -62,7 +87,7 @@ describe('fromCls with a list of proxy providers', () => {
   it('resolves no provider if the list is empty', async () => {
     const { seen, run } = await boot([], () => Promise.resolve());
     await run();
-    expect([seen, apps.lines(/CLS_PROXY_FAILED/)]).toEqual([[undefined], []]);
+    expect(seen).toEqual([undefined]);
   });
 
   it.each([[[undefined]], ['account'], [[{}]]])('rejects %p', (resolveProxyProviders) => {
