@@ -21,6 +21,7 @@ import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
 import { enqueueRefusal, JOB_RULES } from '../../jobs/rules/job-rules.js';
+import { requireLimitsApplied } from '../../jobs/rules/inline-definitions.js';
 import { readNewLane } from '../../jobs/rules/lane-names.js';
 import type { AllTags } from '../../jobs/definition/job-tags.js';
 import { CapturedPayload, captureEarly, type EarlyPayload } from '../../jobs/values/captured-payload.js';
@@ -41,7 +42,7 @@ export interface JobMakerOptions extends OriginOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
-  readonly handlers?: Pick<HandlerRegistry, 'find' | 'findRemoved'> &
+  readonly handlers?: Pick<HandlerRegistry, 'find' | 'findRemoved' | 'firstUserOf'> &
     Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
   readonly overrides?: JobOverrides;
   /** Without a route, as in a handler that a test calls directly, the jobs of every instance are accepted. */
@@ -155,10 +156,12 @@ export class JobMaker {
     return this.options.route;
   }
 
-  /** Throws if the definition's jobs belong to another instance. */
+  /** Throws if the definition's jobs belong to another instance, or if their handler would ignore their limits. */
   requireOwn(definition: JobDefinition): void {
     this.#requireDefinition(definition);
     this.route?.requireOwnJob(definition);
+    const { handlers } = this.options;
+    if (handlers) requireLimitsApplied(this.overridden(definition), handlers);
   }
 
   /** Checks that the argument is a definition, and returns it with the module option `overrides` applied. */

@@ -3,6 +3,7 @@ import { readChunk, type ChunkOptions } from '../../jobs/definition/chunks.js';
 import { definitionRefusal, makeDefinition } from '../../jobs/definition/define-job.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { type JobOptions, readTransactional } from '../../jobs/definition/transactional.js';
+import { asInline } from '../../jobs/rules/inline-definitions.js';
 import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { JobMark } from './marks.js';
 
@@ -16,13 +17,13 @@ export function readJob(call: string, job: JobDefinition | string, options: unkn
 }
 
 function defineInline(name: string, given: unknown): ReadJob {
-  if (!isPlainObject(given)) return { definition: makeDefinition(name, given) };
+  if (!isPlainObject(given)) return { definition: asInline(makeDefinition(name, given)) };
   return readInput(given, 'policy', definitionRefusal(name), (input) => {
     const { transactional, chunk, ...policy } = { ...given };
     return {
       transactional: transactional === undefined ? undefined : readTransactional(input.at('transactional')),
       chunk: chunk === undefined ? undefined : readChunk(input.at('chunk')),
-      definition: makeDefinition(name, policy),
+      definition: asInline(makeDefinition(name, policy)),
     };
   });
 }

@@ -37,9 +37,9 @@ export const CALL_WARNINGS = {
   /** A job's `orderKey` does not match its definition. Pass the key that the definition computes, or none. */
   ORDER_KEY_WRONG: `[once for each <jobName>] Job <id> (<jobName:value>) was enqueued with the orderKey <stated:value>,
     but <problem>`,
-  LIMITS_NOT_APPLIED: `[once for each <jobName>] Jobs named <jobName:value> were enqueued with limits, but their handler
-    on this node has no limits, so they run without limits. Unless you removed the limits on purpose, give the handler
-    the same definition that you enqueue.`,
+  LIMIT_UNKNOWN: `[once for each <jobName>] Jobs named <jobName:value> wait, because no worker has their limit
+    <limit:value>, and they fail after a day. The handler <handler> has only the name of the job. Unless a deploy is adding
+    the limit, give the handler the definition that you enqueue.`,
 
   JOB_WITHOUT_TENANT: `[once for each <jobName>] Job <id> (<jobName:value>) has no tenant, although its definition or
     one of its limits is perTenant. The job runs without a tenant. This is normal for jobs from before perTenant was

@@ -14,7 +14,7 @@ import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../.
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { OwnedBucket } from './owned-bucket.js';
 import type { WakeupHint } from '../../store/nodes/cluster-coordinator.js';
-import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { rankOf } from '../../jobs/definition/priority.js';
 import { FailureStreak } from '../../store/faults/fault-log.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
@@ -331,7 +331,7 @@ export class WorkerBucket {
       if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq)
         this.#dropCanceled(job);
       else if (this.hasEnded || !handler || withdrawn?.has(job.name)) this.releaseUnstarted([job]);
-      else this.#take(job, handler.definition, nowMs);
+      else this.#take(job, handler, nowMs);
     }
   }
 
@@ -524,9 +524,11 @@ export class WorkerBucket {
   }
 
   /** Starts, gathers or buffers a job, unless the gate refuses the job. */
-  #take(job: ClaimedJob, definition: JobDefinition, nowMs: number): void {
+  #take(job: ClaimedJob, handler: RegisteredHandler, nowMs: number): void {
     const { gate, limits } = this.parts;
-    const refusal = gate.check(job, definition, limits.twins?.detours.get(job));
+    const refusal =
+      limits.ignored.check(job, handler) ??
+      gate.check(job, handler.definition, limits.twins?.detours.get(job));
     if (refusal) void this.#settleRefused(job, refusal);
     else if (!job.started) this.buffer.add(job, nowMs);
     else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);

@@ -26,6 +26,7 @@ import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { DifferingNumbers } from './differing-numbers.js';
 import { FreedPermits } from './freed-permits.js';
+import { IgnoredLimits } from './ignored-limits.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 import { declaredScopes } from '../../store/rules/keys.js';
@@ -64,6 +65,7 @@ export class NodeLimits {
   /** True if each claim of this node also looks for jobs with limits, or for reserved jobs. */
   isActive = false;
   readonly reserved: ReservedJobs;
+  readonly ignored: IgnoredLimits;
   /** Undefined until a limit has a circuit breaker. */
   breakers: Breakers | undefined;
   /** Undefined without the module option `context.tenant`. */
@@ -99,6 +101,7 @@ export class NodeLimits {
       onChange: () => this.#updateIsActive(),
     });
     if (parts.settings.context?.tenant !== undefined) this.twins = new TwinQueues(store, this.#limited);
+    this.ignored = new IgnoredLimits(parts);
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
     const differing = overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
@@ -122,6 +125,7 @@ export class NodeLimits {
   setHandlers(handlers: readonly RegisteredHandler[]): void {
     const { store, events, messages, wake } = this.parts;
     this.#declared = declaredLimits(handlers);
+    this.ignored.noteDeclared(this.#declared);
     this.#handlers = handlers;
     this.#limited.clear();
     for (const { definition } of handlers)
@@ -256,16 +260,15 @@ export class NodeLimits {
    * node starts to claim jobs with limits too. Otherwise those jobs would wait forever.
    */
   async #checkForUnknownLimits(): Promise<void> {
-    const { store, logger, wake } = this.parts;
+    const { store, wake } = this.parts;
     if (this.#unlimitedNames.length === 0) return;
     const names = await store.waitingNames(this.#unlimitedNames);
     if (names.length === 0) return;
     await this.reserved.check();
-    // The waiting jobs may only be reserved, which is no reason for a warning.
+    // The waiting jobs may only be reserved, and then the node need not look for jobs with limits for ever.
     if (this.reserved.areExpected) return wake();
     this.#hasLimits = true;
     this.#updateIsActive();
-    for (const jobName of names) logger.warn('LIMITS_NOT_APPLIED', { jobName });
   }
 
   #updateIsActive(): void {

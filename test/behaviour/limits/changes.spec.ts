@@ -1,6 +1,13 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, defineLimit, RatchetEvents, RatchetLimits, RecurringScheduler } from 'nestjs-ratchet';
-import { HandlerApps } from '../../support/handler-app.js';
+import {
+  defineJob,
+  defineLimit,
+  RatchetEvents,
+  RatchetHandlers,
+  RatchetLimits,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
@@ -189,15 +196,60 @@ describe('a waiting job whose limits were removed by a deploy', () => {
     expect(await scheduler.handle(second!.id).result()).toBe('ran');
   });
 
-  it('runs without limits, and the node logs this once', async () => {
+  it('runs without limits if the handler has a definition without them', async () => {
     const seen = new Witness();
     const { scheduler } = await apps.boot({}, { worker: false });
     const handles = await scheduler.enqueueMany(defineJob<Work>('charge', { concurrency: 1 }), work('a', 3));
     seen.hold('a0', 'a1', 'a2');
-    await apps.boot({ charge: seen.handler() });
+    await apps.boot({ charge: [defineJob<Work>('charge'), seen.handler()] });
     await seen.starts('a0', 'a1', 'a2');
     seen.letGo();
     await allEnded(handles);
-    expect(apps.lines(/"charge" were enqueued with limits/)).toHaveLength(1);
+  });
+});
+
+describe('a handler that has only the name of a job whose definition has limits', () => {
+  const Charge = defineJob<Work>('charge', { rateLimit: { max: 1, duration: '1h' } });
+  const FIX = 'Pass that definition instead of the name';
+
+  it('makes an enqueue or a new schedule in the same process fail', async () => {
+    const { app, scheduler } = await apps.boot({ charge: () => 'ran' });
+    const payload = { key: 'a', no: 0 };
+    await expect(scheduler.enqueue(Charge, payload)).rejects.toThrow(FIX);
+    const schedule = { id: 'daily', every: '1d', job: Charge, payload } as const;
+    await expect(app.get(RecurringScheduler).create(schedule)).rejects.toThrow(FIX);
+    expect(await (await scheduler.enqueueNamed('charge', payload)).result()).toBe('ran');
+  });
+
+  it('accepts the definition if its own options have the same limit', async () => {
+    const { app, scheduler } = await apps.boot({});
+    await app.get(RatchetHandlers).register('charge', () => 'ran', { rateLimit: { max: 1, duration: '1h' } });
+    expect(await (await scheduler.enqueue(Charge, { key: 'a', no: 0 })).result()).toBe('ran');
+  });
+
+  it('leaves the jobs of another process waiting, until a worker has the limit', async () => {
+    const seen = new Witness();
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const handles = await scheduler.enqueueMany(Charge, work('a', 2));
+    const byName = await apps.boot({ charge: seen.handler() });
+    for (const { id } of handles) await until(async () => (await scheduler.get(id))?.error?.includes(FIX));
+    expect(seen.started).toEqual([]);
+    expect(apps.lines(/LIMIT_UNKNOWN/)).toHaveLength(1);
+    await byName.app.close();
+
+    await scheduler.reschedule({ name: 'charge' }, { delay: 0 });
+    await apps.boot({ charge: [Charge, seen.handler()] });
+    await until(async () => (await scheduler.count({ status: 'succeeded' })) === 1);
+    expect(seen.started).toHaveLength(1);
+  });
+
+  it('fails such a job after a day', async () => {
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const handle = await scheduler.enqueue(Charge, { key: 'a', no: 0 });
+    const { app } = await apps.boot({ charge: () => 'ran' });
+    await until(async () => (await scheduler.get(handle.id))?.error?.includes(FIX));
+    connectionOf(app).jobs.travel(25 * 3_600_000);
+    await scheduler.reschedule({ id: handle.id }, { delay: 0 });
+    await expect(handle.result()).rejects.toThrow(FIX);
   });
 });

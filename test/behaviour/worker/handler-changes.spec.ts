@@ -74,7 +74,7 @@ describe('a handler that is registered on a running node', () => {
   it('runs the jobs that wait for a limit which the handler does not have', async () => {
     const { scheduler, handlers } = await boot();
     const job = await scheduler.enqueue(defineJob('once-limited', { concurrency: 1 }), undefined);
-    await handlers.register('once-limited', () => 'ran');
+    await handlers.register(defineJob('once-limited'), () => 'ran');
     expect(await job.result()).toBe('ran');
   });
 
