@@ -9,7 +9,7 @@ import { defined } from '../support/collections/defined.js';
 import { bareKey } from '../jobs/rules/job-rules.js';
 
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
-export interface JobInfo extends Omit<JobView, 'priority'> {
+export interface JobInfo extends Omit<JobView, 'priority' | 'resultGaps'> {
   readonly priority: JobPriority;
   /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `error` shows it too. */
   readonly cancelReason?: string;
@@ -41,6 +41,8 @@ export function jobInfo(view: JobView): JobInfo {
     priority: priorityOf(view.priority),
     ...defined({ cancelReason: cancelReasonOf(view.error) }),
   };
+  // A job is shown as it is stored, so its result gets no guards.
+  if ('resultGaps' in info) delete info.resultGaps;
   const extras = extrasOf(view.metadata);
   if (!extras) return info;
   const { context, tenant, expiresInMs } = extras;

@@ -105,7 +105,7 @@ export function readJobView(reader: ValueReader, job: JobView): JobView {
     ...job,
     payload: readPayload(reader, job.name, job.payload),
     metadata: reader.metadata(job.metadata),
-    result: reader.json('result', job.result),
+    ...reader.result(job.result),
     progress: reader.json('progress', job.progress),
     error: reader.error(job.error),
   });
@@ -117,7 +117,7 @@ export function readEnded<Answer extends EndedAnswer>(reader: ValueReader, answe
     const progress = unlessFault(reader, reader.json('progress', job.progress));
     return withFault(reader, {
       ...job,
-      result: reader.json('result', job.result),
+      ...reader.result(job.result),
       error: reader.error(job.error),
       ...(job.progress !== undefined && { progress }),
     });

@@ -13,6 +13,7 @@ import { createHmac } from 'node:crypto';
 import { ratchetError } from '../errors/catalogue.js';
 import { isDecryptionFailure } from '../errors/encryption-error.js';
 import { ERROR_GROUP } from '../jobs/rules/error-group.js';
+import { jsonStartOf, resultGapsOf } from '../jobs/values/gaps.js';
 import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/values/job-extras.js';
 import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
 import type { KeyRing } from './key-ring.js';
@@ -68,7 +69,10 @@ export class ValueWriter {
   /** The argument and the result are JSON text. */
   json(label: Label, json: string): string {
     if (this.encrypts) return json === 'null' ? json : `"${this.#key().encrypt(label, json)}"`;
-    return json.startsWith('"') && needsEscape(json.slice(1)) ? `"${ESCAPE}${json.slice(1)}` : json;
+    // The gaps of a result come before its JSON.
+    const start = jsonStartOf(json) + 1;
+    const isEscaped = json[start - 1] === '"' && needsEscape(json.slice(start));
+    return isEscaped ? json.slice(0, start) + ESCAPE + json.slice(start) : json;
   }
 
   text(label: Label, text: string): string {
@@ -153,17 +157,20 @@ export class ValueReader {
 
   /** Reads a value that the store has already parsed from JSON. */
   json(label: Label, stored: unknown): unknown {
-    if (typeof stored !== 'string') return stored;
-    if (!isEnvelope(stored)) return this.#unescape(stored);
-    const json = this.#decrypt(label, stored);
-    if (json !== undefined) return JSON.parse(json);
-    return this.#isPlain() ? stored : UNREADABLE;
+    return this.#parsed(label, stored).value;
+  }
+
+  /** Works like `json` for the result of a job, whose gaps are encrypted with it. */
+  result(stored: unknown): { readonly result: unknown; readonly resultGaps?: string } {
+    const { value, decrypted } = this.#parsed('result', stored);
+    return { result: value, ...resultGapsOf(decrypted) };
   }
 
   jsonText(label: Label, stored: string): string {
-    if (!stored.startsWith('"')) return stored;
-    const text = stored.slice(1, -1);
-    if (!isEnvelope(text)) return `"${this.#unescape(text)}"`;
+    const start = jsonStartOf(stored) + 1;
+    if (stored[start - 1] !== '"') return stored;
+    const text = stored.slice(start, -1);
+    if (!isEnvelope(text)) return `${stored.slice(0, start)}${this.#unescape(text)}"`;
     return this.#decrypt(label, text) ?? (this.#isPlain() ? stored : `"${UNREADABLE}"`);
   }
 
@@ -197,6 +204,14 @@ export class ValueReader {
     const extras = JSON.parse(stored) as EncryptedExtras;
     if (extras.encrypted === undefined) return stored;
     return JSON.stringify(extrasOf(this.metadata({ [EXTRAS_KEY]: extras })) ?? {});
+  }
+
+  #parsed(label: Label, stored: unknown): { readonly value: unknown; readonly decrypted?: string } {
+    if (typeof stored !== 'string') return { value: stored };
+    if (!isEnvelope(stored)) return { value: this.#unescape(stored) };
+    const decrypted = this.#decrypt(label, stored);
+    if (decrypted !== undefined) return { value: JSON.parse(decrypted), decrypted };
+    return { value: this.#isPlain() ? stored : UNREADABLE };
   }
 
   #error(stored: string, isCut: boolean): string {

@@ -52,6 +52,7 @@ export type {
   StreamCursor,
 } from './queue/exchange.js';
 export { type Finding, FINDING_CODES, type FindingCode, type FindingDraft } from './findings/finding.js';
+export { resultGapsOf } from '../jobs/values/gaps.js';
 export type { HeartbeatThread, NoHeartbeatThread } from './nodes/heartbeat-thread.js';
 export type {
   Canceled,

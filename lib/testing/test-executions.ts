@@ -9,7 +9,7 @@ import { currentJob } from '../jobs/current-job.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../jobs/values/job-extras.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
-import { keptResult } from '../jobs/values/payload-codec.js';
+import { withEncodedResult } from '../jobs/values/result-codec.js';
 import type { StoredResult } from '../jobs/values/recorded.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
@@ -57,12 +57,13 @@ export interface RanJob<Payload = unknown, Result = unknown> {
    * - `undone`: The job was canceled, and its undo is complete.
    */
   readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'undoing' | 'lost';
-  /** The handler's result as it is stored in JSON. It is `undefined` unless the job succeeded and keeps its history. */
-  readonly result: StoredResult<Result> | undefined;
   /**
-   * The reason why a successful job has no `result`: the result was larger than `limits.resultBytes`, or was
-   * unreadable.
+   * The handler's result as it is stored in JSON. It is `undefined` unless the job succeeded and keeps its history.
+   *
+   * @throws `RESULT_NOT_KEPT` when it is read, if `resultNotKept` is set.
    */
+  readonly result: StoredResult<Result> | undefined;
+  /** Set if the job has succeeded, but its result was larger than `limits.resultBytes` or was unreadable. */
   readonly resultNotKept?: string;
   /**
    * The original value that the handler threw, or the error `JOB_TIMEOUT` after a timeout. It is set for the outcomes
@@ -418,17 +419,17 @@ function ranJob(
   error?: unknown,
 ): RanJob {
   const failed = outcome === 'failed' || outcome === 'retried' || outcome === 'undoing';
-  return {
+  const ran = {
     id: job.id,
     name: job.name,
     ...withTenant({ lane: job.lane }, tenantOf(job.metadata)),
     payload: job.payload,
     execution: job.executions,
     outcome,
-    ...keptResult(settlement?.result === undefined ? undefined : JSON.parse(settlement.result)),
     error: failed && !settlement?.byHandler ? error : undefined,
     againInMs: outcome === 'waited' ? undefined : settlement?.delayMs,
   };
+  return withEncodedResult(ran, job, settlement?.result);
 }
 
 function keyOf(id: string, claimSeq: string): string {

@@ -7,7 +7,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { JobCanceledError, JobFailedError } from '../../errors/result-errors.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import { cancelReasonOf } from '../../jobs/values/cancel-reason.js';
-import { whyNotKept } from '../../jobs/values/payload-codec.js';
+import { guardedResult, whyNotKept } from '../../jobs/values/result-codec.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
@@ -49,12 +49,14 @@ export class ResultCall implements Awaiter {
   end(job: EndedJob, shared: boolean): void {
     const { name } = this;
     const reason = whyNotKept(job.result);
+    // Guards change the value, which later callers and watchers still have to copy.
+    const isCopied = shared || job.resultGaps !== undefined;
     if (name !== undefined && name !== job.name)
       this.fail(ratchetError('RESULT_OF_OTHER_JOB', job.id, job.name, name));
     else if (job.unreadable) this.fail(job.unreadable);
     else if (job.status !== 'succeeded') this.fail(errorOf(job));
     else if (reason !== undefined) this.fail(ratchetError('RESULT_NOT_KEPT', job.id, job.name, reason));
-    else this.resolve(shared ? structuredClone(job.result) : job.result);
+    else this.resolve(guardedResult(isCopied ? { ...job, result: structuredClone(job.result) } : job));
   }
 
   miss(id: string): void {

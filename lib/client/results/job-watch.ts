@@ -8,7 +8,7 @@ import type { Duration } from '../../support/input/values.js';
 import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobStatus } from '../../jobs/job-status.js';
-import { keptResult } from '../../jobs/values/payload-codec.js';
+import { type JobWithResult, withResult } from '../../jobs/values/result-codec.js';
 import type { StoredResult } from '../../jobs/values/recorded.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
@@ -34,9 +34,13 @@ export interface JobState<Result = unknown> {
   readonly batch?: WatchedBatch;
   /** The first line of the job's last error, without the stack trace. */
   readonly error?: string;
-  /** The handler's return value, if the job succeeded and the result was stored. */
+  /**
+   * The handler's return value, if the job has succeeded and keeps its history.
+   *
+   * @throws `RESULT_NOT_KEPT` when it is read, if `resultNotKept` is set.
+   */
   readonly result?: StoredResult<Result>;
-  /** Why a successful job has no `result`: the result was larger than `limits.resultBytes`, or could not be read. */
+  /** Set if the job has succeeded, but its result was larger than `limits.resultBytes` or was unreadable. */
   readonly resultNotKept?: string;
 }
 
@@ -107,7 +111,7 @@ export class Watcher implements Awaiter {
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
     if (job.unreadable) return this.fail(job.unreadable);
-    this.#emit({ ...job, ...keptResult(job.result) }, true);
+    this.#emit(job, true);
     isolated(() => this.observer.complete());
   }
 
@@ -134,7 +138,17 @@ export class Watcher implements Awaiter {
   }
 
   #emit(
-    { id, name, status, failures, progress, batch, error, result, resultNotKept }: Omit<JobState, 'ended'>,
+    {
+      id,
+      name,
+      status,
+      failures,
+      progress,
+      batch,
+      error,
+      result,
+      resultGaps,
+    }: Omit<JobState, 'ended'> & Pick<JobWithResult, 'resultGaps'>,
     ended: boolean,
   ): void {
     const headline =
@@ -149,12 +163,14 @@ export class Watcher implements Awaiter {
       batch,
       error: headline,
       result,
-      resultNotKept,
     });
     if (text === this.#lastEmitted) return;
     this.#lastEmitted = text;
     // Parsing the JSON makes a copy, so that two subscribers never share an object.
-    isolated(() => this.observer.next({ data: JSON.parse(text) as JobState }));
+    const { result: copy, ...state } = JSON.parse(text) as JobState;
+    const data =
+      copy === undefined && !resultGaps ? state : withResult(state, { id, name, result: copy, resultGaps });
+    isolated(() => this.observer.next({ data }));
   }
 }
 

@@ -6,6 +6,7 @@
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import { UNREADABLE } from '../../encryption/values.js';
+import { JOB_DELETED } from '../../errors/table/result-errors.js';
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
@@ -28,7 +29,7 @@ import {
 import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
-import { keptResult } from '../../jobs/values/payload-codec.js';
+import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
 import { hashOfCaptured, hashOfStored } from '../../jobs/values/payload-hash.js';
 import { readStepInput } from '../../jobs/definition/steps.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -56,8 +57,6 @@ const MAX_PAGE_SIZE = 1_000;
 /** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
 const FIRST_POLL_MS = 10;
 const MAX_POLL_MS = 500;
-
-const JOB_NOT_KEPT = "The job is no longer stored. It has history: 'drop', or retention has deleted it.";
 
 /** The enqueue options that can be set for a whole batch. Each option applies to every job of the batch. */
 const SHARED_OPTIONS = [
@@ -370,13 +369,15 @@ export class Batches implements ChildBatches {
           // An item has no payload, so a job of which only the payload is unreadable is still listed.
           if (job?.unreadable && (job.result === UNREADABLE || job.error?.endsWith(UNREADABLE)))
             throw job.unreadable;
-          return {
+          const item = {
             index: from + at,
             id: jobId,
             status: job?.status,
-            ...(job ? keptResult(job.result) : { result: undefined, resultNotKept: JOB_NOT_KEPT }),
             error: job?.status === 'succeeded' ? undefined : job?.error,
           };
+          return job
+            ? withResult(item, job)
+            : withoutResult(item, { id: jobId, name: batch.name }, JOB_DELETED);
         });
         return { items, next: from + ids.length < batch.sent ? from + ids.length : undefined };
       }

@@ -6,6 +6,10 @@ import { type ErrorTable, INVALID, invalidArgument, UNAVAILABLE, type WithCause 
 
 const MAX_NAMED_LIMITS = 20;
 
+/** The reason of `RESULT_NOT_KEPT` for a job of a batch that is gone. */
+export const JOB_DELETED =
+  "The job is no longer stored. It has history: 'drop', or retention has deleted it.";
+
 export const RESULT_ERRORS = {
   /**
    * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/finding.md#filters.
@@ -118,23 +122,64 @@ export const RESULT_ERRORS = {
   },
   JOB_FAILED: { class: JobFailedError },
   /**
-   * The job succeeded, but its result was too large or unreadable. `get()` shows `{ ratchet, reason }` in place of the
-   * result.
+   * The result of a job was read, but it was too large or unreadable, or the job of a batch has been deleted. `get()`
+   * shows `{ ratchet, reason }` in place of the result.
    *
-   * The job will not run again.
+   * The job will not run again. In a handler, this error fails the job without retries.
    */
   RESULT_NOT_KEPT: {
     name: 'ResultNotKeptError',
     describe: (jobId: string, jobName: string, reason: string) => ({
       text:
-        `Job ${showValue(jobName, 200)} (${jobId}) succeeded, but its result was not kept: ` +
-        `${showValue(reason)}. The job will not run again. For future jobs, raise limits.resultBytes, ` +
-        'or store the result elsewhere and return a reference to it.',
+        `Job ${showValue(jobName, 200)} (${jobId}) has ended, but its result was not kept: ` +
+        `${showValue(reason, 300)}. The job will not run again. For future jobs, ` +
+        (reason === JOB_DELETED
+          ? "remove history: 'drop' from the definition, or read the result within the retention period."
+          : 'raise limits.resultBytes, or store the result elsewhere and return a reference to it.'),
       fields: {
         jobId,
         jobName,
         /** The reason why the result was not stored, such as `larger than 256000 bytes`. */
         reason,
+      },
+    }),
+  },
+  /**
+   * `result()` was called for a job with `history: 'drop'`, whose success leaves nothing to read. Remove that option, or
+   * do not await the job.
+   *
+   * The job itself is not affected. In a handler, this error fails the job without retries.
+   */
+  RESULT_OF_DROPPED_JOB: {
+    name: 'ResultOfDroppedJobError',
+    describe: (jobId: string, jobName: string) => ({
+      text:
+        `Job ${showValue(jobName, 200)} (${jobId}) cannot be awaited, because history: 'drop' deletes it together with ` +
+        "its result when it succeeds. The job itself is not affected. Remove history: 'drop' from its definition, " +
+        'or do not call result().',
+      fields: { jobId, jobName },
+    }),
+  },
+  /**
+   * Code has read a member of a result that JSON cannot hold, such as a getter. Return that value as a plain field. See
+   * docs/steps-reference.md#results.
+   *
+   * In a handler, this error fails the job without retries.
+   */
+  VALUE_NOT_STORED: {
+    name: 'ValueNotStoredError',
+    describe: (
+      /** The step or job whose result was read, such as `step "invoice"`. */
+      owner: string,
+      path: string,
+      /** The words that follow "because it". */
+      problem: string,
+      fix: string,
+    ) => ({
+      text: `${path} of ${owner} was not stored, because it ${problem}. ${fix}`,
+      fields: {
+        /** The member that was read, such as `result.lines[].gross`. */
+        path,
       },
     }),
   },

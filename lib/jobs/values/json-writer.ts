@@ -1,11 +1,13 @@
 /**
  * Serializes values to JSON that every store can keep, and reports the path of any part that is not valid JSON.
- * `payload-codec.ts` and the steps use it for the app's values. The stores use `jsonText` and `isoText` for Ratchet's
+ * `payload-codec.ts` and `gap-finder.ts` use it for the app's values. The stores use `jsonText` and `isoText` for Ratchet's
  * own values.
  */
 import { types } from 'node:util';
 import { describeError, propertyOf } from '../../errors/describe-error.js';
 import { isStorableText } from '../../support/input/reader.js';
+import { isGuard } from './gap-guards.js';
+import type { Loss } from './gaps.js';
 import { httpFormOf } from './http-values.js';
 import { mongoObjectOf } from './mongo-values.js';
 import { isObjectLiteral } from './lazy-values.js';
@@ -37,29 +39,30 @@ export class JsonFault extends Error {
 export class JsonTooLarge extends Error {}
 
 /**
- * The ways in which the writer can change a value in `clean` mode, where it rejects nothing. `instance` means that a
- * class instance was written field by field. The `ChangeListener` decides whether that lost any data.
+ * The ways in which the writer can change a value in `clean` mode, where it rejects nothing. `object` and `array` mean
+ * that a value was written field by field, or item by item. The `ChangeListener` decides whether that lost any data.
  */
 export type JsonChange =
-  | 'bigint'
+  | Exclude<Loss, 'hidden' | 'promise'>
   | 'number'
-  | 'function'
-  | 'symbol'
   | 'characters'
-  | 'circular'
   | 'collection'
   | 'error'
   | 'date'
   | 'bytes'
-  | 'request'
   | 'body'
-  | 'instance';
+  | 'object'
+  | 'array';
 
-/**
- * Called for each change that `clean` mode makes. The writer reuses the `path` array, so it is valid only during the
- * call.
- */
-export type ChangeListener = (change: JsonChange, value: unknown, path: readonly PropertyKey[]) => void;
+export interface ChangeListener {
+  /**
+   * Called for each change that `clean` mode makes. The writer reuses the `path` array, so it is valid only during the
+   * call. A `JsonFault` that this method throws ends the writing.
+   */
+  note(change: JsonChange, value: unknown, path: readonly (string | number)[]): void;
+  /** Returns true for a value that must be written as null. `depth` is 0 for the whole value. */
+  readonly omits?: ((value: unknown, depth: number) => boolean) | undefined;
+}
 
 /**
  * The maximum nesting depth. PostgreSQL is limited by its stack, which allows a few thousand levels with default
@@ -80,16 +83,12 @@ export class JsonWriter {
   readonly #path: (string | number)[] = [];
   readonly #ancestors: object[] = [];
 
-  /**
-   * @param onChange - Called for each value that is changed in `clean` mode. Pass it if the app's code will continue
-   * with the written value, as with a step's result. With this callback, the writer throws where it would otherwise
-   * write a placeholder: for too deep nesting, a MongoDB cursor, query or client, or a getter or `toJSON` that throws.
-   */
+  /** @param listener - Pass it if the app's code will continue with the written value, as with a result. */
   constructor(
     private readonly mode: WriterMode,
     private readonly root: string,
     private readonly maxBytes: number,
-    private readonly onChange?: ChangeListener,
+    private readonly listener?: ChangeListener,
   ) {}
 
   /**
@@ -117,6 +116,10 @@ export class JsonWriter {
   }
 
   #value(value: unknown): void {
+    if (this.listener?.omits?.(value, this.#path.length)) {
+      this.#report('size', value);
+      return this.#emit('null');
+    }
     switch (typeof value) {
       case 'string':
         this.#emit(this.#text(value));
@@ -130,7 +133,6 @@ export class JsonWriter {
         this.#emit(value ? 'true' : 'false');
         return;
       case 'bigint':
-        this.#report('bigint', value);
         this.#rejectOrReplace(
           'is a bigint, which JSON cannot represent. Pass a string instead.',
           `"${String(value)}"`,
@@ -141,7 +143,6 @@ export class JsonWriter {
         return;
       case 'function':
       case 'symbol':
-        this.#report(typeof value === 'function' ? 'function' : 'symbol', value);
         this.#rejectOrReplace(`is a ${typeof value}, which JSON would leave out.`, 'null');
         return;
       default:
@@ -153,8 +154,7 @@ export class JsonWriter {
   #composite(value: object): void {
     const depth = this.#ancestors.length;
     if (depth >= MAX_DEPTH) {
-      if (this.onChange)
-        throw new JsonFault(this.#currentPath(5), `is nested deeper than ${MAX_DEPTH} levels`);
+      this.#report('depth', value);
       this.#rejectOrReplace(`is nested deeper than ${MAX_DEPTH} levels.`, '"[too deep]"');
       return;
     }
@@ -176,24 +176,25 @@ export class JsonWriter {
   #nonArray(value: object): void {
     const http = this.mode === 'clean' ? httpFormOf(value) : undefined;
     if (http) {
-      if (http.lost) this.#report(http.lost, value);
+      if (http.lost === 'body') this.#report('body', value);
       if (http.kept) this.#object(http.kept);
       else this.#emit('null');
-    } else if (this.#isPlain(value)) this.#object(value);
+    } else if (this.#isPlain(value)) this.#fields(value);
     else this.#instance(value);
   }
 
   #checkedArray(value: readonly unknown[]): void {
     if (this.mode === 'clean') {
-      if (this.#toJsonOf(value)) this.#ownForm(value);
-      else this.#array(value);
+      if (this.#toJsonOf(value)) return this.#ownForm(value);
+      this.#array(value);
+      this.#report('array', value);
       return;
     }
     // An array's own keys are its indexes and `length`, so any further key is an extra property. A sparse array has
     // fewer keys and could hide an extra property, but sparse arrays are rejected anyway.
     const own = Reflect.ownKeys(value);
     if (own.length > value.length + 1) {
-      const extraKey = own.slice(value.length).find((key) => key !== 'length');
+      const extraKey = own.slice(value.length).find((key) => key !== 'length' && !isGuard(value, key));
       this.#checkOmittedKey(value, extraKey);
     }
     this.#array(value);
@@ -210,6 +211,12 @@ export class JsonWriter {
     this.#emit(']');
   }
 
+  /** Writes an object of the app, and not one that the writer has made in its place. */
+  #fields(value: object): void {
+    this.#object(value);
+    this.#report('object', value);
+  }
+
   #object(value: object): void {
     this.#emit('{');
     let separator = '';
@@ -220,11 +227,11 @@ export class JsonWriter {
       if (item === undefined) {
         this.changed = true;
       } else if (this.mode !== 'clean' || (typeof item !== 'function' && typeof item !== 'symbol')) {
-        this.#emit(`${separator}${this.#text(key)}:`);
+        this.#emit(`${separator}${this.#text(key, 'key')}:`);
         this.#value(item);
         separator = ',';
       } else {
-        this.#report(typeof item === 'function' ? 'function' : 'symbol', item);
+        this.#report('function', item);
       }
       this.#path.pop();
     }
@@ -293,7 +300,7 @@ export class JsonWriter {
     } else {
       const mongo = mongoObjectOf(value);
       if (!mongo) return this.#ownForm(value);
-      if (this.onChange) throw new JsonFault(this.#currentPath(), mongo.problem);
+      this.#report('mongo', mongo.problem);
       this.#value(mongo.placeholder);
     }
   }
@@ -310,10 +317,10 @@ export class JsonWriter {
     } else if (Buffer.isBuffer(value)) {
       this.#report('bytes', value);
       this.#object({ type: 'Buffer', data: [...value.subarray(0, this.maxBytes)] });
-    } else {
-      this.#report(types.isTypedArray(value) ? 'bytes' : 'instance', value);
+    } else if (types.isTypedArray(value)) {
+      this.#report('bytes', value);
       this.#object(value);
-    }
+    } else this.#fields(value);
   }
 
   /**
@@ -335,13 +342,13 @@ export class JsonWriter {
     return false;
   }
 
-  #text(text: string): string {
+  #text(text: string, change: 'characters' | 'key' = 'characters'): string {
     if (isStorableText(text)) return JSON.stringify(text);
     if (this.mode !== 'clean') {
       const fault = text.includes('\0') ? 'a NUL character' : 'an unpaired surrogate';
       this.#rejectOrReplace(`contains ${fault}, which databases cannot store.`, '');
     }
-    this.#report('characters', text);
+    this.#report(change, text);
     return JSON.stringify(text.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD'));
   }
 
@@ -350,10 +357,11 @@ export class JsonWriter {
   }
 
   #guarded(read: () => unknown): unknown {
-    if (this.mode !== 'clean' || this.onChange) return read();
+    if (this.mode !== 'clean') return read();
     try {
       return read();
     } catch (error) {
+      this.#report('threw', error);
       return `[threw: ${describeError(error).message.slice(0, 200)}]`;
     }
   }
@@ -368,7 +376,7 @@ export class JsonWriter {
   }
 
   #report(change: JsonChange, value: unknown): void {
-    this.onChange?.(change, value, this.#path);
+    this.listener?.note(change, value, this.#path);
   }
 
   #emit(text: string): void {
@@ -488,13 +496,16 @@ function lostMemberOf(instance: object): string | undefined {
 
 /**
  * Returns the first own property that JSON would leave out. A non-enumerable symbol is ignored, because it is a
- * deliberately hidden marker and not data.
+ * deliberately hidden marker and not data. A guard is ignored too, so that a result can be passed on as a payload.
  */
 function firstOmittedKey(value: object, keys: readonly string[]): PropertyKey | undefined {
   // These two calls are several times faster than `Reflect.ownKeys`, and this function runs for every object.
   const names = Object.getOwnPropertyNames(value);
-  if (names.length > keys.length) return names.find((key) => !isEnumerable(value, key));
-  return Object.getOwnPropertySymbols(value).find((key) => isEnumerable(value, key));
+  const hidden =
+    names.length > keys.length
+      ? names.find((key) => !isEnumerable(value, key) && !isGuard(value, key))
+      : undefined;
+  return hidden ?? Object.getOwnPropertySymbols(value).find((key) => isEnumerable(value, key));
 }
 
 function isEnumerable(value: object, key: PropertyKey): boolean {

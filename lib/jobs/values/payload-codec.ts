@@ -1,7 +1,6 @@
 /**
- * Converts a job's payload, metadata, result and progress to the JSON that is stored, and reads payloads back. The
- * client and the worker call it. An invalid payload or metadata is rejected at enqueue. A result or a progress value is
- * cleaned instead, because it must not fail the job.
+ * Converts a job's payload and metadata to the JSON that is stored, and reads payloads back. The client and the worker
+ * call it. An invalid payload or metadata is rejected at enqueue.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { ratchetError } from '../../errors/catalogue.js';
@@ -247,62 +246,4 @@ function requireUnreserved(jobName: string, value: unknown, option: string): voi
   );
 }
 
-/** The JSON text of a cleaned value. Every database accepts this text, whatever the original value was. */
-export interface CleanJson {
-  readonly text: string;
-  /** Why a placeholder was stored instead of the value, for use in a warning. Absent if the value itself was stored. */
-  readonly replaced?: string;
-}
-
-/**
- * Returns a handler's result as JSON text, or undefined if there is no result. Never throws, because a finished job
- * must not fail on account of its result.
- *
- * NUL characters are removed, and unpaired surrogates become U+FFFD. A bigint becomes a string, a `Map` an array of
- * entries, and a circular reference `"[circular]"`. A result that is too large is replaced by a small marker object.
- */
-export function encodeResult(value: unknown, maxBytes: number): CleanJson | undefined {
-  return value === undefined ? undefined : clean('result', value, maxBytes);
-}
-
-/**
- * Returns the reason why `encodeResult` stored a placeholder instead of the result, or undefined if the result itself
- * was stored.
- */
-export function whyNotKept(result: unknown): string | undefined {
-  if (typeof result !== 'object' || result === null) return undefined;
-  const { ratchet, reason, ...rest } = result as Readonly<Record<string, unknown>>;
-  const isMarker = ratchet === notKept('result') && typeof reason === 'string';
-  return isMarker && Object.keys(rest).length === 0 ? reason : undefined;
-}
-
-/**
- * Prepares a stored result for callers that expect the handler's result type. If only a placeholder was stored, for
- * example because the result was too large, `result` is `undefined` and `resultNotKept` gives the reason.
- */
-export function keptResult(stored: unknown): { readonly result: unknown; readonly resultNotKept?: string } {
-  const resultNotKept = whyNotKept(stored);
-  return resultNotKept === undefined ? { result: stored } : { result: undefined, resultNotKept };
-}
-
-function notKept(what: string): string {
-  return `the ${what} was not kept`;
-}
-
-/** Returns a `ctx.progress()` value as JSON text, cleaned in the same way as a result. Never throws. */
-export function encodeProgress(value: unknown): CleanJson {
-  return clean('progress', value, JOB_LIMITS.progressBytes);
-}
-
-function clean(what: string, value: unknown, maxBytes: number): CleanJson {
-  try {
-    return { text: new JsonWriter('clean', what, maxBytes).write(value) };
-  } catch (error) {
-    const replaced =
-      error instanceof JsonTooLarge
-        ? `larger than ${maxBytes} bytes`
-        : `not readable: ${describeError(error).message}`;
-    const marker = { ratchet: notKept(what), reason: replaced.slice(0, 300) };
-    return { text: new JsonWriter('clean', what, Number.POSITIVE_INFINITY).write(marker), replaced };
-  }
-}
+export { encodeResult } from './result-codec.js';

@@ -17,6 +17,8 @@ export interface JobView extends ShownAttributes {
   readonly priority: PriorityRank;
   readonly payload: unknown;
   readonly result: unknown;
+  /** What `resultGapsOf` finds in the text of the result. Parsing that text loses it. */
+  readonly resultGaps?: string | undefined;
   readonly error: string | undefined;
   readonly progress: unknown;
   readonly scheduledAt: Date;
@@ -393,6 +395,8 @@ export interface EndedJob {
   readonly progress?: unknown;
   /** The result, parsed from JSON. Only set if the job succeeded. */
   readonly result: unknown;
+  /** What `resultGapsOf` finds in the text of the result. Parsing that text loses it. */
+  readonly resultGaps?: string | undefined;
   readonly error: string | undefined;
   readonly executions: number;
   readonly failures: number;

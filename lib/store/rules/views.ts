@@ -2,6 +2,7 @@
  * Builds the answers that describe a job: its view, its executions, and the results of actions. The memory store and the
  * MongoDB store call these functions with the job that they have read.
  */
+import { resultGapsOf } from '../../jobs/values/gaps.js';
 import type { Canceled, ControlledJob, EndedJob, ExecutionView, JobView } from '../jobs/job-control.js';
 import { defined } from '../../support/collections/defined.js';
 import { parsed, shownAttributesOf } from './claims.js';
@@ -25,6 +26,7 @@ export function jobViewOf(job: EnqueuedJob, state: JobState, now: Date): JobView
     priority: state.priority,
     payload: parsed(job.payload),
     result: parsed(state.result) ?? undefined,
+    ...resultGapsOf(state.result),
     error: state.error,
     progress: parsed(state.progress) ?? undefined,
     scheduledAt: state.scheduledAt,
@@ -52,7 +54,17 @@ export function executionViewOf(jobId: string, execution: ExecutionWithLate): Ex
 export function endedJobOf(id: string, name: string, state: JobState): EndedJob {
   const { result, error, executions, failures, crashes } = state;
   const status = state.status as EndedJob['status'];
-  return { id, name, status, result: parsed(result), error, executions, failures, crashes };
+  return {
+    id,
+    name,
+    status,
+    result: parsed(result),
+    ...resultGapsOf(result),
+    error,
+    executions,
+    failures,
+    crashes,
+  };
 }
 
 /** Describes a job that an action has changed. */

@@ -3,6 +3,7 @@ import { contractRunner } from './contract-runner.js';
 import { describeArchive } from './store/archive.js';
 import { describeAttributes } from './store/attributes.js';
 import { describeKeyOrder } from './store/key-order.js';
+import { describeResultGaps } from './store/result-gaps.js';
 import { describeBucketCases } from './store/buckets/cases.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
@@ -84,6 +85,7 @@ export function describeStoreContract(
     describeCases(suite, 'keys of other names and tenants', describeTakenKeys);
     describeCases(suite, 'attributes', describeAttributes);
     describeCases(suite, 'the order of keys', describeKeyOrder);
+    describeCases(suite, 'the gaps of results', describeResultGaps);
     describeCases(suite, 'schedules: runs', describeScheduleRuns);
     describeCases(suite, 'discard', describeDiscard);
     describeCases(suite, 'move', describeMove);

@@ -17,7 +17,7 @@ import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
 import { readTenant, tenantText } from '../../jobs/rules/tenants.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import type { JobLimit, LimitDefinition } from '../../jobs/definition/limits.js';
-import { encodeProgress } from '../../jobs/values/payload-codec.js';
+import { encodeProgress } from '../../jobs/values/result-codec.js';
 import type { JobPriority } from '../../jobs/definition/priority.js';
 import type { Recurrence } from '../../jobs/definition/recurrence.js';
 import type { TimerWait } from '../../jobs/definition/steps.js';

@@ -16,7 +16,7 @@ import {
 import { jobStorage, warningsOf } from '../../jobs/current-job.js';
 import type { JobContext, JobDefinition } from '../../jobs/definition/job-definition.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
-import { encodeResult } from '../../jobs/values/payload-codec.js';
+import { encodeResult, withEncodedResult } from '../../jobs/values/result-codec.js';
 import { readStepInput, readStepName, type StepContext } from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 import { wallClockMs, isolated } from '../../support/timing/clock.js';
@@ -29,7 +29,7 @@ import {
   requireMeantTimes,
   requireTenantFor,
 } from '../../worker/steps/step-arguments.js';
-import { encodeStepValue } from '../../worker/steps/step-value.js';
+import { decodeStepValue, encodeForUndo, encodeStepValue } from '../../worker/steps/step-value.js';
 import type { RecordedCalls, TestContextOptions, TestSignal } from './context-types.js';
 
 /** `RecordedCalls`, as the context writes it. */
@@ -49,8 +49,10 @@ interface RunningStep {
 }
 
 const { resultBytes } = DEFAULTS.limits;
-const parsed = (json: string | undefined): unknown => (json === undefined ? undefined : JSON.parse(json));
-const afterJson = (value: unknown): unknown => parsed(encodeResult(value, Infinity)?.text);
+const afterJson = (value: unknown): unknown => {
+  const json = encodeResult(value, Infinity)?.text;
+  return json === undefined ? undefined : JSON.parse(json);
+};
 
 export class DirectSteps {
   readonly #signals: TestSignal[];
@@ -92,17 +94,24 @@ export class DirectSteps {
     const transactionOf = (): unknown => transactional && this.transactionFor(call);
     const key = step.compensatesFailure && { stepIdempotencyKey: `${this.context.jobId}:${name}` };
     const owe = (json?: string): void => {
-      const undo = (given: StepContext) => compensate?.(parsed(json), { ...given, ...key });
-      this.#compensations.push(() => this.#attempt(`@undo ${name}`, transactionOf(), undo));
+      const undo = (given: StepContext) => compensate?.(decodeStepValue(name, json), { ...given, ...key });
+      this.#compensations.push(() => this.#attempt(`@undo ${name}`, transactionOf(), undo, () => undefined));
+    };
+    let returned: { readonly result: unknown } | undefined;
+    const encode = (result: unknown): string | undefined => {
+      if (compensate && !transactional) returned = { result };
+      return encodeStepValue(name, result, resultBytes);
     };
     try {
       const json = this.#isSupplied(name)
-        ? this.#encode(name, this.options.steps?.[name])
-        : await this.#attempt(name, transactionOf(), step.run);
+        ? encode(this.options.steps?.[name])
+        : await this.#attempt(name, transactionOf(), step.run, encode);
       if (compensate) owe(json);
-      return parsed(json);
+      return decodeStepValue(name, json);
     } catch (error) {
-      if (step.compensatesFailure) owe();
+      // As on a node, a step whose result cannot be stored has had its effect.
+      if (returned) owe(encodeForUndo(returned.result));
+      else if (step.compensatesFailure) owe();
       throw error;
     }
   }
@@ -172,7 +181,8 @@ export class DirectSteps {
       const isStopped = failsFast && counts.failed > allowed;
       const end = isStopped ? CANCELED : await endOf(() => stub(given, index));
       counts[end.status] += 1;
-      items.push({ index, id, ...end });
+      const { status, text, error } = end;
+      items.push(withEncodedResult({ index, id, status, error }, { id, name: definition.name }, text));
     }
     const id = newBatchId();
     if (counts.failed > allowed) throw new BatchFailedError(id, counts, name);
@@ -233,6 +243,7 @@ export class DirectSteps {
     name: string,
     transaction: unknown,
     run: (given: never) => unknown,
+    encode: (result: unknown) => string | undefined,
   ): Promise<string | undefined> {
     const { context, recorded } = this;
     const isUndo = name.startsWith('@');
@@ -251,7 +262,7 @@ export class DirectSteps {
       const result = await isolated(() =>
         jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source)),
       );
-      return isUndo ? undefined : this.#encode(name, result);
+      return encode(result);
     } catch (error) {
       if (transaction !== undefined)
         recorded.children = recorded.children.filter(({ id }) => !step.childIds.has(id));
@@ -263,11 +274,6 @@ export class DirectSteps {
     } finally {
       step.isOver = true;
     }
-  }
-
-  #encode(name: string, result: unknown): string | undefined {
-    const { context } = this;
-    return encodeStepValue(name, result, { log: warningsOf(context), resultBytes });
   }
 
   /** Ends a wait with the first matching signal of the test, or else with its earliest timer. */
@@ -303,16 +309,19 @@ function delayMsOf({ delayMs = 0, until }: Pick<Branch, 'delayMs' | 'until'>): n
   return until ? Math.max(0, until.getTime() - wallClockMs()) : delayMs;
 }
 
-type ChildEnd = Pick<BatchItem, 'result' | 'error'> & {
+interface ChildEnd {
   readonly status: 'succeeded' | 'failed' | 'canceled';
-};
+  /** The text that a node would store for the result. */
+  readonly text?: string | undefined;
+  readonly error?: string;
+}
 
-const CANCELED: ChildEnd = { status: 'canceled', result: undefined, error: undefined };
+const CANCELED: ChildEnd = { status: 'canceled' };
 
 async function endOf(child: () => unknown): Promise<ChildEnd> {
   try {
-    return { status: 'succeeded', result: afterJson(await child()), error: undefined };
+    return { status: 'succeeded', text: encodeResult(await child(), resultBytes)?.text };
   } catch (error) {
-    return { status: 'failed', result: undefined, error: errorText(error) };
+    return { status: 'failed', error: errorText(error) };
   }
 }

@@ -30,7 +30,7 @@ import {
 } from '../../jobs/definition/job-definition.js';
 import { extrasOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
 import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/definition/limits.js';
-import { encodeProgress } from '../../jobs/values/payload-codec.js';
+import { encodeProgress } from '../../jobs/values/result-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/definition/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/definition/recurrence.js';
 import type { TimerWait } from '../../jobs/definition/steps.js';

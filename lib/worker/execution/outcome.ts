@@ -82,6 +82,8 @@ const NEVER_RETRIED_CODES = new Set([
   'STEPS_UNSUPPORTED',
   'STEPS_TOO_LARGE',
   'JOB_EXPIRED',
+  'VALUE_NOT_STORED',
+  'RESULT_NOT_KEPT',
 ]);
 
 /** The texts of these errors blame the handler, so an outage is described by their causes. */

@@ -1,5 +1,5 @@
 /** Passes the values of `ctx.progress` on to the node. A value must never be reported after the job's outcome. */
-import type { CleanJson } from '../../jobs/values/payload-codec.js';
+import type { CleanJson } from '../../jobs/values/result-codec.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
 

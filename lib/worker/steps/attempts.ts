@@ -21,7 +21,7 @@ import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } 
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import type { FailedStep, Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
-import { encodeStepValue } from './step-value.js';
+import { decodeStepValue, encodeForUndo, encodeStepValue } from './step-value.js';
 import type { EnteredStep } from './surrounding-transactions.js';
 import { troubleIn } from './trouble.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
@@ -136,7 +136,7 @@ export class Attempts {
       const ended = await replay.busy(() => this.#attempt(step, kind), kind);
       if (!ended) continue;
       if (ended.state === 'succeeded') this.parts.outcome.stepSucceeded(step.name, record !== undefined);
-      this.onEnded(ended);
+      if (ended.state !== 'open') this.onEnded(ended);
       return ended;
     }
   }
@@ -188,11 +188,11 @@ export class Attempts {
     const success = (result: unknown): StepRecord => ({
       ...record,
       state: 'succeeded',
-      value: encodeStepValue(name, result, this.parts),
+      value: encodeStepValue(name, result, this.parts.resultBytes),
       tookMs: tookMs(),
     });
     let succeeded: StepRecord;
-    let hasReturned = false;
+    let returned: { readonly result: unknown } | undefined;
     this.parts.outcome.stepStarted(name);
     try {
       if (settings) {
@@ -203,13 +203,10 @@ export class Attempts {
       const calling = this.#call(step, { name, isOver: false }, key, record);
       if (entered) void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       const result = await calling;
-      hasReturned = !replay.isOver();
+      if (!replay.isOver()) returned = { result };
       succeeded = success(result);
     } catch (error) {
-      // The step's function has succeeded, but its result cannot be stored. Marking the step as failed would be wrong,
-      // because its effect would then never be compensated. So fail the job, and leave the step unfinished for a
-      // redrive.
-      if (hasReturned && step.compensate) this.#failJob(error);
+      if (returned && step.compensate) return this.#recordUnstorable(record, returned.result, error, write);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       // A missing data key or database is not the step's fault, so the job is delayed and no attempt is recorded.
       const trouble = !this.#canceling?.has(name) && troubleIn(error);
@@ -323,9 +320,27 @@ export class Attempts {
     return typeof entered === 'string' ? undefined : entered;
   }
 
-  /** Fails the job permanently, without running the compensations of its steps. */
-  #failJob(error: unknown): never {
-    this.replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error });
+  /**
+   * Handles a step with a compensation whose function has succeeded, but whose result cannot be stored. The step has had its
+   * effect, so a handler must not be able to catch the error and go on. The job fails instead, and the record keeps a
+   * part of the result for the compensation. If the job is already being undone, this returns that record.
+   *
+   * @throws Halt if the job is not being undone yet.
+   */
+  async #recordUnstorable(
+    record: StepRecord,
+    result: unknown,
+    error: unknown,
+    { forget, undo }: Omit<Write, 'records'>,
+  ): Promise<StepRecord> {
+    const { replay } = this;
+    const { earlier } = attemptNoteOf(record);
+    const isUnseen = !earlier || earlier.isUnseen;
+    const note: AttemptNote = { earlier: { value: encodeForUndo(result), isUnseen } };
+    const kept = { ...record, value: JSON.stringify(note) };
+    await replay.write({ forget, undo, records: [kept] });
+    if (replay.records.isUndoing) return kept;
+    replay.end({ error });
     throw new Halt();
   }
 
@@ -445,9 +460,8 @@ export class Attempts {
  * @throws StepFailedError if the step has failed.
  */
 export function resultOf({ name, state, value, error = '', failures }: StepRecord): unknown {
-  const parsed: unknown = value === undefined ? undefined : JSON.parse(value);
-  if (state !== 'failed') return parsed;
-  const failure = { ...(parsed as { name: string; message: string } & AttemptNote) };
+  if (state !== 'failed') return decodeStepValue(name, value);
+  const failure = { ...(JSON.parse(value ?? '{}') as { name: string; message: string } & AttemptNote) };
   delete failure.earlier;
   throw new StepFailedError(name, failures, {
     ...failure,

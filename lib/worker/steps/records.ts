@@ -249,7 +249,7 @@ export class Records {
   answerInUndo(record: StepRecord): StepRecord | undefined {
     const { earlier } = attemptNoteOf(record);
     const wasCaught = (): boolean => !((this.valueOf(NOTES.escaped) ?? []) as string[]).includes(record.name);
-    if (!earlier || (record.state === 'failed' && wasCaught()))
+    if (!earlier || earlier.isUnseen || (record.state === 'failed' && wasCaught()))
       return record.state === 'open' ? undefined : record;
     return { ...record, state: 'succeeded', value: earlier.value };
   }
@@ -423,10 +423,13 @@ export interface AttemptNote {
   /** When the outage began. Only set under a breaker, whose holds make the waits longer than their delays. */
   readonly outageSinceMs?: number | undefined;
   /**
-   * Set if the step succeeded earlier in a transaction that was rolled back. An undo must still compensate the step's
-   * effects outside the database.
+   * Set if the step's function has succeeded earlier, but its transaction was rolled back or its result could not be
+   * stored. An undo must still compensate the step's effects. `isUnseen` means that the handler never got the result, so
+   * a replay must not continue past the step.
    */
-  readonly earlier?: { readonly value?: string | undefined } | undefined;
+  readonly earlier?:
+    | { readonly value?: string | undefined; readonly isUnseen?: boolean | undefined }
+    | undefined;
 }
 
 export function attemptNoteOf({ state, value }: StepRecord): AttemptNote {

@@ -1,53 +1,76 @@
 /**
- * Encodes the result of a step as JSON, for the class `Attempts`. The handler continues with the stored value. So a
- * result that cannot be stored fails the step, and is never replaced by a placeholder. If the conversion to JSON loses
- * data, one warning is logged.
+ * Encodes and decodes the result of a step, for `Attempts`, `Undo` and the test kit. The handler continues with the stored
+ * value, in the first run as in a replay. So a result that cannot be stored as a whole fails the step, and is never
+ * replaced by a placeholder.
  */
-import { types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
 import { withFullStop } from '../../errors/wording.js';
-import {
-  type JsonChange,
-  JsonFault,
-  JsonTooLarge,
-  JsonWriter,
-  pathText,
-} from '../../jobs/values/json-writer.js';
-import { hasMethod, isObservable } from '../../jobs/values/lazy-values.js';
-import type { JobWarnings } from '../../support/logging/engine-logger.js';
+import { writeResult } from '../../jobs/values/gap-finder.js';
+import { readResult } from '../../jobs/values/gap-guards.js';
+import { type Gap, withGaps } from '../../jobs/values/gaps.js';
+import { JsonFault, JsonTooLarge, jsonText } from '../../jobs/values/json-writer.js';
 
-export interface StepValueParts {
-  readonly log: JobWarnings;
-  readonly resultBytes: number;
-}
+/** A query that has not run is work that the step has left undone, so it fails the step even if nobody reads it. */
+const STEP_OPTIONS = { refuses: ['mongo', 'depth'] } as const;
 
-interface Loss {
-  readonly path: string;
-  readonly problem: string;
-}
+/** The largest value that `limits.resultBytes` can have, which every store accepts. */
+const MAX_UNDO_BYTES = 1_000_000;
+
+/** The ever stricter limits under which a result is tried for its compensation. `length` is for a string. */
+const UNDO_LIMITS = [
+  { length: Infinity, members: Infinity, depth: Infinity },
+  { length: 10_000, members: 1_000, depth: 20 },
+  { length: 1_000, members: 100, depth: 5 },
+  { length: 1_000, members: 100, depth: 2 },
+  { length: 1_000, members: 500, depth: 1 },
+];
 
 /**
- * Returns the result as JSON text, or undefined if the result is undefined.
+ * Returns the text to store for the result, or undefined if the result is undefined.
  *
  * @throws `INVALID_STEP` if the result is too large, is nested too deeply, or cannot be read.
  */
-export function encodeStepValue(step: string, result: unknown, parts: StepValueParts): string | undefined {
+export function encodeStepValue(step: string, result: unknown, maxBytes: number): string | undefined {
   if (result === undefined) return undefined;
-  // `runLazy` has already warned that the step returned a function.
-  if (typeof result === 'function') return 'null';
-  let loss: Loss | undefined;
-  const writer = new JsonWriter('clean', 'result', parts.resultBytes, (change, value, path) => {
-    const problem = loss ? undefined : problemOf(change, value);
-    if (problem !== undefined) loss = { path: pathText('result', path), problem };
-  });
-  let text: string;
   try {
-    text = writer.write(result);
+    return writeResult(result, maxBytes, STEP_OPTIONS);
   } catch (error) {
-    throw refusalOf(step, error, parts.resultBytes);
+    throw refusalOf(step, error, maxBytes);
   }
-  if (loss) parts.log.warn('STEP_RESULT_CHANGED', { ...loss, step });
-  return text;
+}
+
+/**
+ * Returns as much as can be stored of a result that `encodeStepValue` has refused. A compensation usually needs only an
+ * id, so the large parts are left out first. They throw when they are read. Never throws.
+ */
+export function encodeForUndo(result: unknown): string {
+  let lost: Gap['lost'] = 'size';
+  for (const { length, members, depth } of UNDO_LIMITS) {
+    const omits = (value: unknown, level: number): boolean => {
+      if (typeof value === 'string') return value.length > length;
+      if (typeof value !== 'object' || value === null || members === Infinity) return false;
+      return level >= depth || memberCountOf(value) > members;
+    };
+    try {
+      return writeResult(result, MAX_UNDO_BYTES, { omits });
+    } catch (error) {
+      if (error instanceof JsonFault && members === Infinity) {
+        lost = 'hidden';
+        break;
+      }
+    }
+  }
+  return withGaps('null', jsonText([{ lost }]));
+}
+
+/** Returns the value that the handler or a compensation gets for the stored text of a step's result. */
+export function decodeStepValue(step: string, text: string | undefined): unknown {
+  return readResult(text, () => `step ${JSON.stringify(step)}`);
+}
+
+function memberCountOf(value: object): number {
+  if (ArrayBuffer.isView(value)) return value.byteLength;
+  return Array.isArray(value) ? value.length : Object.keys(value).length;
 }
 
 function refusalOf(step: string, error: unknown, maxBytes: number): unknown {
@@ -63,83 +86,4 @@ function refusalOf(step: string, error: unknown, maxBytes: number): unknown {
     `is not storable as JSON, because it ${withFullStop(error.problem)} ` +
     'Return only the plain data that the handler needs.';
   return ratchetError('INVALID_STEP', call, error.path, error.problem, allowed, { cause: error.cause });
-}
-
-const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {
-  bigint:
-    'is a bigint, and comes back as a string. Return String(value), and convert it with BigInt() after the step.',
-  number: 'is NaN or infinite, and comes back as null. Return a finite number or null.',
-  function: 'is a function, which is not recorded. Return only the data that the handler needs.',
-  symbol: 'is a symbol, which is not recorded. Return a string.',
-  characters:
-    'has a NUL character or half of a surrogate pair, which databases cannot store. Return it as base64.',
-  circular:
-    'refers to an object that contains it, and comes back as "[circular]". Return the data without that reference.',
-  collection:
-    'is a Map or a Set, and comes back as an array. Return [...value], and rebuild the collection after the step.',
-  error:
-    'is an Error, so only its name and message are recorded. Throw the error, or return the fields that you need.',
-  date: 'is an invalid Date, and comes back as null. Return a valid Date or null.',
-  bytes:
-    'is a Buffer or a typed array, and comes back as a plain object. Return it as base64, or as an array.',
-  request:
-    'is part of an HTTP request and may contain credentials, so it is recorded as null. ' +
-    'Return only the data of the response.',
-  body:
-    'is a fetch Response, whose body is not recorded. Read the body inside the step, ' +
-    'for example with response.json().',
-};
-
-/**
- * Describes the data that a value lost in the conversion to JSON, and how to avoid the loss. Returns undefined if no
- * data was lost.
- */
-function problemOf(change: JsonChange, value: unknown): string | undefined {
-  return change === 'instance' ? instanceProblemOf(value as object) : PROBLEMS[change];
-}
-
-/**
- * Describes the data that a class instance loses in JSON, if any. Methods do not count as lost, because the type
- * `Recorded` already omits them.
- */
-function instanceProblemOf(instance: object): string | undefined {
-  if (isObservable(instance))
-    return (
-      'is an Observable that is never subscribed to. Return the Observable directly, ' +
-      'or combine several with forkJoin.'
-    );
-  if (types.isPromise(instance)) return 'is a promise that is never awaited. Await it inside the step.';
-  const tag = Object.prototype.toString.call(instance).slice(8, -1);
-  if (tag !== 'Object' && Object.keys(instance).length === 0)
-    return `is an instance of ${tag}, and comes back as an empty object. Return its content as plain data.`;
-  const getter = firstGetterOf(instance);
-  // Do not warn about the `saved` getter of the handle that `ctx.enqueue` returns. The recorded fields are all that a
-  // handler needs.
-  if (getter === undefined || (getter === 'saved' && hasMethod(instance, 'result'))) return undefined;
-  return (
-    `has the getter "${getter}", which is not recorded. Return a plain object with that value, ` +
-    'or give the class a toJSON method.'
-  );
-}
-
-/** Caches the getter names of each prototype, because a result often contains many instances of the same class. */
-const gettersByPrototype = new WeakMap<object, readonly string[]>();
-
-function firstGetterOf(instance: object): string | undefined {
-  return gettersOf(Object.getPrototypeOf(instance) as object | null).find(
-    (name) => !Object.hasOwn(instance, name),
-  );
-}
-
-function gettersOf(prototype: object | null): readonly string[] {
-  if (prototype === null) return [];
-  let getters = gettersByPrototype.get(prototype);
-  if (!getters) {
-    const own = Object.entries(Object.getOwnPropertyDescriptors(prototype))
-      .filter(([name, descriptor]) => descriptor.get !== undefined && name !== '__proto__')
-      .map(([name]) => name);
-    getters = [...own, ...gettersOf(Object.getPrototypeOf(prototype) as object | null)];
-    gettersByPrototype.set(prototype, getters);
-  }
-  return getters;
 }

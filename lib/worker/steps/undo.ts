@@ -18,6 +18,7 @@ import type { RecordLoader } from './record-loader.js';
 import { attemptNoteOf, type UndoCause, undoOf } from './records.js';
 import { Halt, type HandlerEnd, type Replay, type ReplayEnd, type Write } from './replay.js';
 import type { Compensate, Step } from './step.js';
+import { decodeStepValue } from './step-value.js';
 import type { InContext } from './surrounding-transactions.js';
 
 /**
@@ -258,7 +259,7 @@ export class Undo {
             Object.assign(context, { stepIdempotencyKey: await this.attempts.keyOf(name) });
           // The return value of a compensation is not recorded.
           const subject = `The compensation of step "${name}"`;
-          await runLazy(compensate(value === undefined ? undefined : JSON.parse(value), context), {
+          await runLazy(compensate(decodeStepValue(name, value), context), {
             subject,
             log: this.parts.log,
             abortedBy: context,

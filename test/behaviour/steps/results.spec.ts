@@ -3,10 +3,9 @@ import { PassThrough } from 'node:stream';
 import { describe, expect, it } from '@jest/globals';
 import { HttpService } from '@nestjs/axios';
 import axios, { type AxiosError } from 'axios';
-import { of } from 'rxjs';
 import { HandlerApps } from '../../support/handler-app.js';
 import { TestHttpServer } from '../../support/http-server.js';
-import { nowMs, useRealTime } from '../../support/time.js';
+import { useRealTime } from '../../support/time.js';
 import { bootFlow, failureOf } from './support.js';
 
 // The steps call an HTTP server.
@@ -16,7 +15,6 @@ const apps = new HandlerApps();
 const server = new TestHttpServer();
 const headers = { authorization: 'Bearer top-secret' };
 const client = () => axios.create({ baseURL: server.url, proxy: false, headers });
-const warnings = () => apps.lines(/was changed when it was recorded/);
 
 /** Runs one step for each function, and returns what the handler got. */
 async function record(steps: Record<string, () => unknown>): Promise<Record<string, unknown>> {
@@ -28,75 +26,26 @@ async function record(steps: Record<string, () => unknown>): Promise<Record<stri
   return got;
 }
 
-class Order {
-  id = 1;
-  placedAt = new Date(0);
-  cancel(): void {}
-}
-
-class PricedOrder extends Order {
-  get total(): number {
-    return this.id;
-  }
-}
-
 describe('the result of a step', () => {
-  it('logs a warning with the path when JSON loses information, and is still stored', async () => {
-    const loop: Record<string, unknown> = {};
-    loop['self'] = loop;
-    const cases: [name: string, value: unknown, stored: unknown, words: string][] = [
-      ['bigint', { sums: [100n] }, { sums: ['100'] }, 'result.sums[0] is a bigint'],
-      ['set', new Set([1]), [1], 'result is a Map or a Set'],
-      ['map', { byId: new Map([['a', 1]]) }, { byId: [['a', 1]] }, 'result.byId is a Map or a Set'],
-      ['buffer', Buffer.from([1]), { type: 'Buffer', data: [1] }, 'result is a Buffer'],
-      ['typed', Uint8Array.of(1), { 0: 1 }, 'result is a Buffer or a typed array'],
-      ['error', new TypeError('no'), { name: 'TypeError', message: 'no' }, 'result is an Error'],
-      ['pattern', /a/, {}, 'result is an instance of RegExp'],
-      ['nan', [NaN], [null], 'result[0] is NaN'],
-      ['nul', 'a\0', 'a', 'result has a NUL'],
-      ['circular', loop, { self: '[circular]' }, 'result.self refers to an object that contains it'],
-      [
-        'getter',
-        new PricedOrder(),
-        { id: 1, placedAt: '1970-01-01T00:00:00.000Z' },
-        'result has the getter "total"',
-      ],
-      ['promise', [Promise.resolve(1)], [{}], 'result[0] is a promise'],
-      ['observable', { id: 1, lazy: of(1) }, { id: 1, lazy: {} }, 'result.lazy is an Observable'],
-    ];
-    // Each case is a job of its own, because the steps of one job name share a warning for each problem.
-    const got: Record<string, unknown> = {};
-    const handlers: Parameters<HandlerApps['boot']>[0] = {};
-    for (const [name, value] of cases)
-      handlers[name] = async (_, ctx) => void (got[name] = await ctx.step(name, () => value));
-    const { scheduler } = await apps.boot(handlers);
-    for (const [name] of cases) await (await scheduler.enqueueNamed(name)).result();
-    expect(got).toEqual(Object.fromEntries(cases.map(([name, , stored]) => [name, stored])));
-    expect(warnings()).toEqual(
-      cases.map(([name, , , words]): unknown =>
-        expect.stringContaining(`step "${name}" was changed when it was recorded: ${words}`),
-      ),
-    );
-  });
-
-  it('logs no warning when JSON loses nothing', async () => {
-    await record({
-      date: () => new Date(nowMs()),
-      entity: () => [new Order()],
+  it('is converted to JSON as its type says', async () => {
+    const got = await record({
+      bigint: () => ({ sums: [100n] }),
+      set: () => new Set([1]),
+      map: () => ({ byId: new Map([['a', 1]]) }),
+      buffer: () => Buffer.from([1]),
+      typed: () => Uint8Array.of(1),
+      error: () => new TypeError('no'),
       own: () => new URL('https://example.com/'),
-      nothing: () => [undefined, { note: undefined }],
-      response: () => client().get('/'),
     });
-    expect(warnings()).toEqual([]);
-  });
-
-  it('logs only one warning for all jobs and for all iterations of a loop', async () => {
-    const { start } = await bootFlow(apps, async (ctx) => {
-      for (const id of [1, 2, crypto.randomUUID(), 'ada@example.com']) await ctx.step(`pay ${id}`, () => 1n);
+    expect(got).toEqual({
+      bigint: { sums: ['100'] },
+      set: [1],
+      map: { byId: [['a', 1]] },
+      buffer: { type: 'Buffer', data: [1] },
+      typed: { 0: 1 },
+      error: { name: 'TypeError', message: 'no' },
+      own: 'https://example.com/',
     });
-    await (await start()).result();
-    await (await start()).result();
-    expect(warnings()).toHaveLength(1);
   });
 
   const fail = (): never => {
@@ -108,12 +57,7 @@ describe('the result of a step', () => {
       Array.from({ length: 1_001 }).reduce((inner) => ({ inner }), 1),
       'nested deeper than 1000 levels',
     ],
-    [
-      'has a getter that throws',
-      Object.defineProperty({}, 'total', { get: fail, enumerable: true }),
-      'result.total',
-    ],
-    ['has a toJSON that throws', { price: { toJSON: fail } }, 'not loaded'],
+    ['has a toJSON that throws', { toJSON: fail }, 'not loaded'],
   ])('fails the step without a retry when it %s', async (_, value, words) => {
     const { start, scheduler, done } = await bootFlow(apps, (ctx, did) =>
       ctx.step('read', () => (did('read'), value)),
@@ -182,7 +126,7 @@ describe('an HTTP response in a result', () => {
     });
   });
 
-  it('keeps the status and the headers of fetch, and warns that the body is missing', async () => {
+  it('keeps the status and the headers of fetch, and throws when the body is read', async () => {
     const { response } = await record({
       response: () => fetch(`${server.url}/?key=top-secret`, { headers }),
     });
@@ -192,6 +136,6 @@ describe('an HTTP response in a result', () => {
       statusText: 'OK',
       headers: expect.objectContaining(json) as unknown,
     });
-    expect(warnings()).toEqual([expect.stringContaining('whose body is not recorded')]);
+    expect(() => (response as Response).body).toThrow('VALUE_NOT_STORED');
   });
 });

@@ -268,7 +268,7 @@ describe('the undo of a job', () => {
     expect(await failureOf(scheduler, scheduler.handle(job.id))).toContain(`refused by ${received}`);
   });
 
-  it('still compensates a step whose result was too large to store, after a redrive', async () => {
+  it('compensates a step whose result was too large to store, and runs it again after a redrive', async () => {
     let result: unknown = 'x'.repeat(300_000);
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('a', () => result, { compensate: () => did('undo a') });
@@ -276,10 +276,11 @@ describe('the undo of a job', () => {
     });
     const job = await start();
     expect(await failureOf(scheduler, job)).toContain('INVALID_STEP');
+    expect(done).toEqual(['undo a']);
     result = 1;
     await scheduler.redrive(job.id);
     expect(await failureOf(scheduler, scheduler.handle(job.id))).toContain('out of stock');
-    expect(done).toEqual(['undo a']);
+    expect(done).toEqual(['undo a', 'undo a']);
   });
 
   it('makes a later redrive start at the first undone step, with new idempotency keys', async () => {

@@ -73,10 +73,13 @@ describe.each([new ListKit(), new StoreKit()])('workflows in $name', (kit) => {
   afterAll(() => kit.close());
 
   describe('a result that was not kept', () => {
-    const notKept = { result: undefined, resultNotKept: 'larger than 256000 bytes' };
+    const expectNotKept = (holder: { result?: unknown } | undefined): void => {
+      expect({ ...holder }).toMatchObject({ resultNotKept: 'larger than 256000 bytes' });
+      expect(() => holder?.result).toThrow('RESULT_NOT_KEPT');
+    };
 
-    it('is undefined with a reason for the parent, a page, a watcher and the tester', async () => {
-      const seen: unknown[] = [];
+    it('throws when it is read, and has a reason, for the parent, a page, a watcher and the tester', async () => {
+      const seen: { result: unknown }[] = [];
       const { scheduler, tester, runs } = await boot(
         kit,
         async (ctx) => {
@@ -84,15 +87,15 @@ describe.each([new ListKit(), new StoreKit()])('workflows in $name', (kit) => {
         },
         () => 'x'.repeat(300_000),
       );
-      expect(seen).toMatchObject([{ status: 'succeeded', ...notKept }]);
+      expect(seen).toMatchObject([{ status: 'succeeded' }]);
+      expectNotKept(seen[0]);
       const ran = runs.find(({ name }) => name === 'child');
-      expect(ran).toMatchObject(notKept);
-      for await (const { data } of scheduler.watch(ran?.id ?? ''))
-        expect({ result: undefined, ...data }).toMatchObject(notKept);
+      expectNotKept(ran);
+      for await (const { data } of scheduler.watch(ran?.id ?? '')) expectNotKept(data);
 
       const batch = await scheduler.enqueueBatch(Child, [1]);
       await tester.drain();
-      expect((await batch.page()).items).toMatchObject([notKept]);
+      expectNotKept((await batch.page()).items[0]);
     });
 
     it('has a reason when the child keeps no history, and none when it returned nothing', async () => {
@@ -102,7 +105,9 @@ describe.each([new ListKit(), new StoreKit()])('workflows in $name', (kit) => {
       const empty = await scheduler.enqueueBatch(Grandchild, [1]);
       await tester.drain();
 
-      expect((await dropped.page()).items[0]?.resultNotKept).toContain("history: 'drop'");
+      const [gone] = (await dropped.page()).items;
+      expect(gone?.resultNotKept).toContain("history: 'drop'");
+      expect(() => gone?.result).toThrow("remove history: 'drop'");
       expect((await empty.page()).items[0]).not.toHaveProperty('resultNotKept');
     });
   });

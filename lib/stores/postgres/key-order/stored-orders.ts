@@ -1,24 +1,27 @@
 /**
  * Stores the order of the keys of a job's values in the job's extras (job-extras.ts), and takes it out again, because
  * `jsonb` sorts keys. Every statement that writes or returns such a value uses this file. No order leaves the store, so
- * the engine sees the metadata that it has written.
+ * the engine sees the metadata that it has written. The gaps of a result (gaps.ts) take the same way, because `jsonb`
+ * drops them too.
  *
  * Nodes of 0.4.0 copy the extras with the job, replace them together with a payload, and hide them from the app. Such a
  * node can leave a stale order for the progress, which is harmless. An encrypted value is a string, and so has no order.
  */
 import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import type { StoredFailure } from '../../../jobs/definition/job-failure.js';
+import { gapsIn } from '../../../jobs/values/gaps.js';
 import { EXTRAS_KEY, extrasOf, ownMetadata, withExtras } from '../../../jobs/values/job-extras.js';
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import { inOrder, orderOfText, orderOfValue } from './value-order.js';
 
-/** The fields of the extras that hold an order. A job has such a field only if `jsonb` would change that value. */
+/** The fields of the extras that hold an order or gaps. A job has such a field only if `jsonb` would change that value. */
 export const ORDER_FIELDS = [
   'payloadOrder',
   'metadataOrder',
   'contextOrder',
   'progressOrder',
   'resultOrder',
+  'resultGaps',
 ] as const;
 
 export type OrderField = (typeof ORDER_FIELDS)[number];
@@ -79,7 +82,9 @@ export function outputOrders({
 }): string | undefined {
   const ofProgress =
     progress === undefined ? '' : field('progressOrder', orderOfText(progress)) || ',"progressOrder":null';
-  const fields = field('resultOrder', orderOfText(result)) + ofProgress;
+  const gaps = gapsIn(result);
+  const ofGaps = gaps === undefined ? '' : `,"resultGaps":${JSON.stringify(gaps)}`;
+  const fields = field('resultOrder', orderOfText(result?.trimStart())) + ofGaps + ofProgress;
   return fields === '' ? undefined : `{${fields.slice(1)}}`;
 }
 
@@ -90,6 +95,7 @@ interface JobValues {
   metadata?: unknown;
   progress?: unknown;
   result?: unknown;
+  resultGaps?: unknown;
 }
 
 /** Changes a job that was just read: its values get their order back, and the orders leave its metadata. */
@@ -99,6 +105,7 @@ export function restoreOrders<Job extends JobValues>(job: Job): Job {
   job.payload = payloadInOrder(job.name, job.payload, extras.payloadOrder);
   if (extras.progressOrder) job.progress = inOrder(job.progress, extras.progressOrder);
   if (extras.resultOrder) job.result = inOrder(job.result, extras.resultOrder);
+  if (extras.resultGaps) job.resultGaps = extras.resultGaps;
   job.metadata = metadataInOrder(job.metadata);
   return job;
 }

@@ -204,11 +204,12 @@ with gone as materialized (
 found as materialized (
   select g.id, g.place, e.*, e.result is not null as kept from gone g left join lateral (
     select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes, ${progress} as progress,
-           ${orderIn('h.metadata', 'resultOrder')} as result_order, ${progressOrder('h', progress)} as progress_order
+           ${orderIn('h.metadata', 'resultOrder')} as result_order, ${orderIn('h.metadata', 'resultGaps')} as result_gaps,
+           ${progressOrder('h', progress)} as progress_order
       from ${schema}.job_history h
      where h.id = g.id and h.ended_at >= $2::timestamptz and h.ended_at < $3::timestamptz
     union all
-    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes, ${progress}, null, ${progressOrder('d', progress)}
+    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes, ${progress}, null, null, ${progressOrder('d', progress)}
       from ${schema}.dead_letter d where d.id = g.id
      limit 1
   ) e on true
@@ -330,6 +331,7 @@ function decodeEndedJob(v: Json): EndedJob {
     ...(v['progress'] !== null && { progress: inOrder(v['progress'], v['progress_order']) }),
     // `kept` distinguishes a handler that returned null from a job that has no stored result.
     result: v['kept'] === true ? inOrder(v['result'], v['result_order']) : undefined,
+    ...(typeof v['result_gaps'] === 'string' && { resultGaps: v['result_gaps'] }),
     error: (v['error'] as string | null) ?? undefined,
     executions: v['executions'] as number,
     failures: v['failures'] as number,

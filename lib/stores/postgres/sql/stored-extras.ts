@@ -30,7 +30,8 @@ export const hasOnlyOrders = (metadata: string): string =>
  */
 export function withOutputOrders(metadata: string, orders: string): string {
   return `case when ${orders} is null then ${metadata}
-              when ${orders} -> 'resultOrder' is not null or ${orders} ->> 'progressOrder' is distinct from ${orderIn(metadata, 'progressOrder')}
+              when coalesce(${orders} -> 'resultOrder', ${orders} -> 'resultGaps') is not null
+                or ${orders} ->> 'progressOrder' is distinct from ${orderIn(metadata, 'progressOrder')}
               then ${withExtrasIn(metadata, `${extrasIn(metadata)} || ${orders}`)}
               else ${metadata} end`;
 }

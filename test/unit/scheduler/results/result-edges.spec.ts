@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import { NoCoordinator } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
-import { encodeResult } from '../../../../lib/jobs/values/payload-codec.js';
+import { encodeResult } from '../../../../lib/jobs/values/result-codec.js';
 import { EngineEvents } from '../../../../lib/events/engine-events.js';
 import { FakeClock, settled } from '../../../support/fake-clock.js';
 import { resultWaiter } from '../../../support/results.js';
