@@ -58,6 +58,7 @@ import {
 import type { JobControl } from './control/job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
+import { recordActions } from './replayable-actions.js';
 import { sendSignal } from './workflows/signals.js';
 import { controlOf, type JobSchedulerParts } from './job-scheduler-parts.js';
 import { AwaitableHandle, enqueueMany, enqueueOne } from './enqueue/job-handle.js';
@@ -90,6 +91,14 @@ export type TenantScheduler = Omit<JobScheduler, 'diagnose' | 'restore' | 'forTe
 export class JobScheduler {
   static {
     rejectTransactions(this.prototype, ['restore'], filterRefusal);
+    const rules = { label: 'scheduler', tenantOf: (self: JobScheduler) => self.#parts.scope?.tenant };
+    const inTransaction = (self: JobScheduler): boolean => self.#parts.intake.inTransaction();
+    recordActions(this.prototype, ['cancel'], { ...rules, inTransaction });
+    recordActions(
+      this.prototype,
+      ['abandon', 'pause', 'resume', 'redrive', 'discard', 'reschedule', 'move', 'removeTenant'],
+      rules,
+    );
   }
 
   readonly #parts: JobSchedulerParts;

@@ -17,6 +17,8 @@ export const jobStorage = new AsyncLocalStorage<{
   readonly own?: unknown;
   /** Set for the hooks that an ORM fires while it ends that transaction. Only hooks before the commit are `inside` it. */
   readonly hooks?: 'inside' | 'outside';
+  /** Set for code that a replay does not repeat, although it runs outside the job's steps. */
+  readonly isUnrecorded?: true;
 }>();
 
 /**

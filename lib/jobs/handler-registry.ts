@@ -10,6 +10,7 @@ import type { JobContext, JobDefinition } from './definition/job-definition.js';
 import type { JobExtras } from './values/job-extras.js';
 import type { AnnotatedSchedule } from './definition/recurrence.js';
 import type { TransactionSettings } from './definition/transactional.js';
+import type { CallRecorder } from './replayable-call.js';
 import type { Permit } from './rules/permits.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 
@@ -72,8 +73,6 @@ export interface StepsAwareContext {
    * and returns true.
    */
   failIfItHasSteps(error: unknown): boolean;
-  /** Called for a method of `JobScheduler` that has a second effect if a replay calls it again. */
-  warnIfRepeated(method: string, options?: () => unknown): void;
   /** Called one microtask after the handler's method has returned, so that the engine can tell what the method had awaited. */
   noteReturn(): void;
   /** Returns true if this unhandled rejection will fail the job, because a step or a forgotten branch has failed. */
@@ -150,22 +149,6 @@ export interface ParentClaim {
   readonly extras?: JobExtras | undefined;
 }
 
-/** The tenant that a call enqueues for. `null` means no tenant, and `undefined` that the app has no tenants. */
-export type CallersTenant = string | null | undefined;
-
-/** Describes a job from `ctx.enqueue`, so that a replay of the parent can rebuild its handle. */
-export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'> {
-  readonly name: string;
-  /** The name of the existing job that the call got instead of a new job. Older releases did not record this name. */
-  readonly foundName?: string | undefined;
-  readonly lane: string;
-  readonly isPlain?: boolean | undefined;
-  /** The result of `ChildIntake.tenantOf` for the call. Older releases did not record the tenant. */
-  readonly tenant?: CallersTenant;
-  /** True if the child was inserted in a transaction whose commit has not been seen. */
-  needsCommit?: boolean | undefined;
-}
-
 /**
  * Enqueues child jobs for `ctx.enqueue`. The insert is fenced: it happens only while the parent's claim is still held.
  */
@@ -173,19 +156,17 @@ export abstract class ChildIntake {
   /**
    * Enqueues one child. Rejects with `CLAIM_LOST` if the parent has lost its claim, and otherwise like
    * `JobScheduler.enqueue`.
+   *
+   * @param recorder - Set if a replay of the parent could repeat the call.
    */
   abstract enqueueChild(
     parent: ParentClaim,
     definition: JobDefinition,
     payload: unknown,
     options: ChildEnqueueOptions<TransactionOption>,
-    onSaved?: (child: SavedChild, payloadJson: string) => void,
+    recorder?: CallRecorder,
   ): Promise<JobHandle>;
-  /** Returns the tenant of a child that the calling code would enqueue. */
-  abstract tenantOf(parent: ParentClaim, definition: JobDefinition): CallersTenant;
-  /** Returns the handle of a child that an earlier execution has enqueued. */
-  abstract handleOf(child: SavedChild): JobHandle;
-  abstract isCommitted(child: SavedChild): Promise<boolean>;
+  abstract isCommitted(id: string): Promise<boolean>;
 }
 
 export type BatchParent = ParentClaim & { readonly permits?: readonly Permit[] | undefined };
@@ -204,6 +185,7 @@ export interface ChildBatches {
     options: unknown,
     onDiffering: (index: number) => void,
   ): (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
+  exists(id: string): Promise<boolean>;
   /** Requests the cancellation of the batch's live jobs. Resolves to false if the batch was never created. */
   stop(id: string): Promise<boolean>;
   /** Resolves to the outcome and the counts of the batch, or to undefined if the batch has not ended. */

@@ -79,14 +79,6 @@ class TestRegistry extends HandlerRegistry {
 
 class NoChildren extends ChildIntake {
   override isCommitted(): never {
-    return this.handleOf();
-  }
-
-  override tenantOf(): never {
-    return this.handleOf();
-  }
-
-  override handleOf(): never {
     throw new Error('This test replays no ctx.enqueue.');
   }
 

@@ -3,6 +3,7 @@
  * dashboard and the command line use it too.
  * Every change is written to the database first. The wakeups only make the nodes notice the change sooner.
  */
+import { recordActions } from '../replayable-actions.js';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import { defined } from '../../support/collections/defined.js';
@@ -72,6 +73,11 @@ export interface RatchetBucketsParts {
  */
 export class RatchetBuckets {
   static {
+    recordActions(
+      this.prototype,
+      ['pauseLane', 'resumeLane', 'drainBucket', 'drainLane', 'drainNode', 'undrainNode', 'moveLane'],
+      { label: 'buckets' },
+    );
     const drains = ['drainBucket', 'drainLane', 'drainNode', 'undrainNode'] as const;
     rejectTransactions(this.prototype, ['pauseLane', 'resumeLane', ...drains], bucketRefusal);
   }

@@ -2,6 +2,7 @@
  * `RatchetLimits`, the service for inspecting and changing the limits of the cluster at runtime. Apps inject it, and
  * the dashboard and the command line use it too.
  */
+import { recordActions } from '../replayable-actions.js';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
@@ -116,6 +117,9 @@ const MAX_KEY_COUNT = 1_000;
 export class RatchetLimits {
   static {
     rejectTransactions(this.prototype, ['pause', 'unblock'], limitRefusal);
+    const inTransaction = (self: RatchetLimits): boolean => self.#parts.intake.inTransaction();
+    recordActions(this.prototype, ['set', 'clear'], { label: 'limits', inTransaction });
+    recordActions(this.prototype, ['pause', 'resume', 'hold', 'unblock'], { label: 'limits' });
   }
 
   readonly #parts: RatchetLimitsParts;

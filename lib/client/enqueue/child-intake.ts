@@ -7,18 +7,14 @@ import type { TransactionOption } from '../../jobs/definition/transaction-types.
 import { newId } from '../../support/randomness.js';
 import type { Intake } from './intake/intake.js';
 import type { ChildEnqueueOptions, JobHandle } from '../../jobs/definition/enqueue-options.js';
-import {
-  type CallersTenant,
-  ChildIntake,
-  type ParentClaim,
-  type SavedChild,
-} from '../../jobs/handler-registry.js';
+import { ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
-import { tenantInText } from '../../jobs/values/job-extras.js';
+import type { CallRecorder, KeepNote } from '../../jobs/replayable-call.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
-import { AwaitableHandle, handleOf } from './job-handle.js';
-import { type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
+import { handleOf, replayedHandle } from './job-handle.js';
+import { identityOfJobs, type SavedJob, savedJob } from './recorded-jobs.js';
+import { type CallFacts, type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
 import { andThen } from '../../support/timing/maybe-promise.js';
 import type { Results } from '../results/result-waiter.js';
 
@@ -41,13 +37,14 @@ export class SchedulerChildIntake extends ChildIntake {
     definition: JobDefinition,
     payload: unknown,
     options: ChildEnqueueOptions<TransactionOption>,
-    onSaved?: (child: SavedChild, payloadJson: string) => void,
+    recorder?: CallRecorder,
   ): Promise<JobHandle> {
     const id = newId();
     const { id: parentId, claimSeq } = parent;
     requireSaved(definition, options);
     const inTransaction = (): boolean => parent.transaction !== undefined || this.intake.inTransaction();
     const given = transactionOf(definition, options, inTransaction) ?? parent.transaction;
+    const facts: CallFacts | undefined = recorder && {};
     const made = this.maker.make(
       id,
       definition,
@@ -55,49 +52,26 @@ export class SchedulerChildIntake extends ChildIntake {
       options,
       ['transaction', 'durability'],
       parent.extras,
+      facts,
     );
-    return await this.intake.choose({ name: 'ctx.enqueue', isChild: true }, given, async (transaction) => {
-      const validating = andThen(made, (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
-      const inserted = await submitOneTraced(this.events, validating, (job) =>
-        this.intake.submit(job, transaction),
-      );
-      const job = await validating;
-      const handle = handleOf(this.results, job, inserted);
-      const { name, lane, isPlain } = job;
-      const found = !handle.created && { status: handle.status, foundName: handle.name };
-      const needsCommit = inserted.within && true;
-      // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
-      if (!needsCommit || !('mergedDueInMs' in inserted))
-        onSaved?.(
-          {
-            id: handle.id,
-            created: handle.created,
-            ...found,
-            name,
-            lane,
-            isPlain,
-            tenant: this.#named(tenantInText(job.metadata)),
-            needsCommit,
-          },
-          job.payload,
+    const run = (keep?: KeepNote<SavedJob>): Promise<JobHandle> =>
+      this.intake.choose({ name: 'ctx.enqueue', isChild: true }, given, async (transaction) => {
+        const validating = andThen(made, (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
+        const inserted = await submitOneTraced(this.events, validating, (job) =>
+          this.intake.submit(job, transaction),
         );
-      return handle;
-    });
+        const job = await validating;
+        const handle = handleOf(this.results, job, inserted);
+        keep?.(savedJob(handle, job, inserted));
+        return handle;
+      });
+    const identity = facts && identityOfJobs('job', facts);
+    if (!recorder || !identity) return await run();
+    const answerOf = (saved: SavedJob): JobHandle => replayedHandle({ results: this.results }, saved);
+    return await recorder.makeOnce({ identity: { ...identity, isChild: true }, run, answerOf });
   }
 
-  override tenantOf(parent: ParentClaim, definition: JobDefinition): CallersTenant {
-    return this.#named(this.maker.originOf(definition, parent.extras)?.tenant);
-  }
-
-  override handleOf(child: SavedChild): JobHandle {
-    return new AwaitableHandle(this.results, { ...child, name: child.foundName }, child);
-  }
-
-  override async isCommitted({ id }: SavedChild): Promise<boolean> {
+  override async isCommitted(id: string): Promise<boolean> {
     return (await this.results.status(id)) !== undefined;
-  }
-
-  #named(tenant: string | undefined): CallersTenant {
-    return this.maker.context?.tenant === undefined ? undefined : (tenant ?? null);
   }
 }

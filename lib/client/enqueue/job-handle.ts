@@ -16,14 +16,23 @@ import type { AwaitedJob, Results } from '../results/result-waiter.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { newId } from '../../support/randomness.js';
 import {
+  type CallFacts,
   isBuffered,
   requireKeyless,
   submitOneTraced,
   submitTraced,
   transactionOf,
-  warnIfReplayed,
 } from './job-maker.js';
 import type { JobSchedulerParts } from '../job-scheduler-parts.js';
+import { type KeepNote, recorderOfCaller } from '../../jobs/replayable-call.js';
+import {
+  eachSavedJob,
+  identityOfJobs,
+  type SavedJob,
+  savedJob,
+  type SavedJobs,
+  savedJobs,
+} from './recorded-jobs.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
 import { withMoreExtras } from '../../jobs/values/job-extras.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
@@ -47,21 +56,29 @@ export function enqueueOne(
   const inTransaction = (): boolean => intake.inTransaction();
   const given = transactionOf(definition, options, inTransaction);
   const buffered = isBuffered(definition, options, inTransaction);
-  warnIfReplayed('enqueue', () => options);
-  const made = maker.make(id, definition, payload, options, allow);
+  const recorder = recorderOfCaller();
+  const facts: CallFacts | undefined = recorder && {};
+  const made = maker.make(id, definition, payload, options, allow, undefined, facts);
   const validating = statesVersion ? made : markIfVersionUnknown(definition, made);
-  return intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
-    if (buffered) {
-      const [handle] = await buffer(
-        parts,
-        Promise.resolve(validating).then((job) => [job]),
-      );
-      return handle as JobHandle<never>;
-    }
-    const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
-    if (inserted.isSpooled) return spooledHandle(parts.spooledResults, await validating);
-    return handleOf(results, await validating, inserted);
-  });
+  const run = (keep?: KeepNote<SavedJob>): Promise<JobHandle<never>> =>
+    intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
+      if (buffered) {
+        const jobs = Promise.resolve(validating).then((job) => [job]);
+        const [handle] = (await buffer(parts, jobs)) as [JobHandle<never>];
+        keep?.(handle.saved.then(async () => savedJob(handle, await validating)));
+        return handle;
+      }
+      const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
+      const job = await validating;
+      const handle = inserted.isSpooled
+        ? spooledHandle(parts.spooledResults, job)
+        : handleOf(results, job, inserted);
+      keep?.(savedJob(handle, job, inserted));
+      return handle;
+    });
+  const identity = facts && identityOfJobs('job', facts);
+  if (!recorder || !identity) return run();
+  return recorder.makeOnce({ identity, run, answerOf: (saved) => replayedHandle(parts, saved) });
 }
 
 /** Implements `JobScheduler.enqueueMany`. */
@@ -75,15 +92,40 @@ export async function enqueueMany(
   const inTransaction = (): boolean => intake.inTransaction();
   const given = transactionOf(definition, options, inTransaction);
   const buffered = isBuffered(definition, options, inTransaction);
-  warnIfReplayed('enqueueMany', () => (items as typeof items | undefined)?.[0]?.options);
-  const validating = maker.makeMany(definition, items, options);
-  return await intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
-    if (buffered) return await buffer(parts, validating);
-    const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
-    if (inserted[0]?.isSpooled)
-      return (await validating).map((job) => spooledHandle(parts.spooledResults, job));
-    return handlesOf(parts.results, await validating, inserted);
-  });
+  const recorder = recorderOfCaller();
+  const facts: CallFacts | undefined = recorder && {};
+  const validating = maker.makeMany(definition, items, options, facts);
+  const run = (keep?: KeepNote<SavedJobs>): Promise<JobHandle<never>[]> =>
+    intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
+      if (buffered) {
+        const handles = await buffer(parts, validating);
+        keep?.(handles[0]?.saved.then(async () => savedJobs(handles, await validating)));
+        return handles;
+      }
+      const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
+      const jobs = await validating;
+      const handles = inserted[0]?.isSpooled
+        ? jobs.map((job) => spooledHandle(parts.spooledResults, job))
+        : handlesOf(parts.results, jobs, inserted);
+      keep?.(savedJobs(handles, jobs, inserted));
+      return handles;
+    });
+  const identity = facts && identityOfJobs('jobs', facts);
+  if (!recorder || !identity) return await run();
+  const answerOf = (saved: SavedJobs) => eachSavedJob(saved).map((job) => replayedHandle(parts, job));
+  return await recorder.makeOnce({ identity, run, answerOf });
+}
+
+/** Returns the handle of a job that an earlier execution of the calling workflow has enqueued. */
+export function replayedHandle(
+  { results, spooledResults = results }: { results: Results; spooledResults?: Pick<Results, 'result'> },
+  saved: SavedJob,
+): JobHandle<never> {
+  return new AwaitableHandle(
+    saved.spooled ? spooledResults : results,
+    { ...saved, name: saved.foundName },
+    saved,
+  );
 }
 
 async function buffer(

@@ -15,10 +15,10 @@ import { realTime } from '../../support/timing/clock.js';
 import { andThen, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import { makeDefinition } from '../../jobs/definition/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../../jobs/definition/enqueue-options.js';
-import { jobStorage } from '../../jobs/current-job.js';
-import type { HandlerRegistry, StepsAwareContext } from '../../jobs/handler-registry.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { CallersTenant } from '../../jobs/replayable-call.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
 import { enqueueRefusal, JOB_RULES } from '../../jobs/rules/job-rules.js';
 import { requireLimitsApplied } from '../../jobs/rules/inline-definitions.js';
@@ -64,6 +64,13 @@ interface JobCall {
   readonly definition: JobDefinition;
   readonly calledAtMs: number;
   readonly origin: JobOrigin | undefined;
+}
+
+/** Receives what a call asks for, in the tick of that call. It stays empty if an option is invalid. */
+export interface CallFacts {
+  name?: string;
+  tenant?: CallersTenant;
+  jobs?: readonly CapturedJob[];
 }
 
 /** Builds the jobs of one chunk of a batch. `idOf` gets the position in that chunk. */
@@ -186,6 +193,7 @@ export class JobMaker {
     options: unknown,
     allow: readonly string[],
     parent?: JobExtras,
+    facts?: CallFacts,
   ): MaybePromise<NewJob> {
     const calledAtMs = realTime.monotonicMs();
     try {
@@ -193,6 +201,8 @@ export class JobMaker {
       const settings = this.#settings(definition, options, allow);
       const origin = this.options.context || parent ? this.originOf(definition, parent) : undefined;
       const captured = { id, payload: this.capture(definition, payload), settings };
+      if (facts)
+        Object.assign(facts, { name: definition.name, tenant: this.tenantOf(origin), jobs: [captured] });
       const job = this.#build({ definition, calledAtMs, origin }, captured);
       return types.isPromise(job) ? awaitedLater(job) : job;
     } catch (error) {
@@ -230,6 +240,10 @@ export class JobMaker {
     return this.origins.of(nameOf(definition), parent);
   }
 
+  tenantOf(origin: Pick<JobOrigin, 'tenant'> | undefined): CallersTenant {
+    return this.context?.tenant === undefined ? undefined : (origin?.tenant ?? null);
+  }
+
   /** Returns the tags for the jobs of a schedule: the given tags, and those of the definition. */
   tagsOf(...args: Parameters<JobCompleter['tagsOf']>): Promise<AllTags> {
     return this.#completer.tagsOf(...args);
@@ -240,6 +254,7 @@ export class JobMaker {
     original: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
     shared: object | undefined,
+    facts?: CallFacts,
   ): Promise<NewJob[]> {
     const calledAtMs = realTime.monotonicMs();
     const captureAndBuild = async (): Promise<NewJob[]> => {
@@ -253,6 +268,8 @@ export class JobMaker {
         const settings = options ? this.#settings(definition, options, [], `${path}.options`) : common;
         return { id: newId(), payload: this.capture(definition, payload, `${path}.payload`), settings };
       });
+      if (facts)
+        Object.assign(facts, { name: definition.name, tenant: this.tenantOf(origin), jobs: captured });
       return await this.#buildAll({ definition, calledAtMs, origin }, captured);
     };
     return awaitedLater(captureAndBuild());
@@ -517,11 +534,6 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
 export function optionOf(jobName: string, options: unknown, key: string): unknown {
   if (options === undefined || options === null) return undefined;
   return readInput(undefined, key, enqueueRefusal(jobName), () => (options as Record<string, unknown>)[key]);
-}
-
-/** Warns if the replay of a workflow repeats a call of `JobScheduler`, unless a key in `options` makes that harmless. */
-export function warnIfReplayed(method: string, options?: () => unknown): void {
-  (jobStorage.getStore()?.job as Partial<StepsAwareContext> | undefined)?.warnIfRepeated?.(method, options);
 }
 
 /**

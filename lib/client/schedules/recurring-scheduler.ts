@@ -2,6 +2,7 @@
  * The public service for recurring schedules, which apps, the dashboard and the command line use.
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
+import { recordActions } from '../replayable-actions.js';
 import { JOB_LIMITS } from '../../jobs/rules/job-rules.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { TenantId } from '../../jobs/rules/tenants.js';
@@ -91,6 +92,29 @@ const TRIGGER_FIX =
  * @hideconstructor
  */
 export class RecurringScheduler {
+  static {
+    const rules = {
+      label: 'recurring',
+      tenantOf: (self: RecurringScheduler) => self.#callersTenant(),
+    };
+    recordActions(
+      this.prototype,
+      ['create', 'update', 'pause', 'resume', 'delete', 'cancelRecurringJobByBusinessKey'],
+      {
+        ...rules,
+        inTransaction: (self) => self.#parts.intake.inTransaction(),
+      },
+    );
+    recordActions(this.prototype, ['cancelRecurringJobsByTag'], rules);
+    recordActions(this.prototype, ['trigger'], {
+      ...rules,
+      revive: (self, stored) => {
+        const { job, ...occurrence } = stored as TriggeredOccurrence;
+        return { ...occurrence, job: job && new AwaitableHandle(self.#parts.results, job, undefined) };
+      },
+    });
+  }
+
   readonly #parts: RecurringSchedulerParts;
   readonly #rules = new RuleCache();
 
@@ -370,6 +394,11 @@ export class RecurringScheduler {
     const maker = asTenant === undefined ? this.#parts.maker : this.#parts.maker.forTenant(asTenant);
     const origin = needsContext || maker.context?.tenant ? maker.origins.of(name) : undefined;
     return new ScheduleControl(this.#parts, { tenant: origin?.tenant, context: parsed(origin?.context) });
+  }
+
+  #callersTenant(): string | undefined {
+    const { maker } = this.#parts;
+    return maker.context?.tenant === undefined ? undefined : maker.origins.of('RecurringScheduler')?.tenant;
   }
 
   #info(row: ScheduleRow, now: Date | undefined): RecurringScheduleInfo {

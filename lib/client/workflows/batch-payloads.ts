@@ -24,6 +24,13 @@ export function captureList(
   );
 }
 
+/** Returns the JSON of each payload, or undefined unless `captureList` has captured them all. */
+export function inputsOf(payloads: BatchPayloads<unknown>): string[] | undefined {
+  if (!Array.isArray(payloads)) return undefined;
+  const inputs = payloads.flatMap((item) => (item instanceof CapturedPayload ? (item.json ?? []) : []));
+  return inputs.length === payloads.length ? inputs : undefined;
+}
+
 /** Captures one item, unless `captureList` has already done that. */
 export function captureItem(
   maker: JobMaker,

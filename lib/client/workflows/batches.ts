@@ -28,6 +28,12 @@ import {
 } from '../../jobs/definition/batches.js';
 import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import {
+  type CallNote,
+  type KeepNote,
+  recorderOfCaller,
+  withoutRecording,
+} from '../../jobs/replayable-call.js';
 import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
 import { hashOfCaptured, hashOfStored } from '../../jobs/values/payload-hash.js';
@@ -38,11 +44,11 @@ import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewBatch, StepStore } from '../../store/steps/step-store.js';
 import type { WaitGraph } from '../../store/steps/wait-graph.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import { captureItem, captureList } from './batch-payloads.js';
+import { captureItem, captureList, inputsOf } from './batch-payloads.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { filterRefusal } from '../job-arguments.js';
 import type { JobOrigin } from '../enqueue/job-origin.js';
-import { type ChunkMaker, type JobMaker, submitTraced, warnIfReplayed } from '../enqueue/job-maker.js';
+import { type ChunkMaker, type JobMaker, submitTraced } from '../enqueue/job-maker.js';
 import type { ResultWaiter } from '../results/result-waiter.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 import type { Waker } from './waker.js';
@@ -114,19 +120,33 @@ export class Batches implements ChildBatches {
     const given = readBatchRequest(maker, 'enqueueBatch', definition, payloads, options, ['transaction']);
     const rule = transactionRule(() => intake.inTransaction());
     const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
-    return await intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
-      const transaction = intake.pin(chosen);
-      const request = { ...given, transaction, origin: maker.originOf(definition) };
-      warnIfReplayed('enqueueBatch');
-      const id = newBatchId();
-      try {
-        await this.#send(id, request, undefined, () => false);
-      } catch (error) {
-        await this.#close(id, 'stopped', request.transaction).catch(() => undefined);
-        throw error;
-      }
-      return this.handle(id);
-    });
+    const origin = maker.originOf(definition);
+    const run = (keep?: KeepNote<CallNote>): Promise<BatchHandle> =>
+      intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
+        const needsCommit = keep && Boolean(chosen ?? intake.inTransaction());
+        const request = { ...given, transaction: intake.pin(chosen), origin };
+        const id = newBatchId();
+        try {
+          // A replay does not read the payloads, so it repeats none of the calls that a generator makes.
+          await withoutRecording(() => this.#send(id, request, undefined, () => false));
+        } catch (error) {
+          await this.#close(id, 'stopped', request.transaction).catch(() => undefined);
+          throw error;
+        }
+        keep?.({ batchId: id, needsCommit });
+        return this.handle(id);
+      });
+    const recorder = recorderOfCaller();
+    if (!recorder) return await run();
+    const inputs = inputsOf(given.payloads);
+    const identity = {
+      kind: 'batch',
+      name: definition.name,
+      keys: '',
+      tenant: maker.tenantOf(origin),
+      inputs,
+    };
+    return await recorder.makeOnce({ identity, run, answerOf: ({ batchId = '' }) => this.handle(batchId) });
   }
 
   prepare(
@@ -157,8 +177,12 @@ export class Batches implements ChildBatches {
       });
   }
 
+  async exists(id: string): Promise<boolean> {
+    return (await this.parts.store.batch(id)) !== undefined;
+  }
+
   async stop(id: string): Promise<boolean> {
-    if (!(await this.parts.store.batch(id))) return false;
+    if (!(await this.exists(id))) return false;
     await this.parts.store.closeBatch(id, 'stopped');
     this.waker.check(id);
     return true;

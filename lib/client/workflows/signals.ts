@@ -11,9 +11,10 @@ import {
   type SignalDefinition,
   type SignalOptions,
 } from '../../jobs/definition/steps.js';
+import { type CallNote, type KeepNote, recorderOfCaller } from '../../jobs/replayable-call.js';
 import { newId } from '../../support/randomness.js';
 import type { SignalScope } from '../../store/steps/step-store.js';
-import { type JobMaker, warnIfReplayed } from '../enqueue/job-maker.js';
+import type { JobMaker } from '../enqueue/job-maker.js';
 import type { StepParts } from './step-parts.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 
@@ -21,6 +22,14 @@ const PLACEHOLDER_DEFINITION = makeDefinition('signal');
 
 /** An operator's signal has the scope that the operator has stated, whatever the context of the request says. */
 export const statedScopes = new WeakMap<SignalDefinition, SignalScope>();
+
+interface SavedSignal extends CallNote {
+  /**
+   * The id of a signal that has joined a transaction. A replay cannot tell whether that transaction was committed, so it
+   * sends the signal again with this id. No job receives one id twice.
+   */
+  readonly uncertainId?: string;
+}
 
 export function sendSignal(
   { store, intake, maker, waker, onPerTenant }: StepParts,
@@ -45,7 +54,7 @@ export function sendSignal(
   } satisfies RulesFor<SignalOptions<unknown>>;
   const {
     key = '',
-    id = newId(),
+    id: givenId,
     transaction,
   } = readStepInput(`signal(${JSON.stringify(name)})`, 'options', options, (input) => {
     // Reject `key: undefined`. That usually means a missing id, and no job would receive the signal.
@@ -54,17 +63,35 @@ export function sendSignal(
   });
   const scope = statedScopes.get(definition) ?? scopeOf(definition, maker);
   if (definition.perTenant) onPerTenant();
-  warnIfReplayed('signal', () => options);
   // A signal's payload gets the same validation and size limit as a job's payload.
-  const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);
+  const asJob = { ...PLACEHOLDER_DEFINITION, name, schema };
+  const checking = maker.payload(asJob, payload);
   checking.catch(() => undefined);
-  return intake.choose({ name: 'scheduler.signal', isSignal: true }, transaction, (chosen) =>
-    intake.within(
-      chosen,
-      async (inside) => store.signal({ name, key, id, ...scope, payload: await checking }, inside),
-      waker.signaled,
-    ),
-  );
+  const send = (id: string): Promise<void> =>
+    intake.choose({ name: 'scheduler.signal', isSignal: true }, transaction, (chosen) =>
+      intake.within(
+        chosen,
+        async (inside) => store.signal({ name, key, id, ...scope, payload: await checking }, inside),
+        waker.signaled,
+      ),
+    );
+  const id = givenId ?? newId();
+  const recorder = recorderOfCaller();
+  const json = recorder && maker.capture(asJob, payload).json;
+  if (!recorder || json === undefined) return send(id);
+  const isJoined = Boolean(transaction ?? intake.inTransaction());
+  return recorder.makeOnce({
+    identity: {
+      kind: 'signal',
+      name,
+      keys: JSON.stringify([key, givenId]),
+      tenant: maker.tenantOf(scope),
+      inputs: [json],
+      isSafeToRepeat: givenId !== undefined,
+    },
+    run: (keep?: KeepNote<SavedSignal>) => send(id).then(() => keep?.(isJoined ? { uncertainId: id } : {})),
+    answerOf: ({ uncertainId }) => (uncertainId === undefined ? undefined : send(uncertainId)),
+  });
 }
 
 /** A global signal records its sender too, because the definition may be `perTenant` by the time that a job waits. */

@@ -1,9 +1,7 @@
-/** Lets `ctx.enqueue` and `ctx.all` recognize a payload that an earlier execution has enqueued. The hash is stored, so it must never change. */
+/** Lets a replay recognize a payload that an earlier execution has enqueued. The hashes are stored, so they must never change. */
 import { createHash } from 'node:crypto';
 import { isPlainObject } from '../../support/input/reader.js';
-import type { JobDefinition } from '../definition/job-definition.js';
 import type { CapturedPayload } from './captured-payload.js';
-import { payloadText } from './payload-codec.js';
 
 /** Hashes a job's name and the JSON of its payload. The order of keys does not count, because a database may change it. */
 export function hashOfJson(name: string, json: string): string {
@@ -14,6 +12,13 @@ export function hashOfJson(name: string, json: string): string {
   );
   const text = JSON.stringify([name, sorted]);
   return createHash('sha256').update(text).digest('base64url').slice(0, 22);
+}
+
+/** Hashes texts as they are, which is much faster than `hashOfJson`. */
+export function hashOfTexts(texts: readonly string[]): string {
+  const hash = createHash('sha256');
+  for (const text of texts) hash.update(`${text}\n`);
+  return hash.digest('base64url').slice(0, 22);
 }
 
 /** Returns the hash of the payload that a stored job was enqueued with. */
@@ -30,13 +35,4 @@ export function hashOfStored({
 /** Returns undefined if the payload cannot be stored. */
 export function hashOfCaptured(name: string, { json }: CapturedPayload): string | undefined {
   return json && hashOfJson(name, json);
-}
-
-/** Returns undefined if the arguments could never have been enqueued. */
-export function hashOfPayload(definition: JobDefinition, payload: unknown): string | undefined {
-  try {
-    return hashOfJson(definition.name, payloadText(definition, payload, Infinity));
-  } catch {
-    return undefined;
-  }
 }

@@ -35,7 +35,7 @@ export const STOPPED = '@stopped';
  */
 export const RETRY_WAIT = '@retry ';
 
-/** The notes that list the jobs which a handler has enqueued outside its steps have this prefix, and then a number. */
+/** The notes that list a handler's calls to Ratchet outside its steps have this prefix, and then a number. */
 export const ENQUEUED = '@enqueued ';
 
 /** The name of the internal signal for the end of a batch. The signal's key is the batch id. */

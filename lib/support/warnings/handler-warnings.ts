@@ -91,12 +91,6 @@ export const HANDLER_WARNINGS = {
   STEPS_LARGE: `[once for each <jobName>] The steps of this job have recorded more than <size>, and every replay has to
     read all of it. Store large results elsewhere, and return their ids from the steps. To enforce a limit, set
     limits.stepBytes.`,
-  REPLAY_ENQUEUED_CHILD: `[once for each <jobName>] A replay has enqueued the job "<child>", which may be a duplicate,
-    because no recorded call of ctx.enqueue has the same payload, keys and tenant. Those may depend on a time, a random
-    value or a step's side effect, or the first call has failed, or the job has started over or was started by older
-    code. Move the call into ctx.step.`,
-  REPLAY_REPEATS_CALL: `[once for each <jobName> and <method>] The handler calls scheduler.<method> outside any step, so
-    every replay repeats the call. Move the call into ctx.step.`,
   BATCH_PAYLOADS_DIFFER: `[once for each <jobName>] <label> continues an interrupted batch, but its payload at index
     <index> differs from the one that was already enqueued. So some payloads may run twice, and others never. Supply the
     same payloads in the same order in every execution: give the query an ORDER BY, or read the list in a step.`,

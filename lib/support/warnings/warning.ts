@@ -1,6 +1,6 @@
 /**
  * Reads the entries of the catalogue of warnings, for `EngineLogger`. An entry is a text. It may start with a frequency,
- * such as `[once]`, `[every 10s]`, `[until resolved]` or `[once for each <jobName> and <method>]`. An entry without one
+ * such as `[once]`, `[every 10s]`, `[until resolved]` or `[once for each <jobName> and <call>]`. An entry without one
  * is logged at each call. The words in angle brackets are details, which the caller supplies:
  *
  * - `<lane>` is a string or a number, and `<hint?>` may be left out.

@@ -21,13 +21,14 @@ import type { Duration } from '../../support/input/values.js';
 import type { BatchResult } from '../../jobs/definition/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/definition/enqueue-options.js';
-import type { ChildIntake, ParentClaim, SavedChild, StepsAwareContext } from '../../jobs/handler-registry.js';
+import type { ChildIntake, ParentClaim, StepsAwareContext } from '../../jobs/handler-registry.js';
 import {
   JobContext,
   type JobDefinition,
   type RecurringContext,
   type TransactionalJobContext,
 } from '../../jobs/definition/job-definition.js';
+import type { CallRecorder } from '../../jobs/replayable-call.js';
 import { extrasOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
 import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/definition/limits.js';
 import { encodeProgress } from '../../jobs/values/result-codec.js';
@@ -43,8 +44,8 @@ import {
 } from '../../jobs/definition/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
-import { ChildCall, keysOf, MAX_CHILDREN } from '../steps/enqueued-children.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
+import { EarlyCalls } from '../steps/started-call.js';
 import type { FailedStep, StepsContext, StepScope } from '../steps/step.js';
 import {
   readBranches,
@@ -157,8 +158,7 @@ export class ExecutionContext
   #logger: JobLogger | undefined;
   #snoozeMs: number | undefined;
   #cleanups: Cleanups | undefined;
-  #earlyChildren: ChildCall[] | undefined;
-  #keptPayloads: { length: number } | undefined;
+  #earlyCalls: EarlyCalls | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
 
@@ -319,7 +319,19 @@ export class ExecutionContext
     return {
       hold: (duration, options) => {
         const { call, ...hold } = readHold(permit, permits, duration, options, this.#log, this.#owner);
-        const holding = inOwnContext(() => this.#parts.holdLimit(hold.limit, hold.key, hold.forMs));
+        const run = async (keep?: (note: object) => void): Promise<void> => {
+          await inOwnContext(() => this.#parts.holdLimit(hold.limit, hold.key, hold.forMs));
+          keep?.({});
+        };
+        const identity = {
+          kind: 'hold',
+          name,
+          keys: hold.key,
+          tenant: null,
+          inputs: [],
+          isSafeToRepeat: true,
+        };
+        const holding = this.callRecorder()?.makeOnce({ identity, run, answerOf: () => undefined }) ?? run();
         return holding.catch((error: unknown) => this.#log.warn('HOLD_NOT_SAVED', { call, error }));
       },
     };
@@ -441,20 +453,22 @@ export class ExecutionContext
     return this.#log.logger;
   }
 
-  warnIfRepeated(method: string, options?: () => unknown): void {
-    if (!this.currentStep()) this.#owner.steps?.warnIfRepeated(method, options);
+  /** Returns what records the calling code's calls to Ratchet, or undefined if no replay can repeat that code. */
+  callRecorder(): CallRecorder | undefined {
+    const { steps, isInChunk } = this.#owner;
+    if (isInChunk || this.#hasEnded || this.currentStep() || jobStorage.getStore()?.isUnrecorded)
+      return undefined;
+    return steps?.calls ?? (this.#earlyCalls ??= new EarlyCalls());
   }
 
-  takeEarlyChildren(): ChildCall[] | undefined {
-    return this.#earlyChildren?.splice(0);
+  takeEarlyCalls(): EarlyCalls | undefined {
+    const calls = this.#earlyCalls;
+    this.#earlyCalls = undefined;
+    return calls;
   }
 
-  handleOfChild(child: SavedChild): JobHandle {
-    return this.#parts.children.handleOf(child);
-  }
-
-  isChildCommitted(child: SavedChild): Promise<boolean> {
-    return this.#parts.children.isCommitted(child);
+  isJobCommitted(id: string): Promise<boolean> {
+    return this.#parts.children.isCommitted(id);
   }
 
   holdProgress(): () => void {
@@ -506,23 +520,7 @@ export class ExecutionContext
     const stopReason = this.#stopReason();
     if (stopReason) throw stopReason;
     const { children } = this.#parts;
-    const { steps, isInChunk } = this.#owner;
-    const parent = this.parent();
-    const isNeverReplayed =
-      this.currentStep() !== undefined || Boolean(parent.transaction) || isInChunk || this.#hasEnded;
-    if (isNeverReplayed || this.#earlyChildren?.length === MAX_CHILDREN)
-      return await children.enqueueChild(parent, definition, payload, options);
-    const kept = (this.#keptPayloads ??= { length: 0 });
-    const keys = keysOf(options);
-    const start = () =>
-      new ChildCall(kept, keys, (onSaved) =>
-        children.enqueueChild(parent, definition, payload, options, onSaved),
-      );
-    const tenant = () => children.tenantOf(parent, definition);
-    if (steps) return await steps.children.enqueue({ definition, payload, keys, tenant }, start);
-    const call = start();
-    (this.#earlyChildren ??= []).push(call);
-    return await call.handle;
+    return await children.enqueueChild(this.parent(), definition, payload, options, this.callRecorder());
   }
 
   cleanupDepth(): number | undefined {
@@ -584,6 +582,11 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
    */
   missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
     return this.#children.missedRefusal();
+  }
+
+  /** A transactional handler cannot have steps. */
+  override callRecorder(): undefined {
+    return undefined;
   }
 
   protected override parent(): ParentClaim {

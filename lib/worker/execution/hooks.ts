@@ -3,6 +3,7 @@
  * the app has set one of them. A job must never succeed unless its handler has run and succeeded, whatever `run` does,
  * and `onError` must never change a job.
  */
+import { withoutRecording } from '../../jobs/replayable-call.js';
 import { AsyncResource } from 'node:async_hooks';
 import { isDeepStrictEqual, types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
@@ -110,7 +111,7 @@ export class ExecutionHooks {
     let isCalled = false;
     const call = (): unknown => {
       isCalled = true;
-      return onError(asError(thrown), this.ctx, attempt);
+      return withoutRecording(() => onError(asError(thrown), this.ctx, attempt));
     };
     const inContext = async (): Promise<unknown> => {
       // The context of a transactional handler is not reused, because its transaction has ended when the job fails.

@@ -14,7 +14,7 @@ import { readStepInput, readStepName, type StepKind } from '../../jobs/definitio
 import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
-import { EnqueuedChildren } from './enqueued-children.js';
+import { CallPosition } from './call-position.js';
 import { failedStepsIn } from './failed-steps.js';
 import type { AnswerListener, Call, CallKind } from './handler-calls.js';
 import { HandlerReturn } from './handler-return.js';
@@ -22,6 +22,7 @@ import { LostWaits } from './lost-waits.js';
 import { OpenWaits } from './open-waits.js';
 import { whenSettled } from './promise-uses.js';
 import { RecordLoader } from './record-loader.js';
+import { RecordedCalls } from './recorded-calls.js';
 import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
@@ -76,7 +77,9 @@ export class JobSteps {
   #repeatable: Map<string, RepeatableCall> | undefined;
   #waits: OpenWaits | undefined;
   #lost: LostWaits | undefined;
-  #children: EnqueuedChildren | undefined;
+  readonly #position = new CallPosition();
+  /** Created at the handler's first call to Ratchet outside a step, or when such calls are loaded. */
+  #calls: RecordedCalls | undefined;
   /** Created when the execution resumes a job that has records, or when a large result must be fetched. */
   #loader: RecordLoader | undefined;
   /**
@@ -122,17 +125,12 @@ export class JobSteps {
       () => this.#recordLoader(),
       (record) => this.#ended(record),
     );
+    const early = parts.context.takeEarlyCalls();
+    if (early) this.#calls = new RecordedCalls(parts, replay, this.#position, early);
   }
 
-  get children(): EnqueuedChildren {
-    return (this.#children ??= new EnqueuedChildren(this.parts.context, this.#replay, this.parts.log));
-  }
-
-  warnIfRepeated(method: string, options?: () => unknown): void {
-    const { isRepeating, records, isOver } = this.#replay;
-    if (!isRepeating || !records.stoppedAtCall || isOver()) return;
-    if (propertyOf(options?.(), method === 'signal' ? 'id' : 'idempotencyKey') === undefined)
-      this.parts.log.warn('REPLAY_REPEATS_CALL', { method });
+  get calls(): RecordedCalls {
+    return (this.#calls ??= new RecordedCalls(this.parts, this.#replay, this.#position));
   }
 
   get hasRecords(): boolean {
@@ -359,11 +357,9 @@ export class JobSteps {
   }
 
   #endBy(end: HandlerEnd, isSnoozed: boolean): void {
+    this.#calls?.handlerEnded(isSnoozed || 'error' in end);
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
-      // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
-      if ((isSnoozed || 'error' in end) && this.#replay.records.hasOpenWait)
-        this.#children?.forgetLastCalls();
       if ('error' in end) this.#noteEscaped([...failedStepsIn(end.error), ...this.#failedBatches]);
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
@@ -377,13 +373,13 @@ export class JobSteps {
       replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
       if (redrive) await replay.write(redrive);
-      if (replay.records.get(`${ENQUEUED}0`)) await this.children.load();
+      if (replay.records.get(`${ENQUEUED}0`)) await this.calls.load();
     });
     this.#isLoading = false;
     if (replay.isEnding) return loader.close();
     const { answers, lastNo } = replay.records.recordedAnswers();
     replay.answers.expect(answers, lastNo);
-    this.#recordCount = replay.records.size - (this.#children?.pageCount ?? 0);
+    this.#recordCount = replay.records.size - (this.#calls?.pageCount ?? 0);
     this.#lines = new RepeatedLines(replay);
     this.#warnings.checkSize();
     const { undoCause: cause, cancelNote } = replay.records;
@@ -445,9 +441,10 @@ export class JobSteps {
       return this.#refuse(callKind);
     }
     if (!record && kind !== 'changed') replay.noteNewCall(name, label);
-    for (const call of this.parts.context.takeEarlyChildren() ?? []) this.children.track(call);
-    this.#children?.save();
-    if (callKind.isWait && transaction === undefined) this.#children?.beforeWait();
+    if (callKind.isWait && !record && this.#calls?.failIfTooMany(label, name)) return this.#refuse(callKind);
+    if (kind !== 'changed') this.#position.noteStep(this.#calls?.hasPending ?? false);
+    this.#calls?.beforeStep();
+    if (callKind.isWait && transaction === undefined) this.#calls?.beforeWait();
     if (kind === 'step' || callKind.isWait) {
       this.#hasGivenFailure = false;
       this.#failedBatches.length = 0;
@@ -563,7 +560,8 @@ export class JobSteps {
       replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error }, error);
       replay.halt(call);
     } else {
-      (this.#committing ? this.#committing.then(work) : work()).then(
+      const start = (): Promise<StepRecord> => (this.#committing ? this.#committing.then(work) : work());
+      (this.#calls ? this.#calls.runVerified(request, start) : start()).then(
         (record) => {
           this.#lines?.onNewAnswer();
           if (record.kind !== 'changed') replay.noteNewOutcome();
@@ -600,6 +598,7 @@ export class JobSteps {
   }
 
   #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
+    if (record.kind !== 'changed') this.#position.noteResult(record.name);
     if (record.state === 'failed') this.#hasGivenFailure = true;
     if (record.kind === 'batch') this.#noteIfFailed(record);
     return answerOf(record);

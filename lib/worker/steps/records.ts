@@ -322,7 +322,7 @@ export class Records {
       const forgotten = new Set(gone);
       const owed = new Set(handlerRecords.flatMap(({ name }) => (forgotten.has(name) ? [] : owedOf(name))));
       const isKept = ({ name }: StepRecord): boolean =>
-        name === ROUND || owed.has(name) || (name.startsWith(ENQUEUED) && !isRestart);
+        name === ROUND || owed.has(name) || name.startsWith(ENQUEUED);
       gone.push(...this.#names((record) => isInternal(record) && !isKept(record)));
       this.#stoppedAtCall = !isRestart && (this.#stoppedAtCall || firstGone < Infinity);
       const next: Round = {
@@ -331,6 +331,7 @@ export class Records {
         hashesAllKeys: isRestart || round.hashesAllKeys,
         keptKeys: isRestart ? [] : round.keptKeys?.filter((name) => !gone.includes(name)),
       };
+      if (restartsAt) records.push(...this.#callsBefore(restartsAt));
       records.push(
         ...reopened.map((record): StepRecord => ({
           ...record,
@@ -347,6 +348,14 @@ export class Records {
     const undo = this.owed().length + this.openBatches().length > 0 ? 'owed' : 'none';
     const forget = [...before].filter((name) => !this.#all.has(name));
     return { records, forget, undo };
+  }
+
+  /** Returns the notes of `RecordedCalls` without the calls after this step, at which the job starts over. */
+  #callsBefore(step: StepRecord): StepRecord[] {
+    return this.#names(({ name }) => name.startsWith(ENQUEUED)).map((name) => {
+      const calls = (this.valueOf(name) as { readonly no: number }[]).filter(({ no }) => no < step.no);
+      return { ...(this.get(name) as StepRecord), value: JSON.stringify(calls), isSecret: true };
+    });
   }
 
   #isUndone({ name }: StepRecord): boolean {

@@ -3,8 +3,6 @@
  * the execution that runs it. `worker/execution/` implements these interfaces, and this folder imports nothing from there.
  */
 import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
-import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
-import type { SavedChild } from '../../jobs/handler-registry.js';
 import type { FailedAttempt } from '../../jobs/definition/job-hooks.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { StepContext } from '../../jobs/definition/steps.js';
@@ -13,6 +11,7 @@ import type { Trouble, Verdict } from '../../jobs/rules/verdict.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { CommitEnd } from '../../store/transactions/transactions.js';
 import type { HandlerChildren } from './handler-children.js';
+import type { EarlyCalls } from './started-call.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
 export type Compensate = (result: unknown, step: StepContext) => unknown;
@@ -48,15 +47,6 @@ export interface StepScope {
   isOver: boolean;
 }
 
-/** One call of `ctx.enqueue` outside any step. */
-export interface TrackedCall {
-  readonly keys: string;
-  /** Resolves when the call has ended. Undefined from then on. */
-  readonly pending: Promise<void> | undefined;
-  /** The child, with its payload or the hash of that payload. */
-  readonly saved: { readonly child: SavedChild; readonly json?: string; readonly hash?: string } | undefined;
-}
-
 export interface StepsContext {
   readonly signal: AbortSignal;
   /** Returns the scope of the step in which the calling code runs, or undefined outside any step of this job. */
@@ -66,10 +56,9 @@ export interface StepsContext {
   abort(reason: Error): void;
   /** Holds back `ctx.progress` reports until the returned function is called. */
   holdProgress(): () => void;
-  /** Hands over the calls of `ctx.enqueue` that came before the job's first step. */
-  takeEarlyChildren(): readonly TrackedCall[] | undefined;
-  handleOfChild(child: SavedChild): JobHandle;
-  isChildCommitted(child: SavedChild): Promise<boolean>;
+  /** Hands over the calls to Ratchet that came before the job's first step. */
+  takeEarlyCalls(): EarlyCalls | undefined;
+  isJobCommitted(id: string): Promise<boolean>;
 }
 
 /** Logs lines about the execution. */

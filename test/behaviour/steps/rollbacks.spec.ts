@@ -66,7 +66,6 @@ describeWithTransactions('a replay after a rollback and a wait', () => {
     await scheduler.signal(Answered, { by: 'me' });
     expect(await flow.result()).toBe(1);
     expect(await scheduler.count({ name: 'child' })).toBe(1);
-    expect(apps.lines(/may be a duplicate/)).toEqual([]);
   });
 
   it('warns about a step that runs again after a wait, because its rollback was caught', async () => {

@@ -35,9 +35,10 @@ describe('a warning', () => {
   it('is logged once for each combination of its keys', () => {
     const { logger, lines } = setUp();
     for (const job of ['a', 'b', 'a'])
-      for (const method of ['enqueue', 'signal']) logger.forJob(job).warn('REPLAY_REPEATS_CALL', { method });
+      for (const call of ['ctx.step', 'ctx.sleep'])
+        logger.forJob(job).warn('CALLED_TOO_LATE', { call, when: 'the end' });
     expect(lines).toHaveLength(4);
-    expect(lines[0]).toContain('This warning is logged only once for each job name and method.');
+    expect(lines[0]).toContain('This warning is logged only once for each job name and call.');
   });
 
   it('with a gap is repeated when the clock has passed that gap, for each key separately', () => {

@@ -28,14 +28,6 @@ class Children extends ChildIntake {
   readonly calls: ChildCall[] = [];
 
   override isCommitted(): never {
-    return this.handleOf();
-  }
-
-  override tenantOf(): never {
-    return this.handleOf();
-  }
-
-  override handleOf(): never {
     throw new Error('This test replays no ctx.enqueue.');
   }
 

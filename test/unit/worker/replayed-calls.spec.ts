@@ -1,8 +1,7 @@
-/** Checks that replays and undos neither repeat nor lose work without saying so. */
+/** Checks that replays and undos neither repeat nor lose work. */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
-  defineSignal,
   type JobContext,
   type JobPolicy,
   type JobScheduler,
@@ -18,8 +17,6 @@ const apps = new HandlerApps();
 afterEach(() => void jest.restoreAllMocks());
 
 const Mail = defineJob<unknown>('mail');
-const Paid = defineSignal('paid');
-const DUPLICATE = /may be a duplicate/;
 const fail = (): Promise<string> => Promise.reject(new UnrecoverableError('no'));
 const nothing = (): void => undefined;
 type Handler = (ctx: JobContext, scheduler: JobScheduler) => Promise<unknown>;
@@ -48,15 +45,13 @@ describe('ctx.enqueue outside a step', () => {
       await ctx.sleep('two', '1s');
     });
     expect([await mails(), seen.size]).toEqual([4, 1]);
-    expect(apps.lines(DUPLICATE)).toEqual([]);
     expect((await scheduler.steps(id)).map(({ name }) => name)).toEqual(['one', 'two']);
   });
 
-  it.each<[string, number, number, Handler]>([
+  it.each<[string, number, Handler]>([
     [
       'many large calls beside a wait',
       120,
-      0,
       (ctx) =>
         Promise.all([
           ...Array.from({ length: 120 }, (_, n) => ctx.enqueue(Mail, 'x'.repeat(10_000 + (n % 7)))),
@@ -65,7 +60,6 @@ describe('ctx.enqueue outside a step', () => {
     ],
     [
       'a payload that changes',
-      3,
       1,
       async (ctx) => {
         await ctx.enqueue(Mail, ctx.execution);
@@ -75,7 +69,6 @@ describe('ctx.enqueue outside a step', () => {
     [
       'a new call that equals a skipped call',
       2,
-      0,
       async (ctx) => {
         if (ctx.execution === 1) await ctx.enqueue(Mail, 1);
         await ctx.sleep('s', '1s');
@@ -85,7 +78,6 @@ describe('ctx.enqueue outside a step', () => {
     [
       'a snooze loop beside a wait that lost a race',
       3,
-      1,
       async (ctx) => {
         await Promise.race([ctx.sleep('s', '1h'), ctx.step('a', nothing)]);
         await ctx.enqueue(Mail, 1);
@@ -95,7 +87,6 @@ describe('ctx.enqueue outside a step', () => {
     [
       'a retry beside a wait that lost a race',
       2,
-      1,
       async (ctx) => {
         await Promise.race([ctx.sleep('s', '1h'), ctx.step('a', nothing)]);
         await ctx.enqueue(Mail, 1);
@@ -105,7 +96,6 @@ describe('ctx.enqueue outside a step', () => {
     [
       'a replay with a further key for an equal payload',
       2,
-      1,
       async (ctx) => {
         if (ctx.execution > 1) await ctx.enqueue(Mail, 1, { idempotencyKey: 'new' });
         await ctx.enqueue(Mail, 1, { idempotencyKey: 'old' });
@@ -115,7 +105,6 @@ describe('ctx.enqueue outside a step', () => {
     [
       'an undo, with the same call in a step and its compensation',
       3,
-      0,
       async (ctx) => {
         const send = async () => {
           await ctx.enqueue(Mail, 1);
@@ -124,9 +113,8 @@ describe('ctx.enqueue outside a step', () => {
         await send().then(fail);
       },
     ],
-  ])('%s: creates %i jobs and logs %i warnings', async (_, count, warnings, handler) => {
+  ])('%s: creates %i jobs', async (_, count, handler) => {
     expect(await (await run(handler)).mails()).toBe(count);
-    expect(apps.lines(DUPLICATE)).toHaveLength(warnings);
   });
 
   it('enqueues anew in a retry after the last step, and then replays the newer handle', async () => {
@@ -151,7 +139,6 @@ describe('ctx.enqueue outside a step', () => {
     });
     await redrive();
     expect(await mails()).toBe(count);
-    expect(apps.lines(DUPLICATE)).toEqual([]);
   });
 
   it('writes no record for a job without steps', async () => {
@@ -173,21 +160,188 @@ describe('ctx.enqueue outside a step', () => {
   });
 });
 
-it.each([
-  [false, 4],
-  [true, 0],
-])('replayed calls of the scheduler (protected: %s) log %i warnings', async (isSafe, count) => {
-  await run(async (ctx, scheduler) => {
-    await scheduler.enqueue(Mail, 1, isSafe ? { idempotencyKey: 'a' } : {});
-    await scheduler.signal(Paid, undefined, isSafe ? { id: 'a' } : {});
-    await scheduler.enqueueMany(Mail, [{ payload: 1, options: isSafe ? { idempotencyKey: 'b' } : {} }]);
-    const batch = async () => {
-      await scheduler.enqueueBatch(Mail, [1]);
-    };
-    await (isSafe ? ctx.step('batch', batch) : batch());
-    for (const name of 'ab') await ctx.sleep(name, '1s');
+describe('calls whose payloads change in each replay', () => {
+  type Send = (to: string, options?: { businessKey: string }) => Promise<unknown>;
+  type Flow = (ctx: JobContext, send: Send) => Promise<unknown>;
+
+  /** Returns the recipients of all mails that the workflow has enqueued. */
+  async function recipientsOf(flow: Flow, options?: Options): Promise<string> {
+    let calls = 0;
+    const { scheduler, result } = await run(
+      async (ctx, own) => {
+        await flow(ctx, (to, keys) => own.enqueue(Mail, { to, call: (calls += 1) }, keys));
+        return 'done';
+      },
+      {},
+      options,
+    );
+    expect(result).toBe('done');
+    const { jobs } = await scheduler.find({ name: 'mail' });
+    return jobs
+      .map(({ payload }) => (payload as { to: string }).to)
+      .sort()
+      .join('');
+  }
+
+  async function sleepTwice(ctx: JobContext, prefix = ''): Promise<void> {
+    for (const name of 'xy') await ctx.sleep(prefix + name, '1s');
+  }
+
+  it.each<[string, string, Flow]>([
+    [
+      'each round of a loop',
+      'abc',
+      async (ctx, send) => {
+        for (const to of 'abc') await send(to).then(() => ctx.sleep(to, '1s'));
+      },
+    ],
+    [
+      'parallel branches that make two calls each',
+      'aabbcc',
+      (ctx, send) =>
+        Promise.all(
+          ['a', 'b', 'c'].map(async (to) => {
+            await ctx.step(to, nothing);
+            await send(to);
+            await send(to);
+            await sleepTwice(ctx, to);
+          }),
+        ),
+    ],
+    [
+      'a branch that is slower than the replay of the steps beside it',
+      'a',
+      (ctx, send) =>
+        Promise.all([
+          sleep(300).then(() => send('a')),
+          ctx.step('slow', () => sleep(500)).then(() => sleepTwice(ctx)),
+        ]),
+    ],
+    [
+      'a call that a deploy has removed from a branch',
+      'ab',
+      async (ctx, send) => {
+        await Promise.all([ctx.step('s', nothing), ctx.execution === 1 && send('a')]);
+        await sleepTwice(ctx);
+        await send('b');
+      },
+    ],
+    [
+      'a further call between the same steps, where the first call cannot be told',
+      'aab',
+      async (ctx, send) => {
+        if (ctx.execution > 1) await send('b');
+        await send('a');
+        await sleepTwice(ctx);
+      },
+    ],
+    [
+      'one call in place of two',
+      'abc',
+      async (ctx, send) => {
+        for (const to of ctx.execution === 1 ? 'ab' : 'c') await send(to);
+        await sleepTwice(ctx);
+      },
+    ],
+    [
+      'another call between other steps',
+      'ab',
+      async (ctx, send) => {
+        if (ctx.execution === 1) await send('a');
+        await ctx.step('s', nothing);
+        if (ctx.execution > 1) await send('b');
+        await sleepTwice(ctx);
+      },
+    ],
+    [
+      'another call with another key',
+      'ab',
+      async (ctx, send) => {
+        const to = ctx.execution === 1 ? 'a' : 'b';
+        await send(to, { businessKey: to });
+        await sleepTwice(ctx);
+      },
+    ],
+    [
+      'a step that is retried later',
+      'a',
+      async (ctx, send) => {
+        await send('a');
+        const flaky = (): unknown => (ctx.execution < 3 ? Promise.reject(new Error('later')) : 1);
+        await ctx.step('s', flaky, { backoff: { type: 'fixed', delay: '5s' } });
+      },
+    ],
+    [
+      'a replay that throws before it has reached its last step',
+      'a',
+      async (ctx, send) => {
+        await send('a');
+        if (ctx.execution === 2) throw new Error('once');
+        await sleepTwice(ctx);
+      },
+    ],
+    [
+      'a call that found its business key taken',
+      'a',
+      async (ctx, send) => {
+        const keys = { businessKey: 'k' };
+        const both = await Promise.allSettled([send('a', keys), send('b', keys)]);
+        expect(both[1]).toMatchObject({ reason: { code: 'BUSINESS_KEY_HELD', businessKey: 'k' } });
+        await sleepTwice(ctx);
+      },
+    ],
+  ])('%s: sends the mails %s', async (_, recipients, flow) => {
+    expect(await recipientsOf(flow)).toBe(recipients);
   });
-  expect(apps.lines(/every replay repeats the call/)).toHaveLength(count);
+
+  it('ends although the number of calls differs in every replay', async () => {
+    const recipients = await recipientsOf(async (ctx, send) => {
+      for (const to of 'ab') {
+        for (let count = 0; count < ctx.execution; count += 1) await send(to);
+        await ctx.step(to, nothing);
+      }
+      await ctx.sleep('s', '1s');
+    });
+    expect(recipients).toBe('aaaabbbb');
+  });
+
+  it('sends only the new mail of a list that has moved on', async () => {
+    const { mails } = await run(async (ctx, scheduler) => {
+      for (const to of ctx.execution === 1 ? 'ab' : 'bc') await scheduler.enqueue(Mail, to);
+      await sleepTwice(ctx);
+    });
+    expect(await mails()).toBe(3);
+  });
+
+  it("does not take an earlier round for the latest one, if the payload has the day's date", async () => {
+    const { mails } = await run(async (ctx, scheduler) => {
+      for (const name of 'abc') {
+        await scheduler.enqueue(Mail, { day: Math.floor(ctx.execution / 2) });
+        await ctx.sleep(name, '1s');
+      }
+    });
+    expect(await mails()).toBe(3);
+  });
+
+  it('keeps the calls before the step at which a redrive starts over', async () => {
+    const { mails, redrive } = await run(async (ctx, scheduler) => {
+      await scheduler.enqueue(Mail, ctx.execution);
+      await ctx.step('a', nothing, { compensate: nothing });
+      await ctx.step('b', fail);
+    });
+    await redrive();
+    expect(await mails()).toBe(1);
+  });
+
+  it('fails at its next wait if it has made more calls than can be recorded', async () => {
+    const { result, mails } = await run(async (ctx, scheduler) => {
+      const options = { lane: 'unserved' };
+      await Promise.all(Array.from({ length: 10_001 }, () => scheduler.enqueue(Mail, 1, options)));
+      await ctx.sleep('s', '1s');
+    });
+    expect(result).toContain('Make the calls inside ctx.step, or use ctx.all');
+    expect(await mails()).toBe(10_001);
+  });
 });
 
 it.each([0, 1])('an interrupted ctx.all whose payloads shift by %i logs as many warnings', async (shift) => {
