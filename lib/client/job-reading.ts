@@ -2,7 +2,7 @@
 import type { StepInfo } from '../jobs/definition/steps.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
-import { ENQUEUED, NOTES } from '../store/steps/step-store.js';
+import { ENQUEUED, NOTES, SENT } from '../store/steps/step-store.js';
 import { defined } from '../support/collections/defined.js';
 import { type JobInfo, jobInfo } from './job-info.js';
 
@@ -38,7 +38,7 @@ export async function* iteratePages(
 export function markUndone(records: readonly StepInfo[]): StepInfo[] {
   const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
   // The hashes of the children's payloads are only for replays, and would bypass the `redact` hook.
-  const shown = records.filter(({ name }) => !name.startsWith(ENQUEUED));
+  const shown = records.filter(({ name }) => !name.startsWith(ENQUEUED) && !name.startsWith(SENT));
   return shown.map((record) =>
     succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
   );

@@ -169,21 +169,32 @@ export abstract class ChildIntake {
   abstract isCommitted(id: string): Promise<boolean>;
 }
 
-export type BatchParent = ParentClaim & { readonly permits?: readonly Permit[] | undefined };
+export interface BatchParent extends ParentClaim {
+  readonly permits?: readonly Permit[] | undefined;
+  readonly sentNotes: SentNotes;
+}
+
+/** Keeps fingerprints of the payloads that a `ctx.all` enqueues, for an execution that has to continue that batch. */
+export interface SentNotes {
+  /** Returns the fingerprints of each insert, by the index of its first job. */
+  read(): ReadonlyMap<number, readonly string[]>;
+  write(from: number, prints: readonly string[], isPlain: boolean): Promise<void>;
+  /** Deletes the fingerprints of the inserts that begin at this index or later. */
+  forgetFrom(index: number): Promise<void>;
+}
 
 /** Creates and tracks the batches of `ctx.all`. */
 export interface ChildBatches {
   /**
    * Validates the arguments of `ctx.all`, and returns a function that enqueues the child jobs. That function skips the
-   * jobs that the batch `id` already has. It resolves to false if it stopped early, because the parent job lost its
-   * claim or `isOver` returned true. `onDiffering` gets the index of a skipped payload that its job does not have.
+   * payloads that the batch `id` already has. It resolves to false if it stopped early, because the parent job lost its
+   * claim or `isOver` returned true.
    */
   prepare(
     call: string,
     definition: JobDefinition,
     payloads: unknown,
     options: unknown,
-    onDiffering: (index: number) => void,
   ): (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
   exists(id: string): Promise<boolean>;
   /** Requests the cancellation of the batch's live jobs. Resolves to false if the batch was never created. */

@@ -3,6 +3,7 @@
  * `JobScheduler.enqueueBatch` and `ctx.all` call this file.
  * The payloads of a generator are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
  */
+import { setImmediate } from 'node:timers';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import { UNREADABLE } from '../../encryption/values.js';
@@ -36,7 +37,6 @@ import {
 } from '../../jobs/replayable-call.js';
 import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
-import { hashOfCaptured, hashOfStored } from '../../jobs/values/payload-hash.js';
 import { readStepInput } from '../../jobs/definition/steps.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
@@ -46,6 +46,8 @@ import type { WaitGraph } from '../../store/steps/wait-graph.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { captureItem, captureList, inputsOf } from './batch-payloads.js';
 import { refuseHeldQueues } from './held-queues.js';
+import { printOf, sentPrints } from './payload-prints.js';
+import { ResumedBatch } from './resumed-batch.js';
 import { filterRefusal } from '../job-arguments.js';
 import type { JobOrigin } from '../enqueue/job-origin.js';
 import { type ChunkMaker, type JobMaker, submitTraced } from '../enqueue/job-maker.js';
@@ -56,8 +58,6 @@ import type { Waker } from './waker.js';
 /** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
 const CHUNK_JOBS = 1_000;
 const CHUNK_BYTES = 8_000_000;
-/** A resumed batch compares at most this many evenly spread payloads, so that a huge batch still resumes quickly. */
-const MAX_COMPARED = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1_000;
 /** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
@@ -96,7 +96,6 @@ interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly makeJobs: ChunkMaker;
   readonly origin?: JobOrigin | undefined;
   readonly transaction: unknown;
-  readonly onDiffering?: (index: number) => void;
 }
 
 export class Batches implements ChildBatches {
@@ -154,12 +153,8 @@ export class Batches implements ChildBatches {
     definition: JobDefinition,
     payloads: unknown,
     options: unknown,
-    onDiffering: (index: number) => void,
   ): ReturnType<ChildBatches['prepare']> {
-    const request = {
-      ...readBatchRequest(this.parts.maker, call, definition, payloads, options, []),
-      onDiffering,
-    };
+    const request = readBatchRequest(this.parts.maker, call, definition, payloads, options, []);
     // The context is captured now, because the returned function may be called outside the handler's async context.
     const captured = this.parts.maker.originOf(definition);
     return (id, parent, isOver) =>
@@ -229,50 +224,50 @@ export class Batches implements ChildBatches {
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
     if (status !== 'sending') return true;
     this.#requireUnread(request);
-    const enqueued = await this.#sampleHashes(id, sent);
-    let index = 0;
+    const resumed = parent && (await this.#resume(id, sent, call, parent, isOver));
+    if (resumed && isOver()) return false;
+    let readCount = 0;
+    let jobCount = sent;
     let chunk: CapturedPayload[] = [];
     const flush = async (): Promise<boolean> => {
       const items = chunk;
       chunk = [];
-      return !isOver() && (await this.#sendChunk(id, index - items.length, items, request, parent));
+      return !isOver() && (await this.#sendChunk(id, jobCount - items.length, items, request, parent));
     };
     for await (const item of payloads) {
-      if (index === MAX_BATCH_JOBS) {
-        const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
-        throw ratchetError('INVALID_STEP', call, 'payloads', index + 1, allowed);
+      const captured = captureItem(maker, definition, item, readCount++);
+      for (const missing of resumed?.take(captured) ?? [captured]) {
+        if (jobCount++ === MAX_BATCH_JOBS) {
+          const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
+          throw ratchetError('INVALID_STEP', call, 'payloads', jobCount, allowed);
+        }
+        if (chunk.push(missing) === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
       }
-      const at = index++;
-      if (at < sent) {
-        const hash = enqueued.get(at);
-        if (hash && hash !== hashOfCaptured(definition.name, captureItem(maker, definition, item, at)))
-          request.onDiffering?.(at);
-        continue;
-      }
-      chunk.push(captureItem(maker, definition, item, at));
-      if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
+      if (!resumed || readCount % CHUNK_JOBS > 0) continue;
+      // Skipping sends nothing to the database, and would block the event loop.
+      await new Promise(setImmediate);
+      if (isOver()) return false;
     }
-    if (index < sent) {
-      const allowed =
-        `is ${index}, but an earlier execution already enqueued ${sent}. ` +
-        'The payloads must be the same in every execution. ' +
-        'Create the iterable inside the handler, from rows that the jobs of the batch do not change.';
-      throw ratchetError('INVALID_STEP', call, 'number of payloads', index, allowed);
-    }
+    resumed?.finish();
     if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
     await this.#close(id, 'sent', transaction);
     return true;
   }
 
-  /** Returns the hashes of payloads that the batch already has, by index. Deleted jobs cannot be compared. */
-  async #sampleHashes(id: string, sent: number): Promise<Map<number | undefined, string>> {
-    if (sent === 0) return new Map();
-    const indexes = new Map<string, number>();
-    // The sample includes the last job, because a row that was added or removed shifts all later payloads.
-    for (let at = sent - 1; at >= 0; at -= Math.ceil(sent / MAX_COMPARED)) indexes.set(childId(id, at), at);
-    const { jobs } = await this.parts.jobs.find({ ids: [...indexes.keys()] }, { limit: indexes.size });
-    const readable = jobs.filter(({ unreadable, payload }) => !unreadable && payload !== undefined);
-    return new Map(readable.map((job) => [indexes.get(job.id), hashOfStored(job)]));
+  /**
+   * Returns what recognizes the payloads of a batch's jobs, or undefined if it has none. If the execution ends meanwhile,
+   * the result is incomplete, and must not be used.
+   */
+  async #resume(
+    id: string,
+    sent: number,
+    call: string,
+    { sentNotes }: BatchParent,
+    isOver: () => boolean,
+  ): Promise<ResumedBatch | undefined> {
+    await sentNotes.forgetFrom(sent);
+    if (sent === 0) return undefined;
+    return new ResumedBatch(call, await sentPrints(this.parts.jobs, { id, sent }, sentNotes.read(), isOver));
   }
 
   /**
@@ -304,7 +299,13 @@ export class Batches implements ChildBatches {
     const jobs = made.map((job, at): NewJob =>
       Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
     );
+    let offset = 0;
     for (const part of splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES)) {
+      const inputs = items.slice(offset, offset + part.length).map(({ json = '' }) => json);
+      // A job cannot identify its input if it is deleted after a success, or if the schema has added a default.
+      if (parent && part.some((job, at) => job.mayDropHistory === true || job.payload !== inputs[at]))
+        await parent.sentNotes.write(from + offset, inputs.map(printOf), part[0]?.isPlain === true);
+      offset += part.length;
       const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
         intake.submitMany(all, request.transaction),
       );

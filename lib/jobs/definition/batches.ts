@@ -90,7 +90,10 @@ export interface BatchProgress extends BatchCounts {
 
 /** One job of a batch. */
 export interface BatchItem<Result = unknown> {
-  /** The position of the job's payload in the batch, starting at 0. */
+  /**
+   * The position of the job's payload in the batch, starting at 0. If the list of an interrupted `ctx.all` has changed,
+   * this is the order in which the payloads were enqueued.
+   */
   readonly index: number;
   readonly id: string;
   /** Undefined if the job has ended and is no longer stored, because of `history: 'drop'` or retention. */

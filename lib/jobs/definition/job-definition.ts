@@ -473,7 +473,7 @@ export abstract class JobContext<out P = unknown> {
   abstract changed(name: string): Promise<boolean>;
   /**
    * Enqueues a child job for each payload, and waits until all of them have ended, without using a slot. After a crash,
-   * the payloads that were already enqueued are skipped by position, so `payloads` must have the same order each time.
+   * only the payloads that have no job yet are enqueued, even if the list has changed.
    *
    * @throws BatchFailedError if more jobs have failed than the options allow.
    */

@@ -38,6 +38,9 @@ export const RETRY_WAIT = '@retry ';
 /** The notes that list a handler's calls to Ratchet outside its steps have this prefix, and then a number. */
 export const ENQUEUED = '@enqueued ';
 
+/** The notes that identify the payloads of a `ctx.all` have this prefix, and then an index and the name of that call. */
+export const SENT = '@sent ';
+
 /** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
 export const BATCH_END = '@batch';
 

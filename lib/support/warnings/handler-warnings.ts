@@ -91,9 +91,6 @@ export const HANDLER_WARNINGS = {
   STEPS_LARGE: `[once for each <jobName>] The steps of this job have recorded more than <size>, and every replay has to
     read all of it. Store large results elsewhere, and return their ids from the steps. To enforce a limit, set
     limits.stepBytes.`,
-  BATCH_PAYLOADS_DIFFER: `[once for each <jobName>] <label> continues an interrupted batch, but its payload at index
-    <index> differs from the one that was already enqueued. So some payloads may run twice, and others never. Supply the
-    same payloads in the same order in every execution: give the query an ORDER BY, or read the list in a step.`,
   STEP_RERUN_AFTER_WAIT: `[once for each <jobName>] Step "<step>" runs again after a wait, because the transaction
     around it was rolled back and the handler caught the error. Put the transaction and its catch block inside one
     step.`,

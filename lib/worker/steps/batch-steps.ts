@@ -10,6 +10,7 @@ import { BATCH_END, type StepRecord } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import type { OpenWaits } from './open-waits.js';
 import { endOf } from './records.js';
+import { RecordedSentNotes } from './sent-notes.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
 
 /**
@@ -69,9 +70,13 @@ export class BatchSteps {
     if (replay.records.get(endOf(name))) return open;
     // Treat the code that yields the children's payloads as part of a step, so that it cannot call `ctx.step`. That
     // code does not run again when the job is replayed, so a replay would never reach a step inside it.
-    const parent = { ...job, extras: extrasOf(job.metadata) };
+    const sentNotes = new RecordedSentNotes(replay, name);
+    const parent = { ...job, extras: extrasOf(job.metadata), sentNotes };
     const sending = () => send(this.#idOf(name), parent, () => replay.isEnding);
-    if (await context.runInStep({ name, isOver: false }, sending)) return open;
+    if (await context.runInStep({ name, isOver: false }, sending)) {
+      await sentNotes.forgetFrom(0);
+      return open;
+    }
     if (replay.isEnding) throw new Halt();
     return replay.lose();
   }

@@ -11,7 +11,7 @@ import { usedTwice } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/definition/batches.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/definition/steps.js';
-import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.js';
+import { ENQUEUED, NOTES, SENT, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { CallPosition } from './call-position.js';
@@ -345,9 +345,7 @@ export class JobSteps {
       const { name, label, record } = request;
       const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
       if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
-      const send = this.parts.node.batches.prepare(label, definition, payloads, options, (index) =>
-        this.parts.log.warn('BATCH_PAYLOADS_DIFFER', { label, index }),
-      );
+      const send = this.parts.node.batches.prepare(label, definition, payloads, options);
       return this.#startNewWork(request, answerOf, async () => {
         const ended = await this.#batches.run(name, send);
         this.#ended(ended);
@@ -379,7 +377,8 @@ export class JobSteps {
     if (replay.isEnding) return loader.close();
     const { answers, lastNo } = replay.records.recordedAnswers();
     replay.answers.expect(answers, lastNo);
-    this.#recordCount = replay.records.size - (this.#calls?.pageCount ?? 0);
+    this.#recordCount =
+      replay.records.size - [ENQUEUED, SENT].flatMap((prefix) => replay.records.namesWith(prefix)).length;
     this.#lines = new RepeatedLines(replay);
     this.#warnings.checkSize();
     const { undoCause: cause, cancelNote } = replay.records;

@@ -67,10 +67,6 @@ export class RecordedCalls implements CallRecorder {
     for (const call of early?.started ?? []) this.#track(call, { after: '' });
   }
 
-  get pageCount(): number {
-    return this.#pages.length;
-  }
-
   get hasPending(): boolean {
     return this.#pendingCount > 0;
   }

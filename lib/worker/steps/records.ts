@@ -10,6 +10,7 @@ import {
   ENQUEUED,
   NOTES,
   RETRY_WAIT,
+  SENT,
   type StepRecord,
   type StepWrite,
 } from '../../store/steps/step-store.js';
@@ -160,6 +161,10 @@ export class Records {
   /** Returns the internal record in which to store `round`. */
   roundRecord(round: Round): StepRecord {
     return { ...(this.get(ROUND) ?? this.begin(ROUND, 'note')), value: JSON.stringify(round) };
+  }
+
+  namesWith(prefix: string): string[] {
+    return this.#names(({ name }) => name.startsWith(prefix));
   }
 
   openSteps(): string[] {
@@ -322,7 +327,7 @@ export class Records {
       const forgotten = new Set(gone);
       const owed = new Set(handlerRecords.flatMap(({ name }) => (forgotten.has(name) ? [] : owedOf(name))));
       const isKept = ({ name }: StepRecord): boolean =>
-        name === ROUND || owed.has(name) || name.startsWith(ENQUEUED);
+        name === ROUND || owed.has(name) || name.startsWith(ENQUEUED) || name.startsWith(SENT);
       gone.push(...this.#names((record) => isInternal(record) && !isKept(record)));
       this.#stoppedAtCall = !isRestart && (this.#stoppedAtCall || firstGone < Infinity);
       const next: Round = {
@@ -352,7 +357,7 @@ export class Records {
 
   /** Returns the notes of `RecordedCalls` without the calls after this step, at which the job starts over. */
   #callsBefore(step: StepRecord): StepRecord[] {
-    return this.#names(({ name }) => name.startsWith(ENQUEUED)).map((name) => {
+    return this.namesWith(ENQUEUED).map((name) => {
       const calls = (this.valueOf(name) as { readonly no: number }[]).filter(({ no }) => no < step.no);
       return { ...(this.get(name) as StepRecord), value: JSON.stringify(calls), isSecret: true };
     });

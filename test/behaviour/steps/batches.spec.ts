@@ -92,20 +92,9 @@ describe('ctx.all', () => {
   }
   const shared = cutOff();
 
-  it.each([
-    [
-      'fewer payloads than were sent',
-      (ctx: JobContext) => (ctx.execution === 1 ? cutOff() : [1]),
-      /is 1, but an earlier execution already enqueued 1000/,
-    ],
-    ['the generator of an earlier execution', () => shared, /an iterator that was already read/],
-  ])('fails the job when a retry passes %s', async (_, payloadsOf, error) => {
-    const { start, scheduler } = await bootFlow(
-      apps,
-      (ctx) => ctx.all('squares', Square, payloadsOf(ctx)),
-      squares(),
-    );
-    expect(await failureOf(scheduler, await start())).toMatch(error);
+  it('fails the job when a retry passes the generator of an earlier execution', async () => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.all('squares', Square, shared), squares());
+    expect(await failureOf(scheduler, await start())).toMatch(/an iterator that was already read/);
   });
 
   it('does not let the handler catch an enqueue error, because a replay would not throw that error', async () => {

@@ -11,6 +11,7 @@ import {
 } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { until } from '../../support/until.js';
 import { bootFlow, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
@@ -121,5 +122,30 @@ describe('a call outside a step', () => {
     });
     expect(await finish(2)).toEqual([expect.objectContaining({ to: 'c' }), 'last']);
     expect(await scheduler.count({ name: 'mail' })).toBe(2);
+  });
+});
+
+describe('a ctx.all whose list fails after 1 200 of 1 500 invoices, of which 200 are paid before the retry', () => {
+  it.each(['keep', 'drop'] as const)('reminds every invoice once, with history: %s', async (history) => {
+    const Remind = defineJob<{ invoice: number }>('remind', { history });
+    const reminded: number[] = [];
+    async function* unpaid(isFirst: boolean): AsyncGenerator<{ invoice: number }> {
+      for (let invoice = isFirst ? 0 : 200; invoice < 1_500; invoice += 1) {
+        if (isFirst && invoice === 1_200) {
+          await until(async () => (await scheduler.count({ name: 'remind', status: 'pending' })) === 0);
+          throw new Error('The cursor is lost.');
+        }
+        yield { invoice };
+      }
+    }
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => (await ctx.all('remind', Remind, unpaid(ctx.execution === 1))).succeeded,
+      { more: { remind: [Remind, ({ invoice }: { invoice: number }) => void reminded.push(invoice)] } },
+    );
+    const flow = await start();
+    expect(await flow.result()).toBe(1_500);
+    expect([reminded.length, new Set(reminded).size]).toEqual([1_500, 1_500]);
+    expect((await scheduler.steps(flow.id)).map(({ name }) => name)).toEqual(['remind']);
   });
 });

@@ -344,18 +344,6 @@ describe('calls whose payloads change in each replay', () => {
   });
 });
 
-it.each([0, 1])('an interrupted ctx.all whose payloads shift by %i logs as many warnings', async (shift) => {
-  function* payloads(isFirst: boolean) {
-    for (let n = 0; n < 1_000; n++) yield isFirst ? { n, a: 1 } : { a: 1, n: n + shift };
-    if (isFirst) throw new Error('The cursor is lost.');
-  }
-  const { result } = await run(
-    async (ctx) => (await ctx.all('all', Mail, payloads(ctx.execution === 1))).total,
-  );
-  expect(result).toBe(1_000);
-  expect(apps.lines(/differs from the one.*ORDER BY/)).toHaveLength(shift);
-});
-
 describe('compensateAlways', () => {
   const flowOf = (undone: string[]) => async (ctx: JobContext) => {
     const undo = (name: string) => (result: unknown) => undone.push(`${name} ${String(result)}`);
