@@ -4,12 +4,8 @@
  * wrap their writing methods with `recordActions`.
  */
 import { propertyOf } from '../errors/describe-error.js';
-import {
-  type CallIdentity,
-  type CallNote,
-  recorderOfCaller,
-  withoutRecording,
-} from '../jobs/replayable-call.js';
+import { recorderOfCaller, withoutRecording } from '../jobs/current-job.js';
+import type { CallIdentity, CallNote } from '../jobs/replayable-call.js';
 import { hashOfTexts } from '../jobs/values/payload-hash.js';
 import { hasMethods } from '../support/input/shapes.js';
 

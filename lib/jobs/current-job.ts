@@ -5,6 +5,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { EngineLogger, type JobWarnings } from '../support/logging/engine-logger.js';
 import type { StepsAwareContext } from './handler-registry.js';
 import type { JobContext } from './definition/job-definition.js';
+import type { CallRecorder } from './replayable-call.js';
 
 /**
  * Holds the job and the step that the current code runs in. Both share one `AsyncLocalStorage`, because up to Node 22
@@ -43,4 +44,16 @@ export function warningsOf(context: JobContext): JobWarnings {
         .forJob(context.name)
         .warn(code, ...details),
   };
+}
+
+/** Returns undefined if no replay can repeat the calling code, as outside a job or inside a step. */
+export function recorderOfCaller(): CallRecorder | undefined {
+  const job = jobStorage.getStore()?.job as Partial<StepsAwareContext> | undefined;
+  return job?.callRecorder?.();
+}
+
+/** Runs code that belongs to a job, but that a replay does not repeat, such as the hook `onError`. */
+export function withoutRecording<T>(work: () => T): T {
+  const scope = jobStorage.getStore();
+  return scope ? jobStorage.run({ ...scope, isUnrecorded: true }, work) : work();
 }

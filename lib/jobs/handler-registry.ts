@@ -77,6 +77,8 @@ export interface StepsAwareContext {
   noteReturn(): void;
   /** Returns true if this unhandled rejection will fail the job, because a step or a forgotten branch has failed. */
   takeRejection(error: unknown, isHandled: () => boolean): boolean;
+  /** See `recorderOfCaller`. */
+  callRecorder(): CallRecorder | undefined;
   /** See `JobExtras.cleanupDepth`. */
   cleanupDepth(): number | undefined;
   /** Returns the ids of all jobs of a chunk. Only the context of a whole chunk has this method. */

@@ -4,7 +4,6 @@
  * `worker/steps/recorded-calls.ts` does the recording.
  */
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
-import { jobStorage } from './current-job.js';
 
 /** The tenant that a call is made for. `null` means no tenant, and `undefined` that the app has no tenants. */
 export type CallersTenant = string | null | undefined;
@@ -49,16 +48,4 @@ export interface ReplayableCall<Answer, Note extends CallNote = CallNote> {
 export interface CallRecorder {
   /** Runs the call in the same tick, unless an earlier execution has made that call. */
   makeOnce<Answer, Note extends CallNote>(call: ReplayableCall<Answer, Note>): Promise<Answer>;
-}
-
-/** Returns undefined if no replay can repeat the calling code, as outside a job or inside a step. */
-export function recorderOfCaller(): CallRecorder | undefined {
-  const job = jobStorage.getStore()?.job as { callRecorder?(): CallRecorder | undefined } | undefined;
-  return job?.callRecorder?.();
-}
-
-/** Runs code that belongs to a job, but that a replay does not repeat, such as the hook `onError`. */
-export function withoutRecording<T>(work: () => T): T {
-  const scope = jobStorage.getStore();
-  return scope ? jobStorage.run({ ...scope, isUnrecorded: true }, work) : work();
 }

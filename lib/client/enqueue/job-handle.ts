@@ -24,7 +24,8 @@ import {
   transactionOf,
 } from './job-maker.js';
 import type { JobSchedulerParts } from '../job-scheduler-parts.js';
-import { type KeepNote, recorderOfCaller } from '../../jobs/replayable-call.js';
+import { recorderOfCaller } from '../../jobs/current-job.js';
+import type { KeepNote } from '../../jobs/replayable-call.js';
 import {
   eachSavedJob,
   identityOfJobs,

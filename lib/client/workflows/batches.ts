@@ -29,12 +29,8 @@ import {
 } from '../../jobs/definition/batches.js';
 import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
-import {
-  type CallNote,
-  type KeepNote,
-  recorderOfCaller,
-  withoutRecording,
-} from '../../jobs/replayable-call.js';
+import { recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
+import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
 import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
 import { readStepInput } from '../../jobs/definition/steps.js';

@@ -11,7 +11,8 @@ import {
   type SignalDefinition,
   type SignalOptions,
 } from '../../jobs/definition/steps.js';
-import { type CallNote, type KeepNote, recorderOfCaller } from '../../jobs/replayable-call.js';
+import { recorderOfCaller } from '../../jobs/current-job.js';
+import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
 import { newId } from '../../support/randomness.js';
 import type { SignalScope } from '../../store/steps/step-store.js';
 import type { JobMaker } from '../enqueue/job-maker.js';

@@ -3,7 +3,7 @@
  * the app has set one of them. A job must never succeed unless its handler has run and succeeded, whatever `run` does,
  * and `onError` must never change a job.
  */
-import { withoutRecording } from '../../jobs/replayable-call.js';
+import { withoutRecording } from '../../jobs/current-job.js';
 import { AsyncResource } from 'node:async_hooks';
 import { isDeepStrictEqual, types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
