@@ -297,10 +297,11 @@ export class Batches implements ChildBatches {
     );
     let offset = 0;
     for (const part of splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES)) {
-      const inputs = items.slice(offset, offset + part.length).map(({ json = '' }) => json);
-      // A job cannot identify its input if it is deleted after a success, or if the schema has added a default.
-      if (parent && part.some((job, at) => job.mayDropHistory === true || job.payload !== inputs[at]))
-        await parent.sentNotes.write(from + offset, inputs.map(printOf), part[0]?.isPlain === true);
+      // A job that is deleted after its success cannot tell a later execution which payload it had.
+      if (parent && part[0]?.mayDropHistory) {
+        const prints = part.map(({ payload }) => printOf(payload));
+        await parent.sentNotes.write(from + offset, prints, part[0].isPlain === true);
+      }
       offset += part.length;
       const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
         intake.submitMany(all, request.transaction),

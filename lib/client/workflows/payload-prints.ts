@@ -1,7 +1,7 @@
 /**
  * Gives `ResumedBatch` a fingerprint of each payload that a batch already has. Usually the stored job has that payload.
- * If the job may be deleted or gets another payload than the caller's, `Batches` first saves the fingerprint with the
- * parent. The format is therefore stored, and must never change.
+ * If the job may be deleted after its success, `Batches` first saves the fingerprint with the parent.
+ * The format is therefore stored, and must never change.
  */
 import { childId } from '../../jobs/definition/batches.js';
 import { hashOfTexts, sortedJson } from '../../jobs/values/payload-hash.js';

@@ -5,10 +5,12 @@ import {
   defineJob,
   defineSignal,
   type JobContext,
+  type JobDefinition,
   type JobHandle,
   RatchetBuckets,
   RecurringScheduler,
 } from 'nestjs-ratchet';
+import { z } from 'zod';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
@@ -126,8 +128,13 @@ describe('a call outside a step', () => {
 });
 
 describe('a ctx.all whose list fails after 1 200 of 1 500 invoices, of which 200 are paid before the retry', () => {
-  it.each(['keep', 'drop'] as const)('reminds every invoice once, with history: %s', async (history) => {
-    const Remind = defineJob<{ invoice: number }>('remind', { history });
+  const schema = z.object({ invoice: z.number(), key: z.uuid().default(() => randomUUID()) });
+
+  it.each<[string, JobDefinition<{ invoice: number }>]>([
+    ['the default settings', defineJob<{ invoice: number }>('remind')],
+    ["history: 'drop'", defineJob<{ invoice: number }>('remind', { history: 'drop' })],
+    ['a generated default', defineJob('remind', { schema })],
+  ])('reminds every invoice once, with %s', async (_, Remind) => {
     const reminded: number[] = [];
     async function* unpaid(isFirst: boolean): AsyncGenerator<{ invoice: number }> {
       for (let invoice = isFirst ? 0 : 200; invoice < 1_500; invoice += 1) {
