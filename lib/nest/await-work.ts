@@ -2,7 +2,6 @@
  * Waits for the work that the options `retention.archive` and `spool.put` return. Ratchet gives up its own copy of the
  * jobs afterwards, so a value such as an unsubscribed Observable must not count as success.
  */
-import { ratchetError } from '../errors/catalogue.js';
 import { runLazy } from '../jobs/values/lazy-values.js';
 import type { OptionSection } from '../support/input/option-section.js';
 
@@ -17,17 +16,8 @@ export async function awaitWork(
 ): Promise<void> {
   const source = { subject, log: NO_WARNINGS, abortedBy };
   const value = await runLazy(returned, source);
-  // `jobs.map(save)` returns an array of promises.
-  const results = Array.isArray(value)
-    ? await Promise.all(value.map(async (item) => await runLazy(item, source)))
-    : [value];
-  for (const result of results) {
-    if (typeof result === 'function')
-      throw ratchetError(
-        'LAZY_VALUE',
-        subject,
-        'a function, which Ratchet does not call. Call that function yourself.',
-      );
+  // `jobs.map(save)` has one result for each job.
+  for (const result of Array.isArray(value) ? (value as unknown[]) : [value]) {
     // `fetch` resolves even if the server has refused the request.
     if (Object.prototype.toString.call(result) === '[object Response]' && !(result as Response).ok)
       throw new Error(`${subject} returned a response with the HTTP status ${(result as Response).status}.`);

@@ -471,22 +471,23 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
       }
     | undefined;
   /**
-   * Applies your app's global, class and method guards and interceptors to `@Job`, `@OnJobFailure` and `@Recurring`
-   * methods. Inside a guard or interceptor, `context.getType()` returns `'ratchet'`.
+   * Applies the guards and interceptors of your requests to `@Job`, `@OnJobFailure` and `@Recurring` methods too: the
+   * global ones, and those of a class or method that also serves requests. Inside a guard or interceptor,
+   * `context.getType()` returns `'ratchet'`.
    *
-   * Both are off by default, because a guard or interceptor that expects an HTTP request would fail every job. Pipes
-   * and exception filters never apply.
+   * Both are off by default, because a guard or interceptor that expects an HTTP request would fail every job. Those on
+   * a class or method that serves no requests always run. Pipes and exception filters never apply.
    */
   enhancers?:
     | {
         /**
-         * Whether your app's interceptors apply to handlers.
+         * Whether the interceptors of your requests, such as global ones, also apply to handlers.
          *
          * @defaultValue `false`
          */
         interceptors?: boolean | undefined;
         /**
-         * Whether your app's guards apply to handlers. See docs/jobs/enhancers.md.
+         * Whether the guards of your requests, such as global ones, also apply to handlers. See docs/jobs/enhancers.md.
          *
          * If a guard returns `false`, the execution fails.
          *

@@ -235,17 +235,12 @@ export function handlersProvider(): FactoryProvider {
         payloadBytes: engine.limits.payloadBytes,
         overrides: options.overrides,
       };
-      // If guards and interceptors are both off, handlers are called directly, without Nest's context creator.
-      const enhancers =
-        wanted.guards || wanted.interceptors
-          ? new HandlerEnhancers(creator, modules, wanted, logger)
-          : undefined;
+      const enhancers = new HandlerEnhancers(creator, modules, wanted, logger);
       if (adoptCron) directory.adoptCron(route.name);
       const { builtInHandlers } = directory.entry(route.name);
       const explorer = new JobExplorer(
         discovery,
         new JobMetadataAccessor(adoptCron),
-        logger,
         enhancers,
         defaults,
         route,

@@ -199,18 +199,26 @@ describe('a value that cannot be stored', () => {
     expect(result.slice(0, 100)).toBe('{"count":1,"orders":"[cursor]"}');
   });
 
-  it('is not stored if it is a query or a client, which hold the password', async () => {
+  it('is not stored if it is a client, which holds the password, and is run if it is a query', async () => {
     const { client, db, url } = database();
     const connection = await connect(url);
     const Order = connection.model('Order', new mongoose.Schema({}));
     const session = client.startSession();
-    const values = [Order.find(), Order.aggregate(), connection, client, db, db.collection('order'), session];
-    const work = (isStep: number, ctx: JobContext) => (isStep ? ctx.step('read', () => values) : values);
+    const values = () => [
+      Order.find(),
+      Order.aggregate().match({}),
+      connection,
+      client,
+      db,
+      db.collection('order'),
+      session,
+    ];
+    const work = (isStep: number, ctx: JobContext) => (isStep ? ctx.step('read', values) : values());
     const { scheduler } = await apps.boot({ work: [Work, work] });
     const result = await (await scheduler.enqueue(Work, 0)).result();
-    expect(result).toEqual(['[query]', '[query]', ...Array<string>(5).fill('[client]')]);
+    expect(result).toEqual([[], [], ...Array<string>(5).fill('[client]')]);
     await expect((await scheduler.enqueue(Work, 1)).result()).rejects.toThrow(
-      /result\[0] is .*Await the query/,
+      /result\[2] is .*Return only data/,
     );
     await session.endSession();
   });

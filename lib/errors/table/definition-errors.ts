@@ -143,16 +143,20 @@ export const DEFINITION_ERRORS = {
   },
   /**
    * Nest has not created a guard or interceptor of the handler, and would silently skip it. See docs/jobs/enhancers.md.
-   *
-   * This is checked only if the option `enhancers` is on.
    */
   ENHANCER_UNREACHABLE: {
     name: 'EnhancerUnreachableError',
     describe: (owner: string, decorator: string, enhancer: string, className: string) =>
       `${owner}: Nest would skip ${decorator}(${enhancer}), because it creates guards and ` +
-      `interceptors only for classes that a module lists in "providers". List ${className} there directly, not as ` +
-      'a controller or through another token, a factory or a value, and do not name the method with a symbol. ' +
+      `interceptors only for classes that a module lists in "providers" or "controllers". List ${className} there directly, not ` +
+      'through a factory or a value, and do not name the method with a symbol. ' +
       `Alternatively, pass an instance to ${decorator}.`,
+  },
+  /** A handler has `@UsePipes` or `@UseFilters`, which never apply to jobs. See docs/jobs/enhancers.md. */
+  ENHANCER_UNSUPPORTED: {
+    name: 'EnhancerUnsupportedError',
+    describe: (owner: string, decorator: string, instead: string) =>
+      `${owner}: ${decorator} is on this method or its class, but never applies to jobs. Remove the decorator. ${instead}`,
   },
   /**
    * An argument of `defineLimit`, `RatchetLimits` or `ctx.limit` is invalid.

@@ -76,11 +76,15 @@ export const HANDLER_ERRORS = {
       allowed: string,
     ) => `Job ${showValue(jobName)}: The delay of ctx.snooze ${wrongValue(value, allowed)}`,
   },
-  /**
-   * A guard returned `false`. See docs/jobs/enhancers.md.
-   *
-   * Guards only run with `enhancers: { guards: true }`.
-   */
+  /** An interceptor ended without a result of the handler, as a cache does. See docs/jobs/enhancers.md. */
+  HANDLER_SKIPPED: {
+    name: 'HandlerSkippedError',
+    describe: (owner: string, interceptor: string) =>
+      `${owner}: ${interceptor} ended without a result of the handler, so the job's work may not be done. ` +
+      "Return next.handle() when context.getType() === 'ratchet'. " +
+      'An interceptor that is meant to skip jobs must check context.getType() too.',
+  },
+  /** A guard returned `false`. See docs/jobs/enhancers.md. */
   GUARD_REFUSED: {
     name: 'GuardRefusedError',
     describe: (owner: string, options: { cause: unknown }) => ({
@@ -167,7 +171,8 @@ export const HANDLER_ERRORS = {
       `sent: ${showValue(statement, 200)}. Await everything that the handler starts in its transaction.`,
   },
   /**
-   * A handler or step returned work that has not started, such as a generator. Run the work, and return its result.
+   * A handler or step returned work that has not started, such as a function or a generator. Run the work, and return
+   * its result.
    *
    * This error is not retried.
    */

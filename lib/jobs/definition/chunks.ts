@@ -87,15 +87,21 @@ export abstract class ChunkContext {
 }
 
 /**
- * What a handler with the option `chunk` returns: an array with one result for each item, in the order of the items. If
- * the definition declares no result, the handler may return anything.
+ * What a handler with the option `chunk` returns: an array with one result for each item, in the order of the items. An
+ * entry may also be a promise, or come from `Promise.allSettled`, and its rejection fails that job. If the definition
+ * declares no result, the handler may return anything.
  */
 export type ChunkResults<Result> = unknown extends Result
   ? unknown
   : // oxlint-disable-next-line typescript/no-invalid-void-type -- a definition can declare the result void
     [Result] extends [void]
     ? unknown
-    : readonly (Result | undefined)[];
+    : readonly (
+        | Result
+        | undefined
+        | PromiseLike<Result | undefined>
+        | PromiseSettledResult<Result | undefined>
+      )[];
 
 /** The decorator that `@Job(definition, { chunk })` returns. It compiles only on a method that takes the items. */
 export type ChunkDecorator<Payload, Result> = <

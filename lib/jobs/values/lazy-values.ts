@@ -1,7 +1,6 @@
 /**
  * Resolves the value that a handler, a step, a compensation or a cleanup has returned. The code that calls those
- * functions uses `runLazy`. An Observable does nothing until it is subscribed to, so returning one must never count as
- * finished work.
+ * functions uses `runLazy`. Work in a returned value must never count as finished: Ratchet waits for it, or throws.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
@@ -10,6 +9,7 @@ import { redactedHeadline } from '../../support/logging/redact-error.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { realTime } from '../../support/timing/clock.js';
 import { isThenable } from '../../support/timing/maybe-promise.js';
+import { endOfStream, isUnread, type NodeStream } from './returned-streams.js';
 
 const WARN_AFTER_MS = 60_000;
 
@@ -32,6 +32,12 @@ interface Subscribable {
   };
 }
 
+/** Returns the finished array, or a promise of it. `finishEntry` does the same for one entry, and may throw. */
+export type ArrayFinisher = (
+  entries: readonly unknown[],
+  finishEntry: (entry: unknown) => unknown,
+) => unknown;
+
 /** Describes the handler, step, compensation or cleanup whose return value is being resolved. */
 export interface LazySource {
   /** Names the function at the start of a message, such as `Step "charge"`. */
@@ -47,6 +53,8 @@ export interface LazySource {
    * stays pending, because a handler that was suspended, as by `ctx.sleep`, no longer needs the value.
    */
   readonly endedBy?: { defer(cleanup: () => unknown): void };
+  /** Takes over a returned array. A chunk sets this, because each entry of its array decides the outcome of one job. */
+  readonly finishArray?: ArrayFinisher | undefined;
 }
 
 /**
@@ -54,13 +62,26 @@ export interface LazySource {
  * value of an Observable is the last value that it emits, or undefined if it emits nothing. If the signal is aborted
  * while the Observable is open, the promise rejects with the abort reason.
  *
+ * The promises inside arrays and plain objects are awaited too, as in `return items.map(send)`.
+ *
  * @throws `LAZY_VALUE` if the value is work that has not started.
  */
 export function runLazy(returned: unknown, source: LazySource): unknown {
   if (isThenable(returned)) return Promise.resolve(returned).then((value) => runLazy(value, source));
-  if (isObservable(returned)) return lastValueOf(returned, source).then((last) => checkEmitted(last, source));
-  checkFinished(returned, source);
-  return returned;
+  if (isObservable(returned))
+    return lastValueOf(returned, source).then((last) => finishEmitted(last, source));
+  return finishValue(returned, source);
+}
+
+function finishValue(value: unknown, source: LazySource): unknown {
+  if (source.finishArray && isArray(value))
+    return source.finishArray(value, (entry) => finishAt(isUncalled(entry) ? 'root' : 'item', entry, source));
+  return finishAt('root', value, source);
+}
+
+function finishAt(place: Place, value: unknown, source: LazySource): unknown {
+  const mayBeWork = typeof value === 'object' ? value !== null : typeof value === 'function';
+  return mayBeWork ? new ReturnedWork(source).finish(value, place) : value;
 }
 
 /** Checks for three methods, because Redis and NATS clients also have a `subscribe` method. */
@@ -78,6 +99,16 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
     const cancelWarning = realTime.timer(WARN_AFTER_MS, warn, true);
     let subscription: ReturnType<Subscribable['subscribe']> | undefined;
     let last: unknown;
+    // `map(send)` emits promises, and each of them is work, although only the last gives the result.
+    const promises: Promise<unknown>[] = [];
+    const next = (value: unknown): void => {
+      last = value;
+      if (!hasMethod(value, 'then')) return;
+      const promise = Promise.resolve(value);
+      promise.catch(() => undefined);
+      promises.push(promise);
+      last = promise;
+    };
     const stopWatching = (): void => {
       cancelWarning();
       signal?.removeEventListener('abort', abort);
@@ -106,11 +137,17 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
       source.endedBy?.defer(unsubscribe);
       signal?.addEventListener('abort', abort);
       subscription = observable.subscribe({
-        next: (value) => (last = value),
+        next,
         error: fail,
         complete: () => {
           stopWatching();
-          resolve(last);
+          if (promises.length === 0) resolve(last);
+          else
+            resolve(
+              Promise.allSettled(promises)
+                .then(() => Promise.all(promises))
+                .then(() => last),
+            );
         },
       });
       // The signal may have been aborted during `subscribe`, when there was no subscription to end yet.
@@ -121,7 +158,7 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
   });
 }
 
-function checkEmitted(last: unknown, source: LazySource): unknown {
+function finishEmitted(last: unknown, source: LazySource): unknown {
   if (isColdObservable(last)) {
     throw ratchetError(
       'LAZY_VALUE',
@@ -129,25 +166,164 @@ function checkEmitted(last: unknown, source: LazySource): unknown {
       'an Observable that emitted another Observable, which nothing subscribes to. Use mergeMap or concatMap instead of map.',
     );
   }
-  checkFinished(last, source);
-  return last;
+  return finishValue(last, source);
 }
+
+/** Where a value was found: as the returned value itself, in a list, or in a field of an object. */
+type Place = 'root' | 'item' | 'field';
 
 /**
- * Checks that a value is a finished result, and not work that has yet to start. A returned function only causes a
- * warning, because many APIs return a function that the caller does not need.
- *
- * @throws `LAZY_VALUE` if the value is work that has not started.
+ * Finds the work in one returned value, and waits for it. The search enters arrays, plain objects, maps and sets, and
+ * calls no getter of an object. It does not enter class instances, because a client may hold a promise that never
+ * settles.
  */
-export function checkFinished(value: unknown, { subject, log }: LazySource): void {
-  const problem = unstartedWorkIn(value);
-  if (problem !== undefined) throw ratchetError('LAZY_VALUE', subject, problem);
-  if (typeof value === 'function')
-    log.warn('FUNCTION_RETURNED', { subject, function: subject.replace(/\d+/g, '') });
+class ReturnedWork {
+  readonly #containers = new Set<object>();
+  /** The final value of each promise, stream and Observable that was found. */
+  #finalValues: Map<unknown, unknown> | undefined;
+  /** These promises never reject. The list grows if a promise resolves to further work. */
+  readonly #waits: Promise<void>[] = [];
+  #failure: { readonly error: unknown } | undefined;
+
+  constructor(private readonly source: LazySource) {}
+
+  /**
+   * Returns the value itself if it holds no running work. Otherwise returns a promise of a copy with the final values.
+   * That promise rejects with the first error, but only when all work has ended, so that no retry runs beside the work.
+   */
+  finish(value: unknown, place: Place): unknown {
+    this.#search(value, place);
+    if (this.#waits.length > 0) return this.#wait(value);
+    if (this.#failure) throw this.#failure.error;
+    return value;
+  }
+
+  async #wait(value: unknown): Promise<unknown> {
+    for (const wait of this.#waits) await wait;
+    if (this.#failure) throw this.#failure.error;
+    return withFinalValues(value, this.#containers, this.#finalValues ?? new Map());
+  }
+
+  /** Uses a queue instead of recursion, because a result may be nested deeper than the stack allows. */
+  #search(start: unknown, place: Place): void {
+    const queue: object[] = [];
+    this.#inspect(start, place, queue);
+    for (const container of queue) {
+      try {
+        if (isArray(container) || types.isSet(container) || types.isMap(container)) {
+          // `Object.values` skips the holes of a sparse array, which can be very long.
+          const items = isArray(container) ? Object.values(container) : container.values();
+          for (const item of items) this.#inspect(item, 'item', queue);
+        } else {
+          for (const key of Object.keys(container))
+            this.#inspect(Object.getOwnPropertyDescriptor(container, key)?.value, 'field', queue);
+        }
+      } catch {
+        // A part that cannot be read holds no work that Ratchet can see. The code that stores the result reports it.
+      }
+    }
+  }
+
+  #inspect(value: unknown, place: Place, queue: object[]): void {
+    if (place === 'root' && isUncalled(value)) return this.#refuse(UNCALLED_FUNCTION);
+    if (typeof value !== 'object' || value === null) return;
+    if (this.#containers.has(value) || this.#finalValues?.has(value)) return;
+    const running = this.#runningWorkOf(value, place);
+    if (running) return this.#follow(value, running, place);
+    const problem = unstartedWorkIn(value, place);
+    if (problem !== undefined || !isContainer(value)) return this.#refuse(problem);
+    this.#containers.add(value);
+    queue.push(value);
+  }
+
+  #runningWorkOf(value: object, place: Place): Promise<unknown> | undefined {
+    if (hasMethod(value, 'then')) return Promise.resolve(value);
+    // A stream in a field is usually a part of a finished result, such as the body of a response.
+    if (place === 'field') return undefined;
+    // `ClientProxy.emit` has started to send, and only its Observable shows whether that fails.
+    if (isObservable(value)) return hasMethod(value, 'connect') ? lastValueOf(value, this.source) : undefined;
+    return isNodeStream(value) ? endOfStream(value, this.source.abortedBy) : undefined;
+  }
+
+  #follow(work: object, running: Promise<unknown>, place: Place): void {
+    const finalValues = (this.#finalValues ??= new Map());
+    finalValues.set(work, undefined);
+    const searched = running.then((value) => {
+      finalValues.set(work, value);
+      this.#search(value, place);
+    });
+    this.#waits.push(searched.catch((error: unknown) => void (this.#failure ??= { error })));
+  }
+
+  #refuse(problem: string | undefined): void {
+    if (problem !== undefined)
+      this.#failure ??= { error: ratchetError('LAZY_VALUE', this.source.subject, problem) };
+  }
 }
 
-function unstartedWorkIn(value: unknown): string | undefined {
-  if (typeof value !== 'object' || value === null) return undefined;
+/** Copies the containers of a value, and replaces each piece of work by its final value. The app's objects stay as they are. */
+function withFinalValues(
+  root: unknown,
+  containers: ReadonlySet<object>,
+  finalValues: ReadonlyMap<unknown, unknown>,
+): unknown {
+  const copies = new Map<unknown, object>();
+  for (const container of containers) copies.set(container, emptyCopyOf(container));
+  const replace = (value: unknown): unknown => {
+    const next = finalValues.get(value);
+    // A promise may have resolved to a stream, which has a final value too.
+    if (finalValues.has(value) && next !== value) return replace(next);
+    return copies.get(value) ?? value;
+  };
+  for (const [container, copy] of copies) {
+    if (types.isMap(container) && types.isMap(copy))
+      for (const [key, value] of container) copy.set(key, replace(value));
+    else if (types.isSet(container) && types.isSet(copy))
+      for (const item of container) copy.add(replace(item));
+    else {
+      for (const [key, member] of Object.entries(Object.getOwnPropertyDescriptors(container)))
+        Object.defineProperty(
+          copy,
+          key,
+          'value' in member ? { ...member, value: replace(member.value) } : member,
+        );
+    }
+  }
+  return replace(root);
+}
+
+function emptyCopyOf(container: object): object {
+  if (isArray(container)) return [];
+  if (types.isMap(container)) return new Map();
+  if (types.isSet(container)) return new Set();
+  return Object.create(Object.getPrototypeOf(container) as object | null) as object;
+}
+
+function isContainer(value: object): boolean {
+  if (types.isProxy(value)) return false;
+  return Array.isArray(value) || isObjectLiteral(value) || types.isMap(value) || types.isSet(value);
+}
+
+/** `Array.isArray` throws for a revoked proxy. */
+function isArray(value: unknown): value is readonly unknown[] {
+  return !types.isProxy(value) && Array.isArray(value);
+}
+
+function isNodeStream(value: object): value is NodeStream {
+  return hasMethod(value, 'pipe') && hasMethod(value, 'listenerCount') && hasMethod(value, 'destroy');
+}
+
+const UNCALLED_FUNCTION =
+  'a function, which Ratchet does not call. If that function does the work, call it. ' +
+  'Otherwise do not return it, for example by putting braces around the body of an arrow function.';
+
+/** A function with properties is not work, but a client, such as Knex or a Mongoose model. */
+function isUncalled(value: unknown): boolean {
+  return typeof value === 'function' && !types.isProxy(value) && Object.keys(value).length === 0;
+}
+
+/** Completes the sentence "The handler returned …", if the value is work that nothing will start. */
+function unstartedWorkIn(value: object, place: Place): string | undefined {
   // Generators are recognized by their shape, because compilers for older targets replace them with plain objects.
   if (hasMethod(value, 'next') && hasMethod(value, 'throw') && hasMethod(value, 'return'))
     return 'a generator, whose code has not run. Use an async function, or iterate over the generator before you return.';
@@ -155,35 +331,26 @@ function unstartedWorkIn(value: unknown): string | undefined {
   // because they are thenables and run when they are awaited.
   if (hasMethod(value, 'execute') && (hasMethod(value, 'getQuery') || hasMethod(value, 'toOperationNode')))
     return 'a query builder, whose query has not run. Call execute(), or another method that sends the query.';
-  if (hasMethod(value, 'some') && Array.isArray(value) && value.some(isColdItem))
-    return 'an array of Observables, which nothing subscribes to. Combine them with forkJoin or concat.';
-  if (hasOnlyColdObservables(value))
-    return 'an object of Observables, which nothing subscribes to. Combine them with forkJoin.';
+  if (isColdObservable(value)) {
+    if (place !== 'field')
+      return 'an array of Observables, which nothing subscribes to. Combine them with forkJoin or concat.';
+    if (followsSubject(value)) return undefined;
+    return 'an object with an Observable, which nothing subscribes to. Await it with lastValueFrom, or use forkJoin.';
+  }
+  if (place === 'field') return undefined;
+  // Functions deeper in a result are a part of other data, such as the configuration in a response of axios.
+  if (place === 'root' && isArray(value) && isUncalled(value[0]) && value.every(isUncalled))
+    return 'an array of functions, which Ratchet does not call. Call them, as in items.map((item) => send(item)).';
+  const isUnreadWebStream = hasMethod(value, 'pipeTo') && !(value as ReadableStream).locked;
+  if (isUnreadWebStream || (isNodeStream(value) && isUnread(value)))
+    return 'a stream that nothing reads. Read the stream before you return, for example with await pipeline(source, destination).';
   return undefined;
 }
 
-/**
- * True if an array item is a cold Observable, or is an entry of `Promise.allSettled` whose `value` is a cold
- * Observable.
- */
-function isColdItem(item: unknown): boolean {
-  return isColdObservable(item) || isColdObservable(ownValue(item, 'value'));
-}
-
-/**
- * True if every field of a plain object is a cold Observable. An object that also has other data is accepted, because
- * the Observable may just be a field of a finished result.
- */
-function hasOnlyColdObservables(value: object): boolean {
-  if (types.isProxy(value) || !isObjectLiteral(value)) return false;
-  const keys = Object.keys(value);
-  return keys.length > 0 && keys.every((key) => isColdObservable(ownValue(value, key)));
-}
-
-/** Reads an own property without calling a getter or a proxy trap. */
-function ownValue(owner: unknown, key: string): unknown {
-  if (typeof owner !== 'object' || owner === null || types.isProxy(owner)) return undefined;
-  return Object.getOwnPropertyDescriptor(owner, key)?.value;
+/** True for an Observable such as `subject.asObservable()`, which only reports what happens anyway. */
+function followsSubject(observable: object): boolean {
+  const source: unknown = Object.getOwnPropertyDescriptor(observable, 'source')?.value;
+  return isObservable(source) && (hasMethod(source, 'next') || followsSubject(source));
 }
 
 /** True if the object is not an instance of a class. This also works for objects from another realm (jest, vm). */

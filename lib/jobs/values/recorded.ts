@@ -11,7 +11,7 @@ import type { ObservableLike } from './lazy-values.js';
  * - A `Date` and a `bigint` become strings. A `Set` becomes an array, and a `Map` an array of entries.
  * - An `Error` keeps its name and message. An HTTP response keeps its status, headers and parsed body, but never its
  *   request.
- * - Methods are left out. In an array, `undefined` becomes `null`.
+ * - A promise becomes its value. Methods are left out. In an array, `undefined` becomes `null`.
  *
  * The type cannot show that the getters of a class are lost, or that `NaN` becomes `null`. A step that loses such
  * values logs a warning.
@@ -48,7 +48,6 @@ type Opaque =
   | DataView
   | WeakMap<never, unknown>
   | WeakSet<never>
-  | PromiseLike<unknown>
   | ObservableLike<unknown>
   | Blob;
 
@@ -60,9 +59,11 @@ type Stored<T> = unknown extends T
       ? string
       : T extends LeftOut
         ? null
-        : T extends HttpObject
-          ? StoredHttp<T>
-          : StoredObject<T>;
+        : T extends PromiseLike<infer Value>
+          ? Stored<Value>
+          : T extends HttpObject
+            ? StoredHttp<T>
+            : StoredObject<T>;
 
 type StoredObject<T> =
   T extends ReadonlyMap<infer Key, infer Value>
@@ -115,7 +116,13 @@ type Items<T extends readonly unknown[]> = T[number][] extends T
     : readonly Item<T[number]>[]
   : { [Index in keyof T]: Item<T[Index]> };
 
-type Item<T> = unknown extends T ? T : T extends Nothing ? null : Stored<T>;
+type Item<T> = unknown extends T
+  ? T
+  : T extends PromiseLike<infer Value>
+    ? Item<Value>
+    : T extends Nothing
+      ? null
+      : Stored<T>;
 
 type Fields<T> = { [Key in keyof T as StoredKey<Key, T[Key]>]: Field<T[Key]> };
 

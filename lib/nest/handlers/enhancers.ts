@@ -1,20 +1,13 @@
 /**
- * Applies the app's guards and interceptors (Nest calls them enhancers) to handlers. `JobExplorer` uses this file only
- * if the module option `enhancers` turns guards or interceptors on. A guard must never be skipped silently.
+ * Applies the app's guards and interceptors (Nest calls them enhancers) to handlers. `JobExplorer` asks this file for
+ * each handler, and declared-enhancers.ts decides which enhancers apply. A guard must never be skipped silently.
  */
-import type { Type } from '@nestjs/common';
-import {
-  APP_GUARD,
-  APP_INTERCEPTOR,
-  type ContextId,
-  type ExternalContextCreator,
-  type ModuleRef,
-  type ModulesContainer,
-} from '@nestjs/core';
+import type { ContextId, ExternalContextCreator, ModuleRef, ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
+import { type AppliedKind, appliedKinds } from './declared-enhancers.js';
 import { subscribingCreator } from './interception.js';
 import {
   type CallMethod,
@@ -29,60 +22,38 @@ import type { EngineLogger } from '../../support/logging/engine-logger.js';
 /** The value that `context.getType()` returns in a guard or an interceptor. */
 const CONTEXT_TYPE = 'ratchet';
 
-/**
- * Nest's internal names for each kind of enhancer, such as the metadata key that `@UseGuards` or `@UseInterceptors`
- * sets, and the token for global enhancers.
- */
-const KINDS = [
-  {
-    option: 'guards',
-    subtype: 'guard',
-    metadata: '__guards__',
-    method: 'canActivate',
-    token: APP_GUARD,
-    decorator: '@UseGuards',
-  },
-  {
-    option: 'interceptors',
-    subtype: 'interceptor',
-    metadata: '__interceptors__',
-    method: 'intercept',
-    token: APP_INTERCEPTOR,
-    decorator: '@UseInterceptors',
-  },
-] as const;
-
 type Call = (...parameters: unknown[]) => Promise<unknown>;
 
 /** A handler method, together with Nest's record of its provider. */
 type HandlerMethod = ProviderMethod & { readonly wrapper: ProviderWrapper };
 
+/** A handler method, with the kinds of enhancers that apply to it. */
+type EnhancedMethod = HandlerMethod & { readonly kinds: readonly AppliedKind[] };
+
 /**
  * Wraps handlers in the app's method, class and global guards and interceptors, using Nest's `ExternalContextCreator`.
- * Pipes never apply, because a payload already has a schema. Exception filters never apply, because a catch-all filter
- * would turn a failure into a success.
+ * Pipes and exception filters never apply.
  *
  * Nest silently skips an enhancer whose instance it cannot find. That would disable a guard, so such an enhancer fails
  * the boot during handler discovery.
  */
 export class HandlerEnhancers {
-  readonly #kinds: readonly (typeof KINDS)[number][];
-
   constructor(
     private readonly creator: ExternalContextCreator,
     private readonly modules: ModulesContainer,
-    readonly settings: EnhancerSettings,
+    private readonly settings: EnhancerSettings,
     private readonly logger: EngineLogger,
-  ) {
-    this.#kinds = KINDS.filter(({ option }) => settings[option]);
-  }
+  ) {}
 
   /**
-   * Returns a function that calls the handler through its enhancers.
+   * Returns a function that calls the handler through its enhancers, or undefined if no enhancer applies.
    *
    * @throws `ENHANCER_UNREACHABLE` if Nest would skip an enhancer.
+   * @throws `ENHANCER_UNSUPPORTED` if the handler has a pipe or an exception filter.
    */
-  call(host: HandlerMethod): CallMethod {
+  call(handler: HandlerMethod): CallMethod | undefined {
+    const host = { ...handler, kinds: appliedKinds(handler, this.settings) };
+    if (host.kinds.length === 0) return undefined;
     this.#requireReachable(host);
     let call: CallMethod | undefined;
     return async (parameters, context) => {
@@ -96,9 +67,9 @@ export class HandlerEnhancers {
     };
   }
 
-  #callInScope(host: HandlerMethod): CallMethod {
+  #callInScope(host: EnhancedMethod): CallMethod {
     const isStatic = host.wrapper.isDependencyTreeStatic();
-    const extra = [...this.#scopedGlobals(), ...(isStatic ? this.#transientEnhancers(host.wrapper) : [])];
+    const extra = [...this.#scopedGlobals(host), ...(isStatic ? this.#transientEnhancers(host) : [])];
     return isStatic && extra.length === 0
       ? this.#sharedCall(host)
       : this.#perExecutionCall(host, isStatic, extra);
@@ -109,7 +80,7 @@ export class HandlerEnhancers {
    * call, because by then the app has registered all global guards and interceptors. The chain is rebuilt if the
    * handler method is replaced, for example by a Jest spy.
    */
-  #sharedCall(host: HandlerMethod): CallMethod {
+  #sharedCall(host: EnhancedMethod): CallMethod {
     const { instance, key } = host;
     let cached: { readonly method: unknown; readonly call: Call } | undefined;
     return async (parameters) => {
@@ -125,7 +96,7 @@ export class HandlerEnhancers {
    *
    * @param extra - The guards and interceptors that Nest does not create together with the instance of the handler.
    */
-  #perExecutionCall(host: HandlerMethod, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
+  #perExecutionCall(host: EnhancedMethod, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
     const { wrapper, instance } = host;
     const scoped = isStatic ? extra : [wrapper, ...extra];
     return async (parameters, context: JobContext) => {
@@ -137,9 +108,10 @@ export class HandlerEnhancers {
     };
   }
 
-  #create({ wrapper, key, owner }: HandlerMethod, instance: object, contextId?: ContextId): Call {
-    const { guards, interceptors } = this.settings;
-    return subscribingCreator(this.creator, owner, this.logger).create(
+  #create({ wrapper, key, owner, kinds }: EnhancedMethod, instance: object, contextId?: ContextId): Call {
+    const guards = kinds.some(({ option }) => option === 'guards');
+    const interceptors = kinds.some(({ option }) => option === 'interceptors');
+    return subscribingCreator(creatorFor(this.creator, wrapper, kinds), owner, this.logger).create(
       instance,
       methodOf(instance, key),
       String(key),
@@ -153,8 +125,8 @@ export class HandlerEnhancers {
   }
 
   /** Returns the global enhancers with request or transient scope. Nest itself creates these only for controllers. */
-  #scopedGlobals(): readonly ProviderWrapper[] {
-    const tokens = this.#kinds.map(({ token }) => `${token} (`);
+  #scopedGlobals({ kinds }: EnhancedMethod): readonly ProviderWrapper[] {
+    const tokens = kinds.filter(({ includesGlobal }) => includesGlobal).map(({ token }) => `${token} (`);
     return [...this.modules.values()].flatMap(({ injectables }) =>
       [...injectables.values()].filter(({ token }) =>
         tokens.some((start) => String(token).startsWith(start)),
@@ -163,8 +135,8 @@ export class HandlerEnhancers {
   }
 
   /** Returns the transient enhancers of a singleton handler. Some versions of Nest do not create these themselves. */
-  #transientEnhancers(wrapper: ProviderWrapper): readonly ProviderWrapper[] {
-    const subtypes = this.#kinds.map(({ subtype }) => subtype);
+  #transientEnhancers({ wrapper, kinds }: EnhancedMethod): readonly ProviderWrapper[] {
+    const subtypes = kinds.map(({ subtype }) => subtype);
     const isEnabledTransient = ({ isTransient, subtype }: ProviderWrapper): boolean =>
       isTransient && subtypes.some((item) => item === subtype);
     return (
@@ -172,21 +144,39 @@ export class HandlerEnhancers {
     );
   }
 
-  #requireReachable({ wrapper, instance, key, owner }: HandlerMethod): void {
+  #requireReachable({ wrapper, instance, owner, kinds }: EnhancedMethod): void {
     const { constructor } = instance;
     const { host } = wrapper;
-    const isClassProvider = host?.providers.get(constructor as Type) === wrapper;
-    for (const { metadata, method, decorator } of this.#kinds) {
-      for (const target of [constructor, methodOf(instance, key)]) {
+    for (const { metadata, method, decorator, targets } of kinds) {
+      for (const target of targets) {
         const enhancers = (Reflect.getMetadata(metadata, target) ?? []) as readonly unknown[];
         for (const enhancer of enhancers) {
           if (typeof enhancer !== 'function' || method in enhancer) continue;
-          if (isClassProvider && host.injectables.has(enhancer)) continue;
+          if (host?.injectables.has(enhancer)) continue;
           throw ratchetError('ENHANCER_UNREACHABLE', owner, decorator, enhancer.name, constructor.name);
         }
       }
     }
   }
+}
+
+/** Returns a copy of Nest's creator that leaves out the global and class enhancers that do not apply to a handler. */
+function creatorFor(
+  creator: ExternalContextCreator,
+  { host }: ProviderWrapper,
+  kinds: readonly AppliedKind[],
+): ExternalContextCreator {
+  const limited = Object.create(creator) as ExternalContextCreator;
+  // Nest looks for the class among the providers of all modules. It would not find a controller, and skip its enhancers.
+  limited.getContextModuleKey = () => host?.token ?? '';
+  const none = (): never[] => [];
+  for (const { option, includesGlobal, includesClass } of kinds) {
+    if (includesGlobal) continue;
+    const part = `${option}ContextCreator`;
+    const overrides = { getGlobalMetadata: none, ...(!includesClass && { reflectClassMetadata: none }) };
+    Reflect.set(limited, part, Object.assign(Object.create(Reflect.get(creator, part) as object), overrides));
+  }
+  return limited;
 }
 
 /**

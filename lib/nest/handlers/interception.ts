@@ -4,13 +4,14 @@
  * signal. `HandlerEnhancers` uses this file to build its handler calls.
  */
 import { setImmediate } from 'node:timers';
+import type { ExecutionContext, NestInterceptor } from '@nestjs/common';
 import type { ExternalContextCreator } from '@nestjs/core';
 import { Observable } from 'rxjs';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
 import { contextEnhancers } from '../../jobs/definition/job-hooks.js';
-import { checkFinished, isObservable, type LazySource, runLazy } from '../../jobs/values/lazy-values.js';
-import { type Consumer, withCallLog } from './enhancer-mistakes.js';
+import { isObservable, type LazySource, runLazy } from '../../jobs/values/lazy-values.js';
+import { keepingOutcome, onCallOf } from './interceptor-outcome.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
@@ -23,7 +24,7 @@ interface GuardsConsumer {
 /** The part of Nest that chains interceptors. It has the same shape in Nest 11 and 12. */
 interface InterceptorsConsumer {
   intercept(
-    interceptors: readonly object[],
+    interceptors: readonly NestInterceptor[],
     parameters: readonly unknown[],
     instance: object,
     method: unknown,
@@ -43,34 +44,34 @@ export function subscribingCreator(
   logger: EngineLogger,
 ): ExternalContextCreator {
   const nest = creator as unknown as {
-    interceptorsConsumer: InterceptorsConsumer & Consumer;
-    guardsConsumer: GuardsConsumer & Consumer;
+    interceptorsConsumer: InterceptorsConsumer;
+    guardsConsumer: GuardsConsumer & { createContext(...parameters: unknown[]): ExecutionContext };
   };
   const guardsConsumer: GuardsConsumer = {
     tryActivate: async (guards, ...parameters) => {
-      const consumer = withCallLog(nest.guardsConsumer);
+      let lastCall: string | undefined;
+      const createContext = (...given: unknown[]): ExecutionContext =>
+        onCallOf(
+          nest.guardsConsumer.createContext(...given),
+          ['switchToHttp', 'getType', 'getArgs'],
+          (name) => (lastCall = name),
+        );
+      const consumer = Object.assign(Object.create(nest.guardsConsumer) as GuardsConsumer, { createContext });
       const verdict = consumer.tryActivate(guards.filter(keepsContext), ...parameters);
       const isAllowed = await verdict.catch(() => false);
-      if (!isAllowed && consumer.calls.at(-1) === 'switchToHttp')
-        logger.warn('GUARD_NEEDS_REQUEST', { handler: owner });
+      if (!isAllowed && lastCall === 'switchToHttp') logger.warn('GUARD_NEEDS_REQUEST', { handler: owner });
       return await verdict;
     },
   };
   const interceptorsConsumer: InterceptorsConsumer = {
     intercept: async (all, parameters, instance, method, callHandler, type) => {
-      const interceptors = all.filter(keepsContext);
+      const interceptors = all.filter(keepsContext).map((interceptor) => keepingOutcome(interceptor, owner));
       // The context is the last parameter of every kind of handler.
       const context = parameters.at(-1) as JobContext;
       if (interceptors.length === 0) return await runHandlerResult(callHandler(), owner, context);
-      const consumer = withCallLog(nest.interceptorsConsumer);
-      const interception = new Interception(owner, context);
-      const result = await interception.run(callHandler, (watched) =>
-        consumer.intercept(interceptors, parameters, instance, method, watched, type),
+      return await new Interception(owner, context).run(callHandler, (watched) =>
+        nest.interceptorsConsumer.intercept(interceptors, parameters, instance, method, watched, type),
       );
-      const knowsOfJobs = consumer.calls.some((call) => call !== 'switchToHttp');
-      if (!interception.hasReturned && !knowsOfJobs && !context.signal.aborted)
-        logger.warn('INTERCEPTOR_HID_OUTCOME', { handler: owner });
-      return result;
     },
   };
   return Object.assign(Object.create(creator) as ExternalContextCreator, {
@@ -87,8 +88,6 @@ const keepsContext = (enhancer: object): boolean => contextEnhancers.get(enhance
  * release a lock while the handler still runs.
  */
 class Interception {
-  /** True once a call of the handler has ended without an error. */
-  hasReturned = false;
   readonly #source: LazySource;
   readonly #chain = new AbortController();
   /** The number of handler calls in progress. An interceptor may call the handler more than once. */
@@ -138,7 +137,8 @@ class Interception {
     let returned: unknown;
     try {
       returned = await callHandler();
-      this.hasReturned = true;
+      // The interceptors must see the errors of the promises in the result, and not end before that work has.
+      if (!isObservable(returned)) returned = await runLazy(returned, this.#source);
     } catch (error) {
       this.#failure = { error };
       throw error;
@@ -146,10 +146,7 @@ class Interception {
       this.#runningCalls -= 1;
       this.#unsubscribeIfAborted();
     }
-    if (!isObservable(returned)) {
-      checkFinished(returned, this.#source);
-      return returned;
-    }
+    if (!isObservable(returned)) return returned;
     this.context.signal.throwIfAborted();
     // Wrap the Observable, because Nest 11 subscribes only to Observables from its own copy of rxjs.
     const observable = returned;

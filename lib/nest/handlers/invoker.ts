@@ -277,7 +277,7 @@ export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: P
 }
 
 /**
- * Subscribes to an Observable that a handler returned. Every job passes through here, and most handlers return nothing,
+ * Finishes the work in the value that a handler returned. Every job passes through here, and most handlers return nothing,
  * so a `LazySource` is only allocated for an object or a function.
  */
 export function runHandlerResult(returned: unknown, owner: string, context: JobContext): unknown {
@@ -291,12 +291,16 @@ export function runHandlerResult(returned: unknown, owner: string, context: JobC
   return mayBeLazy ? runLazy(returned, handlerSource(owner, context)) : returned;
 }
 
-export function handlerSource(owner: string, context: JobContext): LazySource {
+export function handlerSource(
+  owner: string,
+  context: JobContext & Pick<LazySource, 'finishArray'>,
+): LazySource {
   return {
     subject: owner,
     log: warningsOf(context),
     abortedBy: context,
     endedBy: context,
+    finishArray: context.finishArray,
   };
 }
 

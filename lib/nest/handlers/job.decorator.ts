@@ -51,8 +51,9 @@ export function Job<In, Out, Result>(
  * The method receives the payload, as parsed by the schema of the definition, and a {@link JobContext}. The return
  * value becomes the result of the job. If the method returns an Observable, the last emitted value is the result.
  *
- * Guards and interceptors apply only with the module option `enhancers`. Pipes and exception filters never apply. A
- * request-scoped provider gets a new instance for each execution, with the job's context as `REQUEST`.
+ * `@UseGuards` and `@UseInterceptors` apply, but those that also serve requests need the module option `enhancers`. Pipes
+ * and exception filters never apply. A request-scoped provider gets a new instance for each execution, with the job's
+ * context as `REQUEST`.
  *
  * The boot fails with an error that names the class and the method if:
  * - another method handles the same job,

@@ -7,7 +7,6 @@ import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { withChunks } from '../../worker/chunks/chunk-call.js';
 import { translateCron } from './adopted-cron.js';
-import { warnOfSkippedEnhancers } from './enhancer-mistakes.js';
 import type { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, buildSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
@@ -27,7 +26,6 @@ import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.j
 import { InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { marksOfInstance } from './instance-marks.js';
-import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The method of a provider instance on which a handler or schedule was found. */
 interface MethodLocation extends ProviderMethod {
@@ -71,7 +69,6 @@ export class JobExplorer {
   constructor(
     private readonly discovery: DiscoveryService,
     private readonly accessor: JobMetadataAccessor,
-    private readonly logger: EngineLogger,
     /** Applies guards and interceptors. Without this object, methods are called directly. */
     private readonly enhancers?: HandlerEnhancers,
     private readonly defaults = DEFAULTS,
@@ -118,10 +115,7 @@ export class JobExplorer {
   }
 
   #callOf(wrapper: ProviderWrapper, location: ProviderMethod): CallMethod {
-    const method: unknown = Reflect.get(location.instance, location.key);
-    if (typeof method === 'function')
-      warnOfSkippedEnhancers(location.owner, method, this.enhancers?.settings, this.logger);
-    return this.enhancers ? this.enhancers.call({ ...location, wrapper }) : directCall(wrapper, location);
+    return this.enhancers?.call({ ...location, wrapper }) ?? directCall(wrapper, location);
   }
 
   /** Builds the handler of a job or of its failures, for a decorated method and for a function alike. */

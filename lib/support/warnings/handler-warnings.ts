@@ -6,10 +6,6 @@
 export const HANDLER_WARNINGS = {
   CALLED_TOO_LATE: `[once for each <jobName> and <call>] <call> has no effect, because it was called after <when>. Await
     everything that the handler starts.`,
-  PROMISES_NOT_AWAITED: `[once for each <jobName>] The handler returned an array of promises, which Ratchet does not
-    await. So the job succeeds even if that work fails or never runs. Wrap the array in Promise.all().`,
-  FUNCTION_RETURNED: `[once for each <function>] <subject> returned a function, which Ratchet does not call. If that
-    function does the work, call it yourself.`,
   OBSERVABLE_STILL_OPEN: `<subject> returned an Observable that is still open after <seconds> s. The job waits until the
     Observable completes. If it never completes, end it with take(1) or timeout().`,
   OBSERVABLE_TEARDOWN_FAILED: '<subject> returned an Observable whose teardown failed. <headline>',
@@ -35,22 +31,14 @@ export const HANDLER_WARNINGS = {
   SUBSCRIBER_FAILED: `<handler>: A TypeORM subscriber failed after the commit. The transaction is still committed. The
     cause: <error>`,
 
-  ENHANCER_SKIPPED: `[once for each <handler> and <decorator>] <handler> has <decorator>, but its jobs run without
-    <option>. Set the module option enhancers: { <option>: true }, or remove the decorator.`,
   GUARD_NEEDS_REQUEST: `[once for each <handler>] A guard of <handler> asked for the HTTP request and rejected the job.
     A job has no request, so its retries will probably fail too. Return true from the guard when context.getType() ===
     'ratchet'.`,
-  INTERCEPTOR_HID_OUTCOME: `[once for each <handler>] An interceptor skipped <handler> or hid its error, so the job
-    counts as succeeded and is not retried. Return next.handle() unchanged when context.getType() === 'ratchet'. If the
-    interceptor is meant for jobs, a check of context.getType() turns this warning off.`,
 
   CHUNK_WITHOUT_RETRIES: `[once for each <handler>] <handler> runs this job alone, because the job has no retries, and
     chunk.split runs a last attempt alone. To run such jobs in chunks, allow a retry or remove split.`,
   CHUNK_RESULTS_UNMATCHED: `[once for each <handler>] <handler> returned <what> for a chunk of <count#job>, so the jobs
     succeed without a result. Return an array with one result for each item, or return nothing.`,
-  CHUNK_REJECTIONS_IGNORED: `[once for each <handler>] <handler> returned the results of Promise.allSettled with
-    <count#rejected promise>. A returned value never fails a job, so those jobs are recorded as succeeded and are not
-    retried. Call fail() on each item that was rejected, as in save(item.payload).catch(item.fail).`,
   /** One bad job may have failed a whole chunk. Call `fail()` on its item, or set `chunk.split`. */
   CHUNK_FAILED: `<handler> failed for a whole chunk of <count> jobs, and the jobs that are not retried fail permanently.
     One bad job may be the cause. <fix>`,

@@ -3,7 +3,6 @@
  * stand-in that joins the call. So timeouts, retries, cancels and the fence work as for any other job.
  * `RunningJobs` and the test kit start the call. No job may get its outcome before the handler has ended.
  */
-import { propertyOf } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { ChunkItem } from '../../jobs/definition/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -14,6 +13,7 @@ import { ExecutionContext, runInJob } from '../execution/context.js';
 import { copyOf, runInSavedContext } from '../execution/hooks.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { sharedPart, WholeChunkContext } from './chunk-context.js';
+import { ChunkEntries } from './chunk-results.js';
 import { loggerOfJob } from '../../jobs/current-job.js';
 import { contextAs, tenantField, type TenantId } from '../../jobs/rules/tenants.js';
 import { chunkKeyOf, type HandlerWithChunk } from './gathering.js';
@@ -30,6 +30,8 @@ export class ChunkCall {
   readonly #participants: Participant[] = [];
   /** The participants' jobs that have not been aborted. */
   readonly #wanted = new Set<ClaimedJob>();
+  /** The array that the handler receives. The handler may sort or empty it. */
+  readonly #items: ChunkItem[] = [];
   #standIns = 0;
   #hasEnded = false;
   #hasExplainedFailure = false;
@@ -73,6 +75,7 @@ export class ChunkCall {
       const item = { payload, ctx, fail, context: copyOf(ExecutionContext.savedWith(ctx)) };
       const participant: Participant = { item, resolve, reject, failure: undefined };
       this.#participants.push(participant);
+      this.#items.push(item);
     });
   }
 
@@ -117,16 +120,28 @@ export class ChunkCall {
   }
 
   #newContext(): WholeChunkContext {
-    return new WholeChunkContext(this.#participants.map(({ item }) => item.ctx));
+    const entries = new ChunkEntries(
+      () => this.#itemsInOrder(),
+      () => new Set(this.#participants.flatMap(({ failure }) => (failure ? [failure.error] : []))),
+    );
+    return new WholeChunkContext(
+      this.#participants.map(({ item }) => item.ctx),
+      entries.finish,
+    );
+  }
+
+  /** Returns the items in the order to which the entries of a returned array refer. */
+  #itemsInOrder(): readonly ChunkItem[] {
+    const isWhole = this.#items.length === this.#participants.length;
+    return isWhole ? this.#items : this.#participants.map(({ item }) => item);
   }
 
   /** Never rejects. */
   async #run(context: WholeChunkContext, around: (call: () => unknown) => unknown): Promise<void> {
-    const items = this.#participants.map(({ item }) => item);
     let results: ReadonlyMap<unknown, unknown> | undefined;
     let thrown: Participant['failure'];
     try {
-      results = this.#resultsOf(await around(() => this.handler.chunk.call(items, context)), items, context);
+      results = this.#resultsOf(await around(() => this.handler.chunk.call(this.#items, context)), context);
     } catch (error) {
       thrown = { error };
     }
@@ -138,49 +153,16 @@ export class ChunkCall {
     }
   }
 
-  /**
-   * Returns the result of each item, if the handler has returned one for each.
-   *
-   * @param items - The array that the handler received. The handler may have sorted or emptied it.
-   */
-  #resultsOf(
-    returned: unknown,
-    items: readonly ChunkItem[],
-    context: JobContext,
-  ): Map<unknown, unknown> | undefined {
+  /** Returns the result of each item, if the handler has returned one for each. */
+  #resultsOf(returned: unknown, context: JobContext): Map<unknown, unknown> | undefined {
     if (returned === undefined) return undefined;
     const { length } = this.#participants;
-    const inOrder = items.length === length ? items : this.#participants.map(({ item }) => item);
-    const isComplete = Array.isArray(returned) && returned.length === length;
-    if (Array.isArray(returned)) this.#warnOfRejections(returned, isComplete ? inOrder : [], context);
-    if (isComplete) return new Map(inOrder.map((item, index) => [item, returned[index]]));
+    if (Array.isArray(returned) && returned.length === length)
+      return new Map(this.#itemsInOrder().map((item, index) => [item, returned[index]]));
     if (this.handler.definition.history === 'drop') return undefined;
     const what = Array.isArray(returned) ? `an array of ${counted(returned.length, 'value')}` : 'one value';
     logOf(context).warn('CHUNK_RESULTS_UNMATCHED', { handler: this.handler.owner, what, count: length });
     return undefined;
-  }
-
-  /**
-   * Warns of the rejections in a result of `Promise.allSettled`, unless the handler has also passed them to `fail`.
-   *
-   * @param items - The item of each value, as far as that is known.
-   */
-  #warnOfRejections(returned: readonly unknown[], items: readonly ChunkItem[], context: JobContext): void {
-    const failed = new Set<unknown>(
-      this.#participants.flatMap(({ item, failure }) => (failure ? [item, failure.error] : [])),
-    );
-    const rejected = returned.filter(
-      (value, index) =>
-        propertyOf(value, 'status') === 'rejected' &&
-        Object.hasOwn(value as object, 'reason') &&
-        !failed.has(items[index]) &&
-        !failed.has(propertyOf(value, 'reason')),
-    );
-    if (rejected.length > 0)
-      logOf(context).warn('CHUNK_REJECTIONS_IGNORED', {
-        handler: this.handler.owner,
-        count: rejected.length,
-      });
   }
 
   /** Says how to save the good jobs, if a job has failed permanently by an error of the whole call. */

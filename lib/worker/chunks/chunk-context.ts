@@ -11,7 +11,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import type { ChunkContext } from '../../jobs/definition/chunks.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import { JobContext } from '../../jobs/definition/job-definition.js';
-import { isObjectLiteral } from '../../jobs/values/lazy-values.js';
+import { type ArrayFinisher, isObjectLiteral } from '../../jobs/values/lazy-values.js';
 import { loggerOfJob } from '../../jobs/current-job.js';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobPriority } from '../../jobs/definition/priority.js';
@@ -47,8 +47,14 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   #cleanups: Cleanups | undefined;
   #hasEnded = false;
 
-  /** @param jobs - The contexts of the chunk's jobs. There is at least one. */
-  constructor(jobs: readonly JobContext[]) {
+  /**
+   * @param jobs - The contexts of the chunk's jobs. There is at least one.
+   * @param finishArray - Receives the array that the handler returns, before any interceptor can wrap it.
+   */
+  constructor(
+    jobs: readonly JobContext[],
+    readonly finishArray: ArrayFinisher,
+  ) {
     super();
     const first = jobs[0] as JobContext;
     this.#jobs = jobs;

@@ -40,7 +40,6 @@ import {
 } from '../../jobs/rules/verdict.js';
 import { at } from '../../support/input/shapes.js';
 import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
-import { hasMethod } from '../../jobs/values/lazy-values.js';
 import type { Details, EngineLogger } from '../../support/logging/engine-logger.js';
 import { withLogFields } from '../../support/logging/log-fields.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
@@ -188,7 +187,6 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   succeeded(value: unknown): Settlement {
-    if (typeof value === 'object') warnOfUnawaitedItems(value, this.log);
     const drop = this.definition.history === 'drop';
     const result = drop ? undefined : encodeResult(value, this.parts.settings.limits.resultBytes);
     if (result?.replaced !== undefined) this.log.warn('RESULT_NOT_STORED', { error: result.replaced });
@@ -541,12 +539,6 @@ export function outcomeOf({
   if (steps === 'waits') return 'waited';
   return steps === 'canceled' ? 'undone' : outcome;
 }
-
-/** Never throws, because the result can be any value, such as a revoked proxy. */
-const warnOfUnawaitedItems = neverThrowing((result: unknown, log: ExecutionLog) => {
-  if (Array.isArray(result) && result.some((item) => hasMethod(item, 'then')))
-    log.warn('PROMISES_NOT_AWAITED');
-});
 
 /** Logs what happens to a job after its failure has been recorded. `failures` includes this failure. */
 export function logFailure(

@@ -1,12 +1,16 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
+import type { CallHandler } from '@nestjs/common';
+import { APP_INTERCEPTOR } from '@nestjs/core';
 import {
+  type ChunkItem,
   type ChunkOptions,
   defineJob,
   type JobDefinition,
   RatchetBuckets,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { map } from 'rxjs';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 import { chunkHandler, type ChunkWork, type Row, rows, sizesOf } from './chunk-handler.js';
@@ -107,32 +111,77 @@ describe('a chunk with one bad row', () => {
   });
 });
 
-describe('a handler that returns Promise.allSettled', () => {
+describe('a handler that returns a rejection', () => {
   const save = ({ no }: Row) => (no === 1 ? Promise.reject(new Error('bad row')) : Promise.resolve(no));
   const settle: ChunkWork = (items) => Promise.allSettled(items.map(({ payload }) => save(payload)));
+  const others = (items: ChunkItem<Row>[]) => items.filter(({ payload }) => payload.no !== 0);
 
-  it.each<[string, ChunkWork, JobDefinition<Row>]>([
-    ['for each item', settle, Save],
-    ['for some of the items', (items, chunk) => settle(items.slice(1), chunk), Save],
+  it.each<[string, ChunkWork, unknown[]]>([
+    ['in Promise.allSettled fails only that job', settle, [0, 'bad row', 2]],
     [
-      'beside an item that it has failed',
-      (items, chunk) => (items[0]!.fail('other'), settle(items, chunk)),
-      Save,
+      'in an array of promises fails only that job',
+      (items) => items.map(({ payload }) => save(payload)),
+      [0, 'bad row', 2],
     ],
-    ['without a history', settle, defineJob<Row>('row.dropped', { history: 'drop' })],
-  ])('is warned of a rejection %s', async (_, work, definition) => {
-    const { scheduler, run } = await boot({ size: 3 }, work, {}, definition);
-    await run(() => scheduler.enqueueMany(definition, rows(3), { maxRetries: 0 }));
-    expect(apps.lines(/allSettled/)).toEqual([expect.stringMatching(/1 rejected promise.*fail\(\)/)]);
+    [
+      'after it has sorted the items fails the right job',
+      (items, chunk) =>
+        settle(
+          items.sort(({ payload }) => (payload.no === 1 ? -1 : 0)),
+          chunk,
+        ),
+      [0, 'bad row', 2],
+    ],
+    [
+      'for some of the items fails all jobs',
+      (items, chunk) => settle(others(items), chunk),
+      ['bad row', 'bad row', 'bad row'],
+    ],
+    [
+      'that it has passed to fail() fails no other job',
+      (items) =>
+        Promise.allSettled(
+          others(items).map(({ payload, fail }) =>
+            save(payload).catch((error: unknown) => {
+              fail(error);
+              throw error;
+            }),
+          ),
+        ),
+      [undefined, 'bad row', undefined],
+    ],
+    [
+      'as its own data among other results fails no job',
+      (items) =>
+        items.map(({ payload: { no } }) => (no === 1 ? { status: 'rejected', reason: 'fraud' } : no)),
+      [0, { status: 'rejected', reason: 'fraud' }, 2],
+    ],
+  ])('%s', async (_, work, outcomes) => {
+    const { scheduler, run } = await boot({ size: 3 }, work);
+    let handles: readonly { id: string }[] = [];
+    await run(async () => (handles = await scheduler.enqueueMany(Save, rows(3), { maxRetries: 0 })));
+    const jobs = await Promise.all(handles.map(({ id }) => scheduler.get(id)));
+    expect(
+      jobs.map((job) => (job?.status === 'failed' ? /bad row/.exec(job.error ?? '')?.[0] : job?.result)),
+    ).toEqual(outcomes);
   });
 
-  it('is not warned if it has failed the rejected items', async () => {
-    const { scheduler, run } = await boot({ size: 3 }, (items, chunk) => {
-      items[1]!.fail(new UnrecoverableError('bad row'));
-      return settle(items, chunk);
-    });
-    expect(await run(() => scheduler.enqueueMany(Save, rows(3)))).toHaveLength(1);
-    expect(apps.lines(/allSettled/)).toEqual([]);
+  it('fails that job although an interceptor wraps the result', async () => {
+    const intercept = (_: unknown, next: CallHandler) =>
+      next.handle().pipe(map((data: unknown) => ({ data })));
+    const { scheduler } = await apps.boot(
+      {},
+      { enhancers: { interceptors: true } },
+      {
+        providers: [
+          chunkHandler(Save, { size: 1 }, settle).provider,
+          { provide: APP_INTERCEPTOR, useValue: { intercept } },
+        ],
+      },
+    );
+    await expect((await scheduler.enqueue(Save, { no: 1 }, { maxRetries: 0 })).result()).rejects.toThrow(
+      'bad row',
+    );
   });
 });
 

@@ -15,7 +15,6 @@ import { JobMetadataAccessor } from '../../../lib/nest/handlers/job-metadata.acc
 import { Job } from '../../../lib/nest/handlers/job.decorator.js';
 import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
 import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
-import { testLogger } from '../../support/test-logger.js';
 
 /** One tree per tenant, as Nest's documentation shows it. */
 class PerTenant implements ContextIdStrategy<{ metadata: { tenant: string } }> {
@@ -62,7 +61,7 @@ describe('durable providers', () => {
       providers: [TenantPool, TenantJobs],
     }).compile();
     await app.init();
-    const handler = new JobExplorer(app.get(DiscoveryService), new JobMetadataAccessor(), testLogger())
+    const handler = new JobExplorer(app.get(DiscoveryService), new JobMetadataAccessor())
       .explore()
       .handlers.get('tenant.job');
     const outcomes: unknown[] = [];

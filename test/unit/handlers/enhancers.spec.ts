@@ -6,6 +6,7 @@ import {
   Controller,
   type ExceptionFilter,
   type ExecutionContext,
+  Get,
   Inject,
   Injectable,
   Logger,
@@ -15,8 +16,10 @@ import {
   Scope,
   type Type,
   UnauthorizedException,
+  UseFilters,
   UseGuards,
   UseInterceptors,
+  UsePipes,
 } from '@nestjs/common';
 import { APP_FILTER, APP_GUARD, APP_INTERCEPTOR, APP_PIPE, REQUEST } from '@nestjs/core';
 import { type TestingModule } from '@nestjs/testing';
@@ -35,7 +38,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
-import { map, type Observable } from 'rxjs';
+import { catchError, map, type Observable, of, retry, take } from 'rxjs';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { Apps, ended } from '../../support/module/app.js';
@@ -82,7 +85,12 @@ class Upper implements PipeTransform {
 @Injectable()
 @UseGuards(JwtGuard)
 @UseInterceptors(Envelope)
+@UsePipes(Upper)
+@UseFilters(CatchAll)
 class Jobs {
+  @Get()
+  list(): void {}
+
   @Job('echo')
   echo(payload: unknown): unknown {
     return payload;
@@ -104,7 +112,7 @@ beforeEach(() => {
 afterEach(() => apps.closeAll());
 
 describe('a guard, a pipe, an interceptor and a catch-all filter of the app', () => {
-  it('do not run for jobs by default', async () => {
+  it('do not run for jobs by default if they are global, or on a class that has a route', async () => {
     const app = await apps.boot({
       imports: [RatchetModule.forRoot({ store })],
       providers: [
@@ -218,7 +226,7 @@ class GuardedFailures {
   }
 }
 
-describe('with the option enhancers', () => {
+describe('guards and interceptors', () => {
   beforeEach(() => {
     seen.length = 0;
     failures.length = 0;
@@ -277,16 +285,102 @@ describe('with the option enhancers', () => {
     expect(calls).toEqual([]);
   });
 
-  it('guards and interceptors can be enabled separately', async () => {
-    const guards = await boot([GuardedJobs], { guards: true });
-    expect(await run(guards)).toMatchObject({ result: { n: 1 } });
-    expect(seen.map(({ by }) => by)).toEqual(['class guard!', 'method guard!']);
-    await apps.closeAll();
-    seen.length = 0;
-    const interceptors = await boot([GuardedJobs], { interceptors: true });
-    await run(interceptors);
-    expect(seen.map(({ by }) => by)).toEqual(['class interceptor!', 'method interceptor!']);
+  const GLOBAL = [
+    { provide: APP_GUARD, useClass: guard('global guard') },
+    { provide: APP_GUARD, useClass: guard('scoped global guard', { scope: Scope.REQUEST }) },
+    { provide: APP_INTERCEPTOR, useClass: interceptor('global interceptor') },
+  ];
+
+  it.each([
+    [{}, []],
+    [{ guards: true }, ['global guard!', 'scoped global guard!']],
+    [{ interceptors: true }, ['global interceptor!']],
+  ])('with the option %j, those of the handler run, and the global ones %j', async (enhancers, global) => {
+    await run(await boot([GuardedJobs, ...GLOBAL], enhancers));
+    const names = seen.map(({ by }) => by);
+    expect(names.filter((name) => name.includes('global'))).toEqual(global);
+    expect(names.filter((name) => !name.includes('global'))).toEqual([
+      'class guard!',
+      'method guard!',
+      'class interceptor!',
+      'method interceptor!',
+    ]);
   });
+
+  it("without the option, a controller's job runs its own guard, but not that of the routes", async () => {
+    @Controller()
+    @UseGuards(JwtGuard)
+    class Desk {
+      @Get()
+      list(): void {}
+
+      @Job(Guarded)
+      @UseGuards(OfMethod)
+      run(): void {}
+
+      @Get('sync')
+      @Job('sync')
+      @UseGuards(JwtGuard)
+      @UsePipes(Upper)
+      sync(): void {}
+    }
+    const app = await boot([], {}, { controllers: [Desk] });
+    expect(await run(app)).toMatchObject({ status: 'succeeded' });
+    await (await app.get(JobScheduler).enqueueNamed('sync')).result();
+    expect([seen.map(({ by }) => by), calls]).toEqual([['method guard!'], []]);
+  });
+
+  it.each([
+    ['@UsePipes', UsePipes(Upper), 'schema'],
+    ['@UseFilters', UseFilters(CatchAll), '@OnJobFailure'],
+  ])('%s on a handler or its class fails the boot', async (name, Decorator, fix) => {
+    @Decorator
+    class OnClass {
+      @Job(Guarded)
+      run(): void {}
+    }
+    class OnMethod {
+      @Job(Guarded)
+      @Decorator
+      run(): void {}
+    }
+    for (const provider of [OnClass, OnMethod])
+      await expect(boot([provider], {})).rejects.toThrow(
+        new RegExp(`ENHANCER_UNSUPPORTED: ${provider.name}.run: ${name} .*${fix}`),
+      );
+  });
+
+  const failedWith = (text: string) => ({ status: 'failed', error: expect.stringContaining(text) });
+  it.each<[string, NestInterceptor['intercept'], Record<string, unknown>]>([
+    [
+      'hides the error',
+      (_, next) => next.handle().pipe(catchError(() => of('ok'))),
+      failedWith('first call'),
+    ],
+    ['answers from a cache', () => of('ok'), failedWith('HANDLER_SKIPPED: Flaky.run')],
+    ['calls the handler again', (_, next) => next.handle().pipe(retry(1), take(1)), { result: ['outer', 2] }],
+    [
+      'is meant to skip jobs',
+      (context, next) => (context.getType() === 'http' ? next.handle() : of('ok')),
+      { result: ['outer', 'ok'] },
+    ],
+  ])(
+    'a job succeeds without its handler only on purpose: an interceptor that %s',
+    async (_, intercept, job) => {
+      class Flaky {
+        #calls = 0;
+
+        // The outer interceptor checks the type of the context, which must not excuse the inner one.
+        @Job(Guarded)
+        @UseInterceptors(interceptor('outer'), { intercept })
+        run(): number {
+          if ((this.#calls += 1) === 1) throw new Error('first call');
+          return this.#calls;
+        }
+      }
+      expect(await run(await boot([Flaky], {}))).toMatchObject(job);
+    },
+  );
 
   it('a guard that returns false fails the execution with an error that names the handler', async () => {
     allow = (by) => by !== 'method guard';
@@ -382,7 +476,7 @@ describe('with the option enhancers', () => {
     expect(seen.map(({ by }) => by)).toEqual(['class guard!']);
   });
 
-  it('a guard that Nest would skip is rejected at boot', async () => {
+  it('a guard that is passed as a class also runs in a controller and in a provider with another token', async () => {
     @Controller()
     @UseGuards(OfClass)
     class Desk {
@@ -395,17 +489,25 @@ describe('with the option enhancers', () => {
       @UseGuards(OfMethod)
       run(): void {}
     }
-    const unreachable = (message: RegExp): unknown =>
-      expect.objectContaining({ code: 'ENHANCER_UNREACHABLE', message: expect.stringMatching(message) });
-    await expect(boot([], { guards: true }, { controllers: [Desk] })).rejects.toEqual(
-      unreachable(/Desk\.run: Nest would skip @UseGuards\(Guard\)/),
-    );
-    await expect(boot([{ provide: 'MADE', useFactory: () => new Made() }], { guards: true })).rejects.toEqual(
-      unreachable(/Made\.run: .*List Made there directly/),
-    );
-    // Interceptors alone do not ask for guards.
-    const app = await boot([{ provide: 'MADE', useFactory: () => new Made() }], { interceptors: true });
-    expect(await run(app)).toMatchObject({ status: 'succeeded' });
+    await run(await boot([], {}, { controllers: [Desk] }));
+    await apps.closeAll();
+    await run(await boot([{ provide: 'MADE', useClass: Made }], {}));
+    expect(seen.map(({ by }) => by)).toEqual(['class guard!', 'method guard!']);
+  });
+
+  it('a guard that Nest has not created is rejected at boot', async () => {
+    @Injectable()
+    class Made {
+      @Job(Guarded)
+      @UseGuards(OfMethod)
+      run(): void {}
+    }
+    await expect(boot([{ provide: 'MADE', useFactory: () => new Made() }], {})).rejects.toMatchObject({
+      code: 'ENHANCER_UNREACHABLE',
+      message: expect.stringMatching(
+        /Made\.run: Nest would skip @UseGuards\(Guard\).*List Made there directly/,
+      ),
+    });
   });
 
   it('a guard that is passed as an instance also works on a controller', async () => {

@@ -9,7 +9,6 @@ import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
 import { JOB_MARK } from '../../../lib/nest/handlers/marks.js';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
-import { testLogger } from '../../support/test-logger.js';
 
 let app: TestingModule | undefined;
 afterEach(async () => {
@@ -27,7 +26,7 @@ async function discover(metadata: ModuleMetadata): Promise<DiscoveredHandlers> {
       {
         provide: DiscoveredHandlers,
         useFactory: (discovery: DiscoveryService) =>
-          new DiscoveredHandlers(new JobExplorer(discovery, new JobMetadataAccessor(), testLogger())),
+          new DiscoveredHandlers(new JobExplorer(discovery, new JobMetadataAccessor())),
         inject: [DiscoveryService],
       },
     ],

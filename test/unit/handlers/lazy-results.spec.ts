@@ -1,15 +1,22 @@
-/** @own-library - A test expects a warning that the library logs only once. */
+import { PassThrough, Readable, Writable } from 'node:stream';
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type CallHandler, Injectable, type Provider, Scope } from '@nestjs/common';
 import { APP_INTERCEPTOR } from '@nestjs/core';
 import { Cron } from '@nestjs/schedule';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { DummyDriver, Kysely, PostgresAdapter, PostgresIntrospector, PostgresQueryCompiler } from 'kysely';
-import { defineJob, Job, JobScheduler, OnJobFailure, type RatchetSettings, Recurring } from 'nestjs-ratchet';
+import {
+  defineJob,
+  Job,
+  JobScheduler,
+  OnJobFailure,
+  type RatchetSettings,
+  Recurring,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
-import { defer, EMPTY, map, type Observable, type Observer, of, throwError } from 'rxjs';
+import { defer, EMPTY, map, type Observable, type Observer, of, Subject, throwError } from 'rxjs';
 import { DataSource } from 'typeorm';
-import { captureLogs } from '../../support/engine-node.js';
 
 const Work = defineJob('work');
 const Doomed = defineJob('doomed', { maxRetries: 0 });
@@ -101,8 +108,14 @@ describe.each<[string, RatchetSettings, Scope]>([
       ['a query builder', () => kysely.deleteFrom('orders')],
       ['a query builder', () => new DataSource({ type: 'postgres' }).createQueryBuilder().delete()],
       ['an array of Observables', () => Promise.all([of(1), of(2)] as unknown[])],
-      ['an array of Observables', () => Promise.allSettled([of(1)] as unknown[])],
-      ['an object of Observables', () => ({ refund: of(1) })],
+      ['an object with an Observable', () => Promise.allSettled([of(1)] as unknown[])],
+      ['an object with an Observable', () => ({ id: 7, refund: of(1) })],
+      ['an array of Observables', () => ({ mails: [Promise.resolve(of(1))] })],
+      ['a query builder', () => [kysely.deleteFrom('orders')]],
+      ['a function', () => () => 1],
+      ['an array of functions', () => [1, 2].map((item) => () => item)],
+      ['a stream that nothing reads', () => Readable.from(['row'])],
+      ['a stream that nothing reads', () => new ReadableStream()],
       ['an Observable that emitted another', () => of(1).pipe(map((one) => of(one)))],
     ];
     for (const [what, handler] of cases) {
@@ -111,9 +124,61 @@ describe.each<[string, RatchetSettings, Scope]>([
     }
   });
 
-  it('still succeeds when it returns a function, an iterator, or a client with a subscribe method', async () => {
+  it('has the values of the promises in its result', async () => {
     const run = await bootWork();
-    expect(await run(() => () => 1)).toHaveProperty('result');
+    const mails = Object.freeze([Promise.resolve({ id: Promise.resolve(1) }), 2]);
+    expect(await run(() => ({ count: 2, mails }))).toEqual({ result: { count: 2, mails: [{ id: 1 }, 2] } });
+  });
+
+  it('fails if a promise in its result is rejected', async () => {
+    const run = await bootWork();
+    const send = (no: number) =>
+      no === 1 ? Promise.reject(new UnrecoverableError('bounced')) : Promise.resolve();
+    const handlers = [
+      () => [1, 2].map(send),
+      () => new Map([['mail', send(1)]]),
+      () => of(1, 2).pipe(map(send)),
+    ];
+    for (const handler of handlers)
+      expect(await run(handler)).toMatchObject({
+        status: 'failed',
+        error: expect.stringContaining('bounced'),
+      });
+  });
+
+  it('ends when the stream that it returns has written its data, and fails if a write fails', async () => {
+    const run = await bootWork();
+    const written: string[] = [];
+    const file = (error?: Error) =>
+      new Writable({
+        write: (row: Buffer, _, done) => void setImmediate(() => (written.push(String(row)), done(error))),
+      });
+    expect(await run(() => Readable.from(['a', 'b']).pipe(file()))).toEqual({ result: undefined });
+    expect(written).toEqual(['a', 'b']);
+    expect(await run(() => Readable.from([]).pipe(file(), { end: false }))).toEqual({ result: undefined });
+    expect(
+      await run(() => Readable.from(['c']).pipe(file(new UnrecoverableError('disk full')))),
+    ).toMatchObject({
+      status: 'failed',
+      error: expect.stringContaining('disk full'),
+    });
+  });
+
+  it('still succeeds when it returns a client, a logger, an iterator, or data that refers to itself', async () => {
+    const run = await bootWork();
+    class Client {
+      readonly closed = new Promise(() => undefined);
+    }
+    const circle: Record<string, unknown> = {};
+    circle['self'] = Promise.resolve(circle);
+    const values = [
+      Object.assign(() => 1, { destroy: () => undefined }),
+      new Client(),
+      new PassThrough().resume(),
+      { id: 7, changes: new Subject().asObservable(), transform: [() => 1] },
+      circle,
+    ];
+    for (const value of values) expect(await run(() => value)).toHaveProperty('result');
     expect(await run(() => new Set([1]).values())).toEqual({ result: {} });
     expect(await run(() => ({ port: 1, subscribe: () => undefined }))).toEqual({ result: { port: 1 } });
   });
@@ -154,20 +219,4 @@ it('Ratchet subscribes to Observables from failure handlers, schedules and adopt
   await tester.fire('cache');
   await tester.drain({ within: '2m' });
   expect([...ran].sort()).toEqual(['cluster', 'cron', 'failure handler', 'node']);
-});
-
-it('a handler that returns a function gets one warning', async () => {
-  @Injectable()
-  class Forgetful {
-    @Job(Work)
-    work() {
-      return () => 1;
-    }
-  }
-  const { tester, scheduler } = await boot([Forgetful], {});
-  const logs = captureLogs();
-  await scheduler.enqueue(Work);
-  await scheduler.enqueue(Work);
-  await tester.drain();
-  expect(logs.filter(({ line }) => line.includes('Forgetful.work returned a function'))).toHaveLength(1);
 });

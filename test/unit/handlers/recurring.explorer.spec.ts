@@ -14,7 +14,6 @@ import {
   type PayloadOf,
   type TransactionalJobContext,
 } from '../../../lib/jobs/definition/job-definition.js';
-import { testLogger } from '../../support/test-logger.js';
 
 let app: TestingModule | undefined;
 afterEach(async () => {
@@ -37,7 +36,7 @@ async function discover(
         provide: DiscoveredHandlers,
         useFactory: (discovery: DiscoveryService) =>
           new DiscoveredHandlers(
-            new JobExplorer(discovery, new JobMetadataAccessor(), testLogger(), undefined, {
+            new JobExplorer(discovery, new JobMetadataAccessor(), undefined, {
               timeZone,
               payloadBytes,
             }),

@@ -63,11 +63,11 @@ describe('a warning', () => {
   it('remembers at most 1 000 keys, and then stops if it is logged once, but continues if it has a gap', () => {
     const [once, repeated] = [setUp(), setUp()];
     for (let index = 0; index <= 1_000; index++) {
-      once.logger.warn('PROMISES_NOT_AWAITED', { jobName: `job ${index}` });
+      once.logger.warn('SECOND_TRANSACTION', { jobName: `job ${index}` });
       repeated.logger.warn('CONNECTION_READ_ONLY', { client: `client ${index}` });
     }
     expect([once.lines.length, repeated.lines.length]).toEqual([1_000, 1_001]);
-    expect(once.logger.warn('PROMISES_NOT_AWAITED', { jobName: 'job 0' })).toBe(false);
+    expect(once.logger.warn('SECOND_TRANSACTION', { jobName: 'job 0' })).toBe(false);
     expect(repeated.logger.warn('CONNECTION_READ_ONLY', { client: 'client 0' })).toBe(true);
   });
 
@@ -83,7 +83,7 @@ describe('a warning', () => {
       // @ts-expect-error -- The details are missing.
       logger.warn('METRICS_PATH_TAKEN'),
       // @ts-expect-error -- The key of the frequency is missing.
-      logger.warn('PROMISES_NOT_AWAITED', {}),
+      logger.warn('SECOND_TRANSACTION', {}),
       // @ts-expect-error -- A count must be a number.
       logger.warn('DATABASE_RESTARTED', { count: '2' }),
       // @ts-expect-error -- The warning has no such detail.

@@ -5,6 +5,7 @@ import {
   BroadcastCoordinator,
   getJobSchedulerToken,
   getRatchetToken,
+  type JobContext,
   type JobScheduler,
   RatchetHandlers,
   RatchetModule,
@@ -35,14 +36,16 @@ async function boot(...imports: NonNullable<ModuleMetadata['imports']>): Promise
   return await app.init();
 }
 
+const reportTooMuch = (_: unknown, ctx: JobContext) => ctx.progress('x'.repeat(1_000_000));
+
 /** Runs two jobs whose handler causes a warning that is logged once for each job name. Returns how often it was logged. */
 async function countWarnings(app: INestApplication, name?: string): Promise<number> {
   const logs = captureLogs();
   const handlers = app.get<RatchetHandlers>(getRatchetToken(RatchetHandlers, name));
   const scheduler = app.get<JobScheduler>(getJobSchedulerToken(name));
-  await handlers.register('send', () => [Promise.resolve()]);
+  await handlers.register('send', reportTooMuch);
   for (let run = 0; run < 2; run++) await (await scheduler.enqueueNamed('send')).result();
-  return logs.filter(({ line }) => line.endsWith('[PROMISES_NOT_AWAITED]')).length;
+  return logs.filter(({ line }) => line.endsWith('[PROGRESS_NOT_STORED]')).length;
 }
 
 const instance = (options: { name?: string; silenceWarnings?: RatchetWarningCode[] } = {}) =>
@@ -51,7 +54,7 @@ const instance = (options: { name?: string; silenceWarnings?: RatchetWarningCode
 describe('the option silenceWarnings', () => {
   it('silences only its codes, and only in its own instance', async () => {
     const app = await boot(
-      instance({ silenceWarnings: ['PROMISES_NOT_AWAITED'] }),
+      instance({ silenceWarnings: ['PROGRESS_NOT_STORED'] }),
       instance({ name: 'billing', silenceWarnings: ['POOLER'] }),
       instance({ name: 'mail' }),
     );
@@ -62,7 +65,7 @@ describe('the option silenceWarnings', () => {
 
   it('does not reach another app, which also has its own record of logged warnings', async () => {
     const counts = [];
-    for (const silenceWarnings of [['PROMISES_NOT_AWAITED' as const], [], []])
+    for (const silenceWarnings of [['PROGRESS_NOT_STORED' as const], [], []])
       counts.push(await countWarnings(await boot(instance({ silenceWarnings }))));
     expect(counts).toEqual([0, 1, 1]);
   });
@@ -97,11 +100,11 @@ describe('the option silenceWarnings', () => {
   );
 
   it.each<[RatchetWarningCode[], string[]]>([
-    [[], ['PROMISES_NOT_AWAITED']],
-    [['PROMISES_NOT_AWAITED'], []],
+    [[], ['PROGRESS_NOT_STORED']],
+    [['PROGRESS_NOT_STORED'], []],
   ])('with %j leaves %j in the test kit', async (silenceWarnings, left) => {
     const app = await boot(RatchetTestingModule.forRoot({ silenceWarnings }));
-    await app.get(RatchetHandlers).register('send', () => [Promise.resolve()]);
+    await app.get(RatchetHandlers).register('send', reportTooMuch);
     await app.get<JobScheduler>(getJobSchedulerToken()).enqueueNamed('send');
     await app.get(RatchetTester).drain();
     expect(warnings()).toEqual(left);

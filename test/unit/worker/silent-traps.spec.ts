@@ -1,6 +1,6 @@
 /** Tests the warnings about ordinary code that would otherwise lose work or hang without a sign. */
 import { afterEach, expect, it } from '@jest/globals';
-import { type CanActivate, Get, type NestInterceptor, UseGuards, UseInterceptors } from '@nestjs/common';
+import { type CanActivate, UseGuards } from '@nestjs/common';
 import {
   defineJob,
   Job,
@@ -10,7 +10,6 @@ import {
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
-import { catchError, of } from 'rxjs';
 import { captureLogs } from '../../support/engine-node.js';
 import { Apps } from '../../support/module/app.js';
 import { sleep, useVirtualTime } from '../../support/time.js';
@@ -23,15 +22,11 @@ const enhancers = { guards: true, interceptors: true };
 const apps = new Apps();
 afterEach(() => apps.closeAll());
 
-async function boot(
-  settings: RatchetSettings,
-  decorators: MethodDecorator[] = [],
-  work = (): unknown => 'done',
-) {
+async function boot(settings: RatchetSettings, decorators: MethodDecorator[] = []) {
   class Jobs {
     @Job(Work)
     work(): unknown {
-      return work();
+      return 'done';
     }
   }
   for (const decorate of decorators)
@@ -52,19 +47,6 @@ async function boot(
   };
 }
 
-function fail(): never {
-  throw new Error('broken');
-}
-
-it.each([
-  ['that is turned off', {}, [], 1],
-  ['that is turned on', { enhancers }, [], 0],
-  ['of a method that is also a route', {}, [Get()], 0],
-])('warns at boot only if a guard never runs: a guard %s', async (_, settings, more, count) => {
-  const { lines } = await boot(settings, [UseGuards({ canActivate: () => true }), ...more]);
-  expect(lines('Jobs.work has @UseGuards')).toHaveLength(count);
-});
-
 it.each<[string, CanActivate['canActivate'], string, number]>([
   [
     'throws',
@@ -81,32 +63,6 @@ it.each<[string, CanActivate['canActivate'], string, number]>([
   const { lines, runTwice } = await boot({ enhancers }, [UseGuards({ canActivate })]);
   expect(await runTwice()).toEqual([result, result]);
   expect(lines('asked for the HTTP request')).toHaveLength(count);
-});
-
-it.each<[string, NestInterceptor['intercept'], () => unknown, number]>([
-  ['hides an error', (_, next) => next.handle().pipe(catchError(() => of('ok'))), fail, 1],
-  ['answers from a cache', () => of('ok'), fail, 1],
-  ['passes the result on', (_, next) => next.handle(), () => 'ok', 0],
-  [
-    'is meant for jobs',
-    (context, next) => (context.getType() === 'http' ? next.handle() : of('ok')),
-    fail,
-    0,
-  ],
-])('warns only of an unintended success: an interceptor that %s', async (_, intercept, work, count) => {
-  const { lines, runTwice } = await boot({ enhancers }, [UseInterceptors({ intercept })], work);
-  expect(await runTwice()).toEqual(['ok', 'ok']);
-  expect(lines('An interceptor skipped Jobs.work')).toHaveLength(count);
-});
-
-it('warns once if a handler returns an array of promises', async () => {
-  let item: unknown = { id: 1 };
-  const { lines, runTwice } = await boot({}, [], () => [item]);
-  await runTwice();
-  expect(lines('Promise.all')).toEqual([]);
-  item = Promise.resolve();
-  await runTwice();
-  expect(lines('Promise.all')).toHaveLength(1);
 });
 
 it(

@@ -51,8 +51,9 @@ export type Checks = [
   Check<Same<Recorded<RegExp>, object>>,
   Check<Same<Recorded<ArrayBuffer>, object>>,
   Check<
-    Same<Recorded<{ later: Promise<number>; lazy: Observable<number> }>, { later: object; lazy: object }>
+    Same<Recorded<{ later: Promise<number>; lazy: Observable<number> }>, { later: number; lazy: object }>
   >,
+  Check<Same<Recorded<Promise<Date | undefined>[]>, (string | null)[]>>,
   // oxlint-disable-next-line typescript/no-wrapper-object-types -- the boxed values are under test
   Check<Same<Recorded<[String, Number, Boolean]>, [string, number, boolean]>>,
   Check<Same<Recorded<[undefined, () => void, symbol, 1]>, [null, null, null, 1]>>,
