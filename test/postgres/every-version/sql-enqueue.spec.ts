@@ -181,7 +181,8 @@ function singleValueCalls(): Call[] {
     1e21,
     1e23,
     -1.7976931348623157e308,
-    2 ** 60,
+    1e18,
+    -1e20,
     0.1 + 0.2,
     [{ a: null }],
     nested(1_000),
@@ -337,7 +338,7 @@ describe('the SQL function enqueue', () => {
       expect(await stored(`'job', null, ${options}`, 'lane')).toBe('mail');
     }
     expect(await stored(`'job'`, 'payload')).toBeNull();
-    expect(await stored(`'job', '1152921504606847000', 'null'`, 'payload')).toBe(2 ** 60);
+    expect(await stored(`'job', '1000000000000000000', 'null'`, 'payload')).toBe(1e18);
     expect(await stored(`'job', to_jsonb(1 / 3.0)`, 'payload')).toBe(1 / 3);
 
     const delayMs = (delay: string) =>
@@ -407,6 +408,10 @@ describe('the SQL function enqueue', () => {
         '54000',
         /^PAYLOAD_NOT_JSON: .*deeper than 1000 levels/,
       ],
+      // JavaScript prints the first id unchanged, but gives it another value. For the second, it is the other way round.
+      [`'job', '{"id":1970670598291982300}'`, '22003', /1970670598291982300, which JavaScript would round/],
+      [`'job', '{"id":1152921504606846976}'`, '22003', /JavaScript would round/],
+      [`'job', '{"id":-18446744073709552000}'`, '22003', /JavaScript would round/],
       [`'job', '-1e999'`, '22003', /JavaScript would round/],
       [withOptions('{"metadata":[9007199254740993]}'), '22003', /metadata contains/],
       [

@@ -7,6 +7,7 @@ declare
   printed text collate "C" := given::text;
   bytes integer := octet_length(printed);
   number numeric;
+  scale integer;
 begin
   if bytes > max_bytes and bytes <= 2 * max_bytes then
     printed := regexp_replace(printed, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g');
@@ -18,7 +19,12 @@ begin
   end if;
   if given @? 'strict $.** ? (@ > 9007199254740991 || @ < -9007199254740991)' then
     for number in select jsonb_path_query(given, 'strict $.** ? (@ > 9007199254740991 || @ < -9007199254740991)')::numeric loop
-      continue when case when abs(number) <= 1.7976931348623157e308
+      -- JavaScript prints a number below 1e21 in full, so it may be an id. Its digits and its value must both survive.
+      -- From 2^62 on, a float8 is a multiple of 1024. Dividing by that brings it into the range of bigint.
+      scale := case when abs(number) < 4611686018427387904 then 1 else 1024 end;
+      continue when case when abs(number) < 1e21
+                         then number = number::float8::text::numeric and number = (number::float8 / scale)::bigint::numeric * scale
+                         when abs(number) <= 1.7976931348623157e308
                          then number in (number::float8::numeric, number::float8::text::numeric) end;
       perform _enqueue_fail(job, format('%s contains %s, which JavaScript would round. Pass it as a string, for example with id::text.',
                                         path, _enqueue_show(to_jsonb(number))), code, 'numeric_value_out_of_range');
