@@ -33,6 +33,12 @@ export interface Call extends Span {
   /** The calls of one chunk have the same number. Every other call has its own. */
   readonly slot: number;
   readonly isPayloadIntact: boolean;
+  /** The default that the schema has generated. */
+  readonly nonce: number | undefined;
+  /** The values that were not stored, and that the handler has read as something else. */
+  readonly wrongReads: string[];
+  /** The steps of a `forEach` that have run. */
+  readonly forgottenSteps: string[];
   /** The job's failures before this call. */
   readonly failures: number;
   readonly maxRetries: number;
@@ -43,8 +49,8 @@ export interface Call extends Span {
   end?: 'returned' | 'threw' | 'snoozed' | 'canceled' | 'suspended' | 'killed';
   error?: { readonly name: string; readonly code: string | undefined; readonly message: string };
   abort?: { readonly cause: string; readonly atMs: number };
-  /** True if the handler has called a part that the job had passed under another name. */
-  isMisfit?: boolean;
+  /** The part that the job had passed under another name, once the handler has called it. */
+  misfit?: string | undefined;
   readonly works: Work[];
   readonly marks: Mark[];
   /** The ids that the enqueues outside steps have returned, by the name of the part. */

@@ -9,6 +9,7 @@ import { DATA_RULES } from './data.js';
 import { Facts, type Problem, type Rules } from './facts.js';
 import { FAILURE_RULES } from './failures.js';
 import { FENCING_RULES } from './fencing.js';
+import { HABIT_RULES } from './habits.js';
 import { HUNG_HANDLER_RULES } from './hung-handlers.js';
 import { JOB_RULES } from './jobs.js';
 import { KEY_RULES } from './keys.js';
@@ -46,6 +47,7 @@ const RULES: Rules = {
   ...BATCH_RULES,
   ...UNDO_RULES,
   ...REPAIR_RULES,
+  ...HABIT_RULES,
   ...SCHEDULE_RULES,
   ...LIVENESS_RULES,
 };

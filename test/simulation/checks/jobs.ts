@@ -1,4 +1,5 @@
 /** Checks that no job is lost or made up, and that its record agrees with what its handler did. */
+import { whyNotKept } from '../../../lib/jobs/values/result-codec.js';
 import { type Result } from '../cluster/handlers.js';
 import { type RecordedExecution } from '../history.js';
 import { mayBeTrial } from './breaker-states.js';
@@ -103,9 +104,10 @@ function claimHistoryOf(facts: Facts, job: Job): ClaimHistory {
     calls: job.calls.map((call) => ({
       claimSeq: call.claimSeq,
       hasReturned: call.end === 'returned',
-      hasStoredResult:
-        (ending?.result as Result | undefined)?.workId ===
-        (call.works.find(({ at }) => at === 'handler')?.id ?? 0),
+      hasStoredResult: facts.history.plans.get(call.label)?.returnsTooMuch
+        ? whyNotKept(ending?.result) !== undefined
+        : (ending?.result as Result | undefined)?.workId ===
+          (call.works.find(({ at }) => at === 'handler')?.id ?? 0),
       needsRecord:
         ending !== undefined &&
         call.claimSeq <= ending.claimSeq &&

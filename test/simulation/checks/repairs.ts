@@ -1,5 +1,5 @@
 /** Checks that a workflow survives a deploy that renames its steps, and that its replays do not repeat old progress. */
-import { problem, type Rules } from './facts.js';
+import { problem, REACTION_MS, type Rules } from './facts.js';
 import { isUndo, workflowsOf } from './workflows.js';
 
 export const FIRST_HOLD_MS = 60_000;
@@ -8,7 +8,7 @@ export const REPAIR_RULES: Rules = {
   *'code that does not fit does no work, uses no retry and does not end the job'(facts) {
     for (const [call, job] of facts.calls) {
       // An undo needs no fitting code if the renamed step comes after its last compensation.
-      if (!call.isMisfit || isUndo(facts, call, job)) continue;
+      if (!call.misfit || isUndo(facts, call, job)) continue;
       const outcome = facts.executionOf(call)?.outcome;
       if (call.works.length > 0 || ['retried', 'failed', 'succeeded', 'waited'].includes(outcome ?? ''))
         yield problem(`Claim ${call.claimSeq} did ${call.works.length} requests, and was ${outcome}.`, job);
@@ -23,6 +23,23 @@ export const REPAIR_RULES: Rules = {
         if (next && next.fromMs < endedMs + FIRST_HOLD_MS - facts.toleranceMs)
           yield problem(`Claim ${next.claimSeq} came ${next.fromMs - endedMs} ms after a hold.`, job);
       }
+    }
+  },
+
+  *'a node waits only once for a step that its code does not reach'(facts) {
+    const held = facts.calls.filter(
+      ([call, job]) => call.misfit && facts.executionOf(call)?.isHeld && !isUndo(facts, call, job),
+    );
+    for (const [call, job] of facts.isVirtual ? held : []) {
+      const isKnown = held.some(
+        ([earlier, { name }]) =>
+          earlier.toMs < call.fromMs &&
+          earlier.process === call.process &&
+          earlier.misfit === call.misfit &&
+          name === job.name,
+      );
+      if (isKnown && call.toMs - call.fromMs > REACTION_MS && facts.isCalm(call.fromMs, call.toMs))
+        yield problem(`Claim ${call.claimSeq} kept its slot for ${call.toMs - call.fromMs} ms.`, job);
     }
   },
 

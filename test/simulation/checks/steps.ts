@@ -54,7 +54,7 @@ export const STEP_RULES: Rules = {
         if (facts.executionOf(call)?.outcome !== 'waited') continue;
         for (const later of job.calls.filter(({ claimSeq }) => claimSeq > call.claimSeq))
           for (const [part, id] of Object.entries(call.notices))
-            if (part in later.notices && (later.notices[part] === id) === startsOverBetween(job, call, later))
+            if (part in later.notices && (later.notices[part] === id) === startsOver(job, part, call, later))
               yield problem(
                 `${part} gave ${id}, and in claim ${later.claimSeq} ${later.notices[part]}.`,
                 job,
@@ -127,14 +127,17 @@ function repeats({ at, call, fromMs }: WorkInCall, mark: MarkInCall): boolean {
   return at === mark.part && (call === mark.call ? fromMs > mark.atMs : call.claimSeq > mark.call.claimSeq);
 }
 
-/** A redrive starts over only after a complete undo that has compensated a step. */
-function startsOverBetween({ endings }: Job, earlier: Call, later: Call): boolean {
+/** A redrive starts over only after a complete undo, and only at the first step that was compensated. */
+function startsOver({ endings, definition }: Job, notice: string, earlier: Call, later: Call): boolean {
+  const { parts = [] } = definition;
+  const index = parts.findIndex(({ name }) => name === notice.split(' ')[0]);
+  const before = stepsOf({ parts: parts.slice(0, index) }).map(({ name }) => name);
   return endings.some(
     ({ claimSeq, steps }) =>
       claimSeq >= earlier.claimSeq &&
       claimSeq < later.claimSeq &&
       steps.some(({ name }) => name === '@undone') &&
-      steps.some(({ undone }) => undone),
+      steps.some(({ name, undone }) => undone && before.includes(name)),
   );
 }
 

@@ -1,4 +1,5 @@
 /** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
+import { has } from '../cluster/habits.js';
 import { type RecordedExecution } from '../history.js';
 import { mayBeTrial } from './breaker-states.js';
 import { isExpiry, livesOf } from './endings.js';
@@ -55,19 +56,21 @@ export const TIME_RULES: Rules = {
     for (const [call, job] of facts.calls) {
       const { timeoutMs = Infinity, restoreMs = 0, parts, isTransactional } = job.definition;
       const ranMs = Math.min(call.abort?.atMs ?? Infinity, call.toMs) - call.fromMs;
-      // The time limit begins before a replay loads its steps, a transaction is begun, or the context is restored.
+      // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, or
+      // the context is restored.
       const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
       const hasKnownStart =
         restoreMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
       if (
         !parts &&
         !isTransactional &&
+        !has(job.definition, 'generatesDefault') &&
         hasKnownStart &&
         timedOutAfterMs < timeoutMs - restoreMs - facts.toleranceMs
       )
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
       // The time in which Ratchet waits for a recorded step does not count.
-      const limitMs = timeoutMs + REACTION_MS + (call.isMisfit ? STEP_WAIT_MS : 0);
+      const limitMs = timeoutMs + REACTION_MS + (call.misfit ? STEP_WAIT_MS : 0);
       if (ranMs > limitMs && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
         yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);
     }
@@ -133,7 +136,13 @@ function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {
 /** Returns how long a hold lasts at most, which is a minute longer than the time since the job's first hold. */
 function holdMs(facts: Facts, job: Job, last: RecordedExecution | undefined): number {
   const first = facts.executionsOf(job).find(({ isHeld }) => isHeld);
-  return first && last?.isHeld ? FIRST_HOLD_MS + last.endedMs - first.endedMs : 0;
+  return first && last?.isHeld ? FIRST_HOLD_MS + last.endedMs - first.endedMs + gapsMs(facts, last) : 0;
+}
+
+/** A node puts each replay 20 ms after that of a job which it has just held. */
+function gapsMs(facts: Facts, { endedMs }: RecordedExecution): number {
+  const holds = facts.jobs.flatMap((job) => facts.executionsOf(job).filter(({ isHeld }) => isHeld));
+  return 20 * (holds.filter((other) => Math.abs(other.endedMs - endedMs) < STEP_WAIT_MS).length - 1);
 }
 
 /** Returns how long a failed trial is snoozed at most. */

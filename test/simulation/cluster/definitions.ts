@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { defineJob, defineLimit, defineSignal, type JobDefinition } from '../../../lib/index.js';
 import { bareKey } from '../workload/tenancy.js';
 import { type DefinitionPlan, type JobPlan, type LimitPlan, type Workload } from '../workload/workload.js';
+import { has, schemaWithDefault } from './habits.js';
 
 /** Every value that belongs to the app contains this text, so that a readable value can be found in a request. */
 export const SECRET = 'top-secret';
@@ -11,6 +12,8 @@ export interface Payload {
   readonly label: string;
   readonly key: string;
   readonly secret: string;
+  /** Only a schema with a generated default sets this. */
+  readonly nonce?: number;
 }
 
 /** The app's context. The nested object shows whether Ratchet ever mixes the contexts of two jobs. */
@@ -82,7 +85,13 @@ export function defineJobs(workload: Workload): Map<string, JobDefinition<Payloa
     definitions.map((plan) => {
       const own = limits.find(({ name }) => name === plan.name && plan.limits.includes(name));
       const used = plan.limits.flatMap((name) => shared.filter((limit) => limit.name === name));
-      const policy = { ...policyOf(plan), ...(own && settingsOf(own)), limits: used };
+      const schema = has(plan, 'generatesDefault') ? schemaWithDefault<Payload>() : undefined;
+      const policy = {
+        ...policyOf(plan),
+        ...(own && settingsOf(own)),
+        limits: used,
+        ...(schema && { schema }),
+      };
       return [plan.name, defineJob<Payload>(plan.name, policy)];
     }),
   );

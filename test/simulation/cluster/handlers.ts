@@ -1,5 +1,4 @@
 /** The handlers of the simulated app. They do what the plans say, and note in the history whatever they see. */
-import { isDeepStrictEqual } from 'node:util';
 import { type INestApplicationContext, Inject, type Type } from '@nestjs/common';
 import {
   type ChunkItem,
@@ -37,6 +36,16 @@ import {
   SECRET,
   switchingTenantAfter,
 } from './definitions.js';
+import {
+  changingList,
+  forgetSteps,
+  has,
+  raceAgainstSleep,
+  readChildren,
+  readLostMembers,
+  TOO_MUCH,
+  withLostMembers,
+} from './habits.js';
 import { FAULTS, type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
@@ -125,13 +134,18 @@ class Handler {
         call.end ??= 'suspended';
         call.toMs = Math.min(call.toMs, this.world.history.nowMs);
       });
-    return this.#runJob(call, ctx);
+    const work = this.#runJob(call, ctx) as Promise<Result | undefined>;
+    if (this.plan.parts || !has(this.plan, 'returnsPromises') || this.#planOf(call).returnsTooMuch)
+      return work;
+    return { workId: work.then((result) => result?.workId), secret: SECRET };
   }
 
   async runChunk(items: ChunkItem<Payload>[]): Promise<unknown[]> {
     const slot = this.world.history.calls.length;
     const calls = items.map(({ payload, ctx }) => this.#begin(payload, ctx, slot));
-    return Promise.all(items.map(({ ctx, fail }, index) => this.#runJob(calls[index]!, ctx).catch(fail)));
+    const works = items.map(({ ctx }, index) => this.#runJob(calls[index]!, ctx));
+    if (has(this.plan, 'returnsPromises')) return Promise.allSettled(works);
+    return Promise.all(items.map(({ fail }, index) => works[index]!.catch(fail)));
   }
 
   onFailure({ label }: Payload, { jobId }: JobFailedError): void {
@@ -139,14 +153,22 @@ class Handler {
     this.world.history.failureCalls.push({ failedJobId: jobId, label, tenant: currentTenant() });
   }
 
-  #begin(payload: Payload, ctx: JobContext, slot: number): Call {
+  #planOf({ label }: Pick<Call, 'label'>): JobPlan {
+    return this.world.history.plans.get(label)!;
+  }
+
+  #begin({ nonce, ...payload }: Payload, ctx: JobContext, slot: number): Call {
     const { history } = this.world;
     const { node, name: process, isKilled } = this.process;
     if (isKilled) throw new ServiceError('The process was killed.');
     const call: Call = {
       ...history.begin(),
       ...{ jobId: ctx.jobId, claimSeq: Number(ctx.claimSeq), label: payload.label, node, process, slot },
-      isPayloadIntact: isDeepStrictEqual({ ...payload }, payloadOf(history.plans.get(payload.label)!)),
+      // The keys must have kept their order too.
+      isPayloadIntact: JSON.stringify(payload) === JSON.stringify(payloadOf(this.#planOf(payload))),
+      nonce,
+      wrongReads: [],
+      forgottenSteps: [],
       lane: ctx.lane,
       priority: ctx.priority,
       tenant: currentTenant(),
@@ -182,7 +204,7 @@ class Handler {
       const renamed = this.#renamedPart(call);
       for (const [index, part] of (this.plan.parts ?? []).entries()) {
         if (job.reportsParts && part.kind !== 'enqueue') ctx.progress(index);
-        call.isMisfit = part === renamed;
+        call.misfit = part === renamed ? part.name : undefined;
         await this.#runPart(part === renamed ? { ...part, name: `${part.name} renamed` } : part, call, ctx);
       }
       if (this.plan.usesScheduler && appData) {
@@ -222,8 +244,9 @@ class Handler {
         call.end ??= 'canceled';
         ctx.cancel('The plan says so.');
       }
+      if (this.plan.parts && has(this.plan, 'forgetsSteps')) forgetSteps(ctx, call);
       this.#end(call, 'returned');
-      return { workId, secret: SECRET } satisfies Result;
+      return { workId, secret: job.returnsTooMuch ? TOO_MUCH : SECRET } satisfies Result;
     } catch (thrown) {
       const { name, code, message } = thrown as Error & { code?: string };
       if (!call.end) call.error = { name, code, message };
@@ -296,8 +319,12 @@ class Handler {
   async #startPart(part: Part, call: Call, ctx: JobContext): Promise<unknown> {
     const job = this.world.history.plans.get(call.label)!;
     switch (part.kind) {
-      case 'step':
-        return this.#runStep(part, call, ctx);
+      case 'step': {
+        const result = await this.#runStep(part, call, ctx);
+        if (!has(this.plan, 'readsLostMembers')) return result;
+        readLostMembers(result, call);
+        return { workId: result.workId, secret: result.secret };
+      }
       case 'parallel': {
         const order: string[] = [];
         await Promise.all(
@@ -308,6 +335,8 @@ class Handler {
       case 'sleep':
         return ctx.sleep(part.name, part.forMs);
       case 'signal':
+        if (part.timeoutMs !== undefined && has(this.plan, 'racesWaits'))
+          return raceAgainstSleep(ctx, part.name, this.world.approval.for(job.label), part.timeoutMs);
         return part.timeoutMs === undefined
           ? ctx.waitForSignal(part.name, this.world.approval.for(job.label))
           : ctx.waitForSignal(part.name, this.world.approval.for(job.label), { timeout: part.timeoutMs });
@@ -318,6 +347,7 @@ class Handler {
           retriesOf(job),
         );
         if (!this.process.isKilled) call.notices[part.name] = id;
+        if (has(this.plan, 'sendsWithTime')) await this.#sendWithTime(part.name, call);
         if (this.plan.switchesTenants) await this.#enqueueForTenants(part.name, call, ctx);
         return undefined;
       }
@@ -328,10 +358,12 @@ class Handler {
           this.#planChild(job, `${job.label}.${part.name}.${index}`, index === 0),
         );
         const definition = this.world.definitions.get(part.definition)!;
-        const batch = await ctx.all(part.name, definition, payloads, {
+        const list = has(this.plan, 'changesLists') ? changingList(payloads, call.claimSeq) : payloads;
+        const batch = await ctx.all(part.name, definition, list, {
           onFailure: part.onFailure,
           ...retriesOf(job),
         });
+        if (has(this.plan, 'readsLargeResults')) await readChildren(batch, call);
         const { total, succeeded, failed, canceled } = batch;
         return { total, succeeded, failed, canceled };
       }
@@ -361,7 +393,8 @@ class Handler {
       };
       const workId = await service.request(request, service.troubleOf(history.plans.get(call.label)!, at));
       if (transactional) await appData.write(step.transaction, String(workId));
-      return { workId, secret: SECRET };
+      const result = { workId, secret: SECRET };
+      return has(this.plan, 'readsLostMembers') ? withLostMembers(result) : result;
     };
     const compensate = (result: Result, step: StepContext) => work(`undo ${name}`, step, result);
     // Without a result, the service finds the effect by the step's key.
@@ -383,6 +416,13 @@ class Handler {
     return this.plan.switchesTenants ? switchingTenantAfter(run) : run();
   }
 
+  async #sendWithTime(part: string, call: Call): Promise<void> {
+    const { id } = await this.scheduler().enqueue(Leftover, `${part} at ${this.world.history.nowMs}`, {
+      delay: '30d',
+    });
+    if (!this.process.isKilled) call.notices[`${part} with the time`] = id;
+  }
+
   /** Enqueues equal jobs for several tenants, in an order that changes with each claim. */
   async #enqueueForTenants(part: string, call: Call, ctx: JobContext): Promise<void> {
     const first = call.claimSeq % TENANTS.length;
@@ -398,7 +438,8 @@ class Handler {
 
   #planChild({ trouble, ...parent }: JobPlan, label: string, isFirst: boolean): Payload {
     const inherited = isFirst && trouble?.at === 'child' && { trouble: { ...trouble, at: 'handler' } };
-    const child = { ...parent, label, ...inherited };
+    const returnsTooMuch = isFirst && has(this.plan, 'readsLargeResults');
+    const child = { ...parent, label, ...inherited, returnsTooMuch };
     this.world.history.plans.set(label, child);
     return payloadOf(child);
   }

@@ -68,6 +68,27 @@ export interface LimitPlan {
   readonly breaker?: { readonly failures: number; readonly windowMs: number; readonly holdMs: number };
 }
 
+/** Ways in which people write a handler. Ratchet must give the same results as for the careful code. */
+export const HABITS = [
+  /** The schema generates a default. */
+  'generatesDefault',
+  /** The handler returns its work as a promise inside an object, and a chunk returns `Promise.allSettled`. */
+  'returnsPromises',
+  /** Each step returns a getter and `NaN`, which the workflow reads. */
+  'readsLostMembers',
+  /** The first child of each batch returns more than can be stored, and the workflow reads the results. */
+  'readsLargeResults',
+  /** Each `enqueue` part also calls the scheduler, with the time in the payload. */
+  'sendsWithTime',
+  /** The list of each batch reuses one object, and has another order in each claim. */
+  'changesLists',
+  /** A wait with a timeout is a `Promise.race` against a sleep. */
+  'racesWaits',
+  /** The workflow ends with steps in a `forEach`. */
+  'forgetsSteps',
+] as const;
+export type Habit = (typeof HABITS)[number];
+
 export interface DefinitionPlan {
   readonly name: string;
   readonly lane: string;
@@ -101,6 +122,7 @@ export interface DefinitionPlan {
   readonly removesTenant?: boolean;
   /** The workflow changes the context of each step afterwards, and its `enqueue` parts also act for other tenants. */
   readonly switchesTenants?: boolean;
+  readonly habits?: readonly Habit[];
   /** Makes the job a workflow. */
   readonly parts?: readonly Part[];
 }
@@ -146,6 +168,7 @@ export interface JobPlan {
   readonly reportsProgress?: boolean;
   /** The workflow reports the index of each recorded part as its progress, before it starts the part. */
   readonly reportsParts?: boolean;
+  readonly returnsTooMuch?: boolean;
   readonly trouble?: Trouble;
   /** The option of the call that creates the job or its schedule. The job passes the same option to its children. */
   readonly maxRetries?: number;
