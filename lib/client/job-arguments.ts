@@ -350,10 +350,10 @@ export function readHandleTarget(
 ): { id: string; about: KnownJob | undefined } {
   const [first, second] = args;
   if (args.length < 2) return { id: readJobId('handle', first), about: undefined };
-  const { name, lane } = (first ?? {}) as Partial<JobDefinition>;
+  const { name, lane, history } = (first ?? {}) as Partial<JobDefinition>;
   if (typeof name === 'string' && typeof lane === 'string') {
     route?.requireOwnJob(first as JobDefinition);
-    return { id: readJobId('handle', second), about: { name, lane } };
+    return { id: readJobId('handle', second), about: { name, lane, dropsHistory: history === 'drop' } };
   }
   throw ratchetError(
     'INVALID_ENQUEUE_OPTION',

@@ -70,6 +70,7 @@ describe('PostgresJobStore.insert', () => {
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'
+          | 'dropsHistory'
           | 'batch'
           | 'calledAtMs'
           | 'isBuffered'

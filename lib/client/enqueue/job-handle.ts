@@ -170,7 +170,8 @@ export class AwaitableHandle implements JobHandle<never> {
     this.#name = created ? about?.name : name;
     this.#status = created && !spooled ? 'pending' : status;
     this.#results = results;
-    this.#job = { id, about: about && { name: about.name, lane: about.lane }, within };
+    const known = about && { name: about.name, lane: about.lane, dropsHistory: about.dropsHistory };
+    this.#job = { id, about: known, within };
     this.#saved = saved;
   }
 

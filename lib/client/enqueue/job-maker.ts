@@ -414,8 +414,8 @@ export class JobMaker {
       settings = { lane: definition.lane, priority: rankOf(definition.priority), tags: [], delayMs: 0 };
       // A job that is enqueued by name may have only a placeholder definition here. Its real definition is unknown, and
       // may have `history: 'drop'`.
-      if (definition.history === 'drop' || this.#placeholders.has(definition))
-        settings = { ...settings, mayDropHistory: true };
+      if (this.#placeholders.has(definition)) settings = { ...settings, mayDropHistory: true };
+      if (definition.history === 'drop') settings = { ...settings, mayDropHistory: true, dropsHistory: true };
       if (definition.encrypted === false) settings = { ...settings, isPlain: true };
       this.#defaults.set(definition, settings);
     }

@@ -10,6 +10,7 @@ import { cancelReasonOf } from '../../jobs/values/cancel-reason.js';
 import { guardedResult, whyNotKept } from '../../jobs/values/result-codec.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
+import type { KnownJob } from './lane-waits.js';
 
 /**
  * A caller that waits for a job, through `result()` or `watch()`. The wait finishes when `end`, `miss`, `abandon` or
@@ -35,8 +36,8 @@ export interface Awaiter {
 /** A pending call of `result()`. */
 export class ResultCall implements Awaiter {
   constructor(
-    /** The name that the job must have. It is set if the result type of the job handle came from a job definition. */
-    private readonly name: string | undefined,
+    /** Is set if the result type of the job handle came from a job definition. The job must then have this name. */
+    private readonly known: KnownJob | undefined,
     private readonly within: JobArrival | undefined,
     private readonly resolve: (result: unknown) => void,
     readonly fail: (reason: unknown) => void,
@@ -47,7 +48,7 @@ export class ResultCall implements Awaiter {
   }
 
   end(job: EndedJob, shared: boolean): void {
-    const { name } = this;
+    const name = this.known?.name;
     const reason = whyNotKept(job.result);
     // Guards change the value, which later callers and watchers still have to copy.
     const isCopied = shared || job.resultGaps !== undefined;
@@ -59,8 +60,10 @@ export class ResultCall implements Awaiter {
     else this.resolve(guardedResult(isCopied ? { ...job, result: structuredClone(job.result) } : job));
   }
 
-  miss(id: string): void {
-    this.fail(ratchetError('JOB_NOT_FOUND', id));
+  miss(id: string, wasDiscarded: boolean): void {
+    if (this.known?.dropsHistory && !wasDiscarded)
+      this.fail(ratchetError('RESULT_OF_DROPPED_JOB', id, this.known.name));
+    else this.fail(ratchetError('JOB_NOT_FOUND', id));
   }
 
   abandon(id: string): void {

@@ -16,6 +16,8 @@ import type { Clock } from '../../support/timing/clock.js';
 export interface KnownJob {
   readonly name: string;
   readonly lane: string;
+  /** True if the caller's definition of the job has `history: 'drop'`. */
+  readonly dropsHistory?: boolean | undefined;
 }
 
 type Runner = Pick<JobContext, 'name' | 'lane'>;

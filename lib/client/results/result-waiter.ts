@@ -183,7 +183,7 @@ export class ResultWaiter {
         return reject(reason);
       }
       const onLeave = running && this.#laneWaits.enter(running, job.about);
-      const call = new ResultCall(job.about?.name, job.within, resolve, reject);
+      const call = new ResultCall(this.#withHistory(job.about), job.within, resolve, reject);
       inOwnContext(() => this.#wait(job, settings, call, onLeave));
       if (this.#hasEndedWaits) void this.#abandonAfterPoll([[job.id, call]]);
     });
@@ -191,6 +191,12 @@ export class ResultWaiter {
     // later.
     result.catch(() => undefined);
     return result;
+  }
+
+  /** The handler's definition decides whether a job is deleted, and the caller may know only the job's name. */
+  #withHistory(job: KnownJob | undefined): KnownJob | undefined {
+    const definition = job && this.#parts.handlers?.find(job.name)?.definition;
+    return definition?.history === 'drop' && job ? { ...job, dropsHistory: true } : job;
   }
 
   /**

@@ -10,6 +10,15 @@ const MAX_NAMED_LIMITS = 20;
 export const JOB_DELETED =
   "The job is no longer stored. It has history: 'drop', or retention has deleted it.";
 
+/** The reason of `RESULT_NOT_KEPT` for the jobs of a chunk whose results cannot be matched to them. */
+export const CHUNK_UNMATCHED = 'part of an array that had another length than the chunk';
+
+const FIXES_OF_LOST_RESULTS: Readonly<Record<string, string>> = {
+  [JOB_DELETED]:
+    "remove history: 'drop' from the definition, or read the result within the retention period.",
+  [CHUNK_UNMATCHED]: 'return an array with one entry for each item of the chunk, or return nothing.',
+};
+
 export const RESULT_ERRORS = {
   /**
    * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/finding.md#filters.
@@ -133,9 +142,8 @@ export const RESULT_ERRORS = {
       text:
         `Job ${showValue(jobName, 200)} (${jobId}) has ended, but its result was not kept: ` +
         `${showValue(reason, 300)}. The job will not run again. For future jobs, ` +
-        (reason === JOB_DELETED
-          ? "remove history: 'drop' from the definition, or read the result within the retention period."
-          : 'raise limits.resultBytes, or store the result elsewhere and return a reference to it.'),
+        (FIXES_OF_LOST_RESULTS[reason] ??
+          'raise limits.resultBytes, or store the result elsewhere and return a reference to it.'),
       fields: {
         jobId,
         jobName,

@@ -292,8 +292,9 @@ export interface JobHandle<Result = unknown> {
    * @throws JobFailedError if the job failed permanently.
    * @throws `RESULT_NOT_KEPT` if the job succeeded, but its result was too large to store or could not be read.
    * @throws JobCanceledError if the job was canceled.
-   * @throws `JOB_NOT_FOUND` if the job's transaction was rolled back, the job could not be saved, retention has
-   * removed it, or it succeeded with `history: 'drop'`.
+   * @throws `JOB_NOT_FOUND` if the job's transaction was rolled back, the job could not be saved, or retention has
+   * removed it.
+   * @throws `RESULT_OF_DROPPED_JOB` if the job has `history: 'drop'` and is gone, as it is after a success.
    * @throws `RESULT_TIMEOUT` if `timeout` passes first. The job keeps running.
    * @throws `RESULT_ABANDONED` if the application closes first.
    * @throws `INVALID_RESULT_OPTION` if an option is invalid.

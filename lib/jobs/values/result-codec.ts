@@ -27,13 +27,19 @@ export interface JobWithResult {
   readonly resultGaps?: string | undefined;
 }
 
+/** Takes the place of a result that is not known. `encodeResult` stores a marker with the reason. */
+export class UnknownResult {
+  constructor(readonly reason: string) {}
+}
+
 /** Returns the text to store for a handler's result, or undefined if there is no result. Never throws. */
 export function encodeResult(value: unknown, maxBytes: number): CleanJson | undefined {
   if (value === undefined) return undefined;
   try {
+    if (value instanceof UnknownResult) return markerFor('result', value.reason);
     return { text: writeResult(value, maxBytes) };
   } catch (error) {
-    return markerFor('result', error, maxBytes);
+    return markerFor('result', reasonOf(error, maxBytes));
   }
 }
 
@@ -42,7 +48,7 @@ export function encodeProgress(value: unknown): CleanJson {
   try {
     return { text: new JsonWriter('clean', 'progress', JOB_LIMITS.progressBytes).write(value) };
   } catch (error) {
-    return markerFor('progress', error, JOB_LIMITS.progressBytes);
+    return markerFor('progress', reasonOf(error, JOB_LIMITS.progressBytes));
   }
 }
 
@@ -96,11 +102,13 @@ interface ResultFields {
   readonly resultNotKept?: string;
 }
 
-function markerFor(what: string, error: unknown, maxBytes: number): CleanJson {
-  const replaced =
-    error instanceof JsonTooLarge
-      ? `larger than ${maxBytes} bytes`
-      : `not readable: ${describeError(error).message}`;
+function reasonOf(error: unknown, maxBytes: number): string {
+  return error instanceof JsonTooLarge
+    ? `larger than ${maxBytes} bytes`
+    : `not readable: ${describeError(error).message}`;
+}
+
+function markerFor(what: string, replaced: string): CleanJson {
   return { text: jsonText({ ratchet: notKept(what), reason: replaced.slice(0, 300) }), replaced };
 }
 

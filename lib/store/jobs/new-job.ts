@@ -103,6 +103,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * Set if the job's definition has `history: 'drop'` or is unknown. The job may then leave no row after it succeeds.
    */
   readonly mayDropHistory?: true;
+  /** Set if the job's definition is known, and has `history: 'drop'`. A store ignores this field. */
+  readonly dropsHistory?: true;
   /** Set if the job's definition has `encrypted: false`. A store ignores this field. */
   readonly isPlain?: true;
   /**

@@ -10,7 +10,7 @@ export const HANDLER_WARNINGS = {
     Observable completes. If it never completes, end it with take(1) or timeout().`,
   OBSERVABLE_TEARDOWN_FAILED: '<subject> returned an Observable whose teardown failed. <headline>',
   /** A job's result is not stored. Return JSON data that fits into `limits.resultBytes`. */
-  RESULT_NOT_STORED: "The job's result is not stored, because it is <error>.",
+  RESULT_NOT_STORED: "[once for each <jobName>] The job's result is not stored, because it is <error>.",
   /** A value of `ctx.progress` is not stored. Pass a small JSON value. */
   PROGRESS_NOT_STORED: `[once for each <jobName>] The value given to ctx.progress is not stored, because it is
     <error>.`,
@@ -37,8 +37,6 @@ export const HANDLER_WARNINGS = {
 
   CHUNK_WITHOUT_RETRIES: `[once for each <handler>] <handler> runs this job alone, because the job has no retries, and
     chunk.split runs a last attempt alone. To run such jobs in chunks, allow a retry or remove split.`,
-  CHUNK_RESULTS_UNMATCHED: `[once for each <handler>] <handler> returned <what> for a chunk of <count#job>, so the jobs
-    succeed without a result. Return an array with one result for each item, or return nothing.`,
   /** One bad job may have failed a whole chunk. Call `fail()` on its item, or set `chunk.split`. */
   CHUNK_FAILED: `<handler> failed for a whole chunk of <count> jobs, and the jobs that are not retried fail permanently.
     One bad job may be the cause. <fix>`,
@@ -68,9 +66,6 @@ export const HANDLER_WARNINGS = {
   EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
     instead of the wait "<name>". That is right for parallel branches. If "<earlier>" has lost a race, pass its promise
     to Promise.race without an async function around it, or use ctx.waitForAny.`,
-  /** A step's result was changed when it was recorded. Return plain JSON data. */
-  STEP_RESULT_CHANGED: `[once for each <jobName> and <problem>] The result of step "<step>" was changed when it was
-    recorded: <path> <problem>`,
   STEPS_REORDERED: `The handler did not call its steps in the recorded order, so this replay returns their results in
     the order of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does
     slow work between two steps. Move that work into a step.`,

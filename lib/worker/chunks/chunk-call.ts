@@ -3,11 +3,12 @@
  * stand-in that joins the call. So timeouts, retries, cancels and the fence work as for any other job.
  * `RunningJobs` and the test kit start the call. No job may get its outcome before the handler has ended.
  */
-import { counted } from '../../errors/wording.js';
+import { CHUNK_UNMATCHED } from '../../errors/table/result-errors.js';
 import type { ChunkItem } from '../../jobs/definition/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
+import { UnknownResult } from '../../jobs/values/result-codec.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { ExecutionContext, runInJob } from '../execution/context.js';
 import { copyOf, runInSavedContext } from '../execution/hooks.js';
@@ -141,7 +142,7 @@ export class ChunkCall {
     let results: ReadonlyMap<unknown, unknown> | undefined;
     let thrown: Participant['failure'];
     try {
-      results = this.#resultsOf(await around(() => this.handler.chunk.call(this.#items, context)), context);
+      results = this.#resultsOf(await around(() => this.handler.chunk.call(this.#items, context)));
     } catch (error) {
       thrown = { error };
     }
@@ -153,16 +154,12 @@ export class ChunkCall {
     }
   }
 
-  /** Returns the result of each item, if the handler has returned one for each. */
-  #resultsOf(returned: unknown, context: JobContext): Map<unknown, unknown> | undefined {
-    if (returned === undefined) return undefined;
-    const { length } = this.#participants;
-    if (Array.isArray(returned) && returned.length === length)
-      return new Map(this.#itemsInOrder().map((item, index) => [item, returned[index]]));
-    if (this.handler.definition.history === 'drop') return undefined;
-    const what = Array.isArray(returned) ? `an array of ${counted(returned.length, 'value')}` : 'one value';
-    logOf(context).warn('CHUNK_RESULTS_UNMATCHED', { handler: this.handler.owner, what, count: length });
-    return undefined;
+  /** Returns the result of each item, if the handler has returned an array. */
+  #resultsOf(returned: unknown): Map<unknown, unknown> | undefined {
+    if (!Array.isArray(returned)) return undefined;
+    const items = this.#itemsInOrder();
+    const isMatched = returned.length === items.length;
+    return new Map(items.map((item, index) => [item, isMatched ? returned[index] : UNMATCHED]));
   }
 
   /** Says how to save the good jobs, if a job has failed permanently by an error of the whole call. */
@@ -180,6 +177,7 @@ export class ChunkCall {
   }
 }
 
+const UNMATCHED = new UnknownResult(CHUNK_UNMATCHED);
 const NO_ERROR = 'The handler called fail() without an error.';
 
 function logOf(context: JobContext): ExecutionLog {

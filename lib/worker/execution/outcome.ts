@@ -83,6 +83,7 @@ const NEVER_RETRIED_CODES = new Set([
   'JOB_EXPIRED',
   'VALUE_NOT_STORED',
   'RESULT_NOT_KEPT',
+  'RESULT_OF_DROPPED_JOB',
 ]);
 
 /** The texts of these errors blame the handler, so an outage is described by their causes. */

@@ -1,4 +1,5 @@
 /** What JSON cannot hold gives its value or throws when it is read, and disturbs nothing that does not read it. */
+import assert from 'node:assert';
 import { inspect } from 'node:util';
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
@@ -158,6 +159,19 @@ describe('a result that was not kept', () => {
 
     expect(await failureOf(scheduler, job)).toMatch(/RESULT_NOT_KEPT: Job "page".*larger than 256000 bytes/);
     expect((await scheduler.get(job.id))?.failures).toBe(1);
+  });
+
+  it("is not reported as a missing job if history: 'drop' has deleted it", async () => {
+    const Ping = defineJob<boolean, string>('ping', { history: 'drop', maxRetries: 0 });
+    const ping = (isUp: boolean): string => (isUp ? 'pong' : assert.fail('down'));
+    const { scheduler } = await bootFlow(apps, countRows, { more: { ping: [Ping, ping] } });
+    const job = await scheduler.enqueue(Ping, true);
+
+    for (const handle of [job, scheduler.handle(Ping, job.id), await scheduler.enqueueNamed('ping', true)])
+      await expect(handle.result()).rejects.toThrow(/^RESULT_OF_DROPPED_JOB: .*Remove history: 'drop'/);
+    await expect((await scheduler.enqueue(Ping, false)).result()).rejects.toMatchObject({
+      code: 'JOB_FAILED',
+    });
   });
 
   it('fails the parent in a unit test too', async () => {

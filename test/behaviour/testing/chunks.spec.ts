@@ -141,16 +141,17 @@ describe('the outcomes of the jobs in a chunk', () => {
     expect((await tester.drain()).map(({ result }) => result)).toEqual([0, 10, 20]);
   });
 
-  it('are not changed by an array of another length or by a late fail, which both cause a warning', async () => {
+  it('have no result to read after an array of another length, and are not changed by a late fail', async () => {
     let kept: ChunkItem<Row>[] = [];
     const { tester, scheduler } = await boot({ size: 2 }, (items) => ((kept = items), ['only one']));
     const logs = captureLogs();
-    await scheduler.enqueueMany(Save, rows(2));
-    const withoutResult = { outcome: 'succeeded', result: undefined };
-    expect(await tester.drain()).toMatchObject([withoutResult, withoutResult]);
+    const jobs = await scheduler.enqueueMany(Save, rows(2));
+    expect((await tester.drain()).map(({ outcome }) => outcome)).toEqual(['succeeded', 'succeeded']);
+    for (const job of jobs)
+      await expect(job.result()).rejects.toThrow(/^RESULT_NOT_KEPT: .*one entry for each item/);
     kept[0]?.fail(new Error('late'));
     expect(logs.filter(({ level }) => level === 'warn').map(({ line }) => line)).toEqual([
-      expect.stringContaining('returned an array of 1 value for a chunk of 2 jobs'),
+      expect.stringContaining('an array that had another length than the chunk'),
       expect.stringContaining('fail() has no effect'),
     ]);
   });

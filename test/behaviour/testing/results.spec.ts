@@ -35,7 +35,7 @@ describe.each([new ListKit(), new StoreKit()])('handle.result() under $name', (k
     script.act = () => undefined;
     const dropped = await scheduler.enqueue(Forgotten);
     await tester.drain();
-    await expect(dropped.result()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
+    await expect(dropped.result()).rejects.toMatchObject({ code: 'RESULT_OF_DROPPED_JOB' });
   });
 
   it('rejects on a timeout of the test clock, on a cancel, and when the app closes', async () => {

@@ -40,7 +40,9 @@ export class SpooledResults {
     try {
       return await results.result({ ...job, within: wait }, options);
     } catch (error) {
-      if (describeError(error).code !== 'JOB_NOT_FOUND' || (wait.ownerId ?? job.id) === job.id) throw error;
+      const { code } = describeError(error);
+      const isMissing = code === 'JOB_NOT_FOUND' || code === 'RESULT_OF_DROPPED_JOB';
+      if (!isMissing || (wait.ownerId ?? job.id) === job.id) throw error;
     } finally {
       this.#waits.delete(wait);
       if (this.#waits.size === 0) this.#poll.clear();

@@ -134,10 +134,8 @@ describe('job results in an application', () => {
     await canceled;
     const dropped = await scheduler.enqueue(Forget);
     await expect(dropped.result()).rejects.toMatchObject({
-      code: 'JOB_NOT_FOUND',
-      message: expect.stringMatching(
-        /never committed, was deleted after its retention period, or succeeded .*history: 'drop'/,
-      ),
+      code: 'RESULT_OF_DROPPED_JOB',
+      message: expect.stringContaining("Remove history: 'drop' from its definition"),
     });
     const held = deferred();
     gate.open = held.promise;
