@@ -56,6 +56,7 @@ export const BREAKER_REPORT_RULES: Rules = {
         if (
           call.end === 'returned' &&
           call.works.length === 0 &&
+          call.forgottenSteps.length === 0 &&
           job.calls.some((each) => each.claimSeq < call.claimSeq && hasRecorded(facts, each)) &&
           reportsSuccess(facts, name, call) &&
           !worksOutsideSteps(facts, job, call)

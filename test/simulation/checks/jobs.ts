@@ -1,5 +1,6 @@
 /** Checks that no job is lost or made up, and that its record agrees with what its handler did. */
 import { whyNotKept } from '../../../lib/jobs/values/result-codec.js';
+import { has } from '../cluster/habits.js';
 import { type Result } from '../cluster/handlers.js';
 import { type RecordedExecution } from '../history.js';
 import { mayBeTrial } from './breaker-states.js';
@@ -116,10 +117,14 @@ function claimHistoryOf(facts: Facts, job: Job): ClaimHistory {
   };
 }
 
-/** A node that cannot load a job's data key, or search for its successor, snoozes the job without calling its handler. */
+/**
+ * A node that cannot load a job's data key, search for its successor, or store its generated default snoozes the job
+ * without calling its handler.
+ */
 function mayHaveLackedAnswer(facts: Facts, job: Job, { endedMs, node = '' }: RecordedExecution): boolean {
   const { isEncrypted } = facts.workload.settings;
-  const asks = isEncrypted === true || job.definition.debounce !== undefined;
+  const asks =
+    isEncrypted === true || job.definition.debounce !== undefined || has(job.definition, 'generatesDefault');
   return asks && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
 }
 
