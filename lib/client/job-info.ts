@@ -2,6 +2,7 @@
 import { cancelReasonOf } from '../jobs/values/cancel-reason.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import { extrasOf, ownMetadata } from '../jobs/values/job-extras.js';
+import { shownPayload } from '../jobs/values/stored-payload.js';
 import type { StoredFailure } from '../jobs/definition/job-failure.js';
 import { type JobPriority, priorityOf } from '../jobs/definition/priority.js';
 import type { JobView } from '../store/jobs/job-control.js';
@@ -46,7 +47,13 @@ export function jobInfo(view: JobView): JobInfo {
   const extras = extrasOf(view.metadata);
   if (!extras) return info;
   const { context, tenant, expiresInMs } = extras;
-  return { ...info, metadata: ownMetadata(view.metadata), ...defined({ context, tenant, expiresInMs }) };
+  // The job of a failure handler has inherited its pins, which describe another payload.
+  const payload = extras.pins && !view.name.endsWith(FAILURE_SUFFIX) ? shownPayload(view) : undefined;
+  return {
+    ...info,
+    metadata: ownMetadata(view.metadata),
+    ...defined({ payload, context, tenant, expiresInMs }),
+  };
 }
 
 /** Removes Ratchet's values from the failed job's metadata, of which the payload of a failure job has a copy. */

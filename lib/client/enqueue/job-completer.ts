@@ -1,9 +1,8 @@
 /**
  * Adds to a new job what its definition derives from the payload, and what the job carries from its caller: permits,
- * tags, debouncing, expiry and context. `JobMaker` calls this file only for jobs that need any of that.
+ * tags, debouncing, expiry, pins and context. `JobMaker` calls this file only for jobs that need any of that.
  *
- * Work stays synchronous unless the payload's schema is asynchronous, so that a job can join a transaction in the tick
- * of its call.
+ * The work is synchronous, so that a job can join a transaction in the tick of its call.
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
@@ -11,7 +10,8 @@ import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { type JobExtras, type SavedOrigin, withExtras } from '../../jobs/values/job-extras.js';
 import { type AllTags, combineTags, contextTags, derivedTags } from '../../jobs/definition/job-tags.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
-import { decodePayloadNow } from '../../jobs/values/payload-codec.js';
+import type { Validated } from '../../jobs/values/payload-schema.js';
+import { decodeTemplate } from '../../jobs/values/stored-payload.js';
 import {
   mayHaveOwnKey,
   needsPayloadForPermits,
@@ -21,11 +21,16 @@ import {
 } from '../../jobs/rules/permits.js';
 import { type NewJob, scopedKeysOf } from '../../store/jobs/new-job.js';
 import { parsed } from '../../store/rules/claims.js';
-import { andThen, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobOrigin, OriginOptions } from './job-origin.js';
 
 /** A job as the options of its call describe it. */
 export type DraftJob = NewJob & { readonly expiresInMs?: number; readonly orderKey?: string };
+
+export interface CheckedPayload {
+  readonly validated: Validated | undefined;
+  /** The JSON text of the job's `Pins`. */
+  readonly pins: string | undefined;
+}
 
 export class JobCompleter {
   constructor(private readonly options: OriginOptions) {}
@@ -41,7 +46,8 @@ export class JobCompleter {
     draft: DraftJob,
     origin: JobOrigin | undefined,
     isKnown: boolean,
-  ): MaybePromise<NewJob> {
+    { validated, pins }: CheckedPayload,
+  ): NewJob {
     const { name, limitKey } = draft;
     if (definition.perTenant && origin?.tenant === undefined)
       throw ratchetError('TENANT_REQUIRED', `The job ${showValue(name)}`);
@@ -63,11 +69,11 @@ export class JobCompleter {
         'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';
       throw ratchetError('INVALID_ENQUEUE_OPTION', name, 'limitKey', limitKey, allowed);
     }
-    // The payload is decoded first, so that the functions of the definition see the same value as the handler.
+    // The functions of the definition see the same value as the handler.
     const needsPayload =
       typeof definition.tags === 'function' || needsPayloadForPermits(definition, limitKey);
-    const decoding = needsPayload ? decodePayloadNow(definition, JSON.parse(draft.payload)) : undefined;
-    return andThen(decoding, (payload) => this.#build(definition, draft, origin, payload, isKnown));
+    const payload = validated ? validated.output : needsPayload ? parsed(draft.payload) : undefined;
+    return this.#build(definition, draft, origin, { payload, pins }, isKnown);
   }
 
   /** Returns the tags for the jobs of a schedule, which do not pass through `complete`. */
@@ -78,8 +84,7 @@ export class JobCompleter {
     origin?: SavedOrigin,
   ): Promise<AllTags> {
     const { name, tags } = definition;
-    const payload =
-      typeof tags === 'function' ? await decodePayloadNow(definition, JSON.parse(payloadJson)) : undefined;
+    const payload = typeof tags === 'function' ? await decodeTemplate(definition, payloadJson) : undefined;
     return combineTags(given, derivedTags(name, tags, payload, origin));
   }
 
@@ -87,7 +92,7 @@ export class JobCompleter {
     definition: JobDefinition,
     draft: DraftJob,
     origin: JobOrigin | undefined,
-    payload: unknown,
+    { payload, pins }: { readonly payload: unknown; readonly pins: string | undefined },
     isKnown: boolean,
   ): NewJob {
     const { debounce } = definition;
@@ -108,6 +113,7 @@ export class JobCompleter {
       tenant,
       cleanupDepth: origin?.cleanupDepth,
       expiresInMs,
+      pins,
       inheritedTags: inheritedTags ?? none,
     });
 

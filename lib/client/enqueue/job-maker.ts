@@ -25,6 +25,8 @@ import { requireLimitsApplied } from '../../jobs/rules/inline-definitions.js';
 import { readNewLane } from '../../jobs/rules/lane-names.js';
 import type { AllTags } from '../../jobs/definition/job-tags.js';
 import { CapturedPayload, captureEarly, type EarlyPayload } from '../../jobs/values/captured-payload.js';
+import { findGenerated } from '../../jobs/values/generated-values.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
 import { encodeCaptured, encodeMetadata, encodePayload } from '../../jobs/values/payload-codec.js';
 import { rankOf } from '../../jobs/definition/priority.js';
 import { RECURRING_SUFFIX } from '../../jobs/definition/recurrence.js';
@@ -232,7 +234,7 @@ export class JobMaker {
     { withSchema, withoutSchema }: EarlyPayload,
   ): Promise<string> {
     this.#requireDefinition(definition);
-    return await encodeCaptured(definition, definition.schema ? withSchema : withoutSchema);
+    return (await encodeCaptured(definition, definition.schema ? withSchema : withoutSchema)).text;
   }
 
   /** Captures what a job takes over from its caller and its parent. See `JobOrigins.of`. */
@@ -339,11 +341,21 @@ export class JobMaker {
     { id, payload, settings }: CapturedJob,
   ): MaybePromise<NewJob> {
     const { name, version } = definition;
-    return andThen(encodeCaptured(definition, payload), (text) => {
-      const job = { id, name, version, payload: text, calledAtMs, ...settings };
-      if (isComplete(definition, job, origin)) return job;
-      return this.#completer.complete(definition, job, origin, !this.#placeholders.has(definition));
-    });
+    const { gaps } = payload;
+    return andThen(encodeCaptured(definition, payload), ({ text, validated }) =>
+      andThen(validated ? findGenerated(definition, validated) : gaps && { gaps }, (found) => {
+        const job = { id, name, version, payload: text, calledAtMs, ...settings };
+        if (!found && isComplete(definition, job, origin)) return job;
+        const checked = { validated, pins: found ? jsonText(found) : undefined };
+        return this.#completer.complete(
+          definition,
+          job,
+          origin,
+          !this.#placeholders.has(definition),
+          checked,
+        );
+      }),
+    );
   }
 
   #requireDefinition(definition: unknown): asserts definition is JobDefinition {

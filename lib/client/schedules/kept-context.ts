@@ -7,7 +7,7 @@ import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
 import { derivedTags } from '../../jobs/definition/job-tags.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
-import { decodePayloadNow } from '../../jobs/values/payload-codec.js';
+import { decodeTemplate } from '../../jobs/values/stored-payload.js';
 import { permitsOf } from '../../jobs/rules/permits.js';
 import { tenantField, tenantText } from '../../jobs/rules/tenants.js';
 import { isPlainObject } from '../../support/input/reader.js';
@@ -27,7 +27,7 @@ export async function keptContext(
   if (!definition || !(definition.limits ?? definition.tags)) return kept;
 
   const { name, tags } = definition;
-  const payload = await decodePayloadNow(definition, JSON.parse(payloadJson));
+  const payload = await decodeTemplate(definition, payloadJson);
   const owner = tenantText(tenantField(context, tenant));
   const derive = (saved: unknown): string =>
     jsonText([

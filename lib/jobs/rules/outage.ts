@@ -3,6 +3,7 @@
  * to wait. `verdictOn` snoozes the job for such an error, so the error does not use a retry.
  */
 import { describeError, propertyOf } from '../../errors/describe-error.js';
+import { isTimestamp } from '../../support/input/timestamps.js';
 import { durationMs } from '../../support/input/values.js';
 import { nextBackoffMs, type ResolvedBackoff } from '../definition/backoff.js';
 import { isUnrecoverable } from '../definition/retry-policy.js';
@@ -61,7 +62,7 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   // An app's error may wrap an SDK's error that gives `retryAfter` in seconds. If the app's error has a different
   // `retryAfter`, use that value. If it only copied the SDK's number, the number still means seconds.
   if (seconds !== undefined && (namedMs === undefined || retryAfter === seconds))
-    return { ...outageFor(seconds * 1_000), isBareNumber: true };
+    return { ...outageFor(waitMsOf(seconds * 1_000, nowMs) ?? 0), isBareNumber: true };
   if (namedMs !== undefined) {
     const isShortHeader =
       typeof retryAfter === 'string' && SECONDS.test(retryAfter.trim()) && namedMs < 1_000;
@@ -153,12 +154,16 @@ export function outageDelayMs(
 /**
  * Converts a retry time to milliseconds from now. A number is already milliseconds. A string is read as a `Retry-After`
  * header (seconds or a date), or else as a duration. Returns undefined for an invalid value.
+ *
+ * Headers such as `X-RateLimit-Reset` hold a timestamp, in seconds or in milliseconds. No server asks for a wait of
+ * decades, so such a value means the time until then.
  */
 export function waitMsOf(value: unknown, nowMs: number): number | undefined {
-  if (typeof value === 'number') return value >= 0 ? value : undefined;
+  const fromNow = (ms: number): number => (isTimestamp(ms) ? Math.max(0, ms - nowMs) : ms);
+  if (typeof value === 'number') return value >= 0 ? fromNow(value) : undefined;
   if (typeof value !== 'string') return undefined;
   const text = value.trim();
-  if (SECONDS.test(text)) return Number(text) * 1_000;
+  if (SECONDS.test(text)) return fromNow(Number(text) * (isTimestamp(Number(text)) ? 1 : 1_000));
   // Require a time of day, because `Date.parse` finds a date in almost any string. The oldest date format of the
   // `Retry-After` header has no time zone but means GMT, so the zone is added below.
   if (!/\d\d:\d\d:\d\d/.test(text)) return durationMs(text);

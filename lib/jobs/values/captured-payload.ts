@@ -3,6 +3,8 @@
  * changed its object by then. `payload-codec.ts` validates the captured form, and reports the errors of the capture.
  */
 import { ratchetError } from '../../errors/catalogue.js';
+import { writeResult } from './gap-finder.js';
+import { gapsIn } from './gaps.js';
 import { JsonFault, JsonTooLarge, JsonWriter } from './json-writer.js';
 
 export class CapturedPayload {
@@ -10,6 +12,8 @@ export class CapturedPayload {
   readonly json: string | undefined;
   /** True if the JSON form differs from the value in a way that could matter to a schema. */
   readonly differsAsJson: boolean = false;
+  /** The JSON of a `GapList`, if the value holds a result with members that were not stored. */
+  readonly gaps: string | undefined;
   readonly #fault: unknown;
 
   /**
@@ -27,7 +31,10 @@ export class CapturedPayload {
     const writer = new JsonWriter(hasSchema ? 'schema' : 'strict', root, maxBytes);
     try {
       // JSON has no undefined, so a missing payload is stored as null.
-      this.json = value === undefined ? 'null' : writer.write(value);
+      const json = value === undefined ? 'null' : writer.write(value);
+      // A schema finds those members when it reads them.
+      if (writer.hasGuards && !hasSchema) this.gaps = gapsIn(writeResult(value, maxBytes));
+      this.json = json;
       this.differsAsJson = writer.changed;
     } catch (error) {
       this.#fault = error;

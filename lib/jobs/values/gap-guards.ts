@@ -47,10 +47,15 @@ export function readResult(text: string | undefined, owner: () => string): unkno
 }
 
 /** Applies the JSON of a `GapList` to a parsed result. This changes `parsed`, so each reader needs its own copy. */
-export function guardGaps(parsed: unknown, gaps: string | undefined, owner: () => string): unknown {
+export function guardGaps(
+  parsed: unknown,
+  gaps: string | undefined,
+  owner: () => string,
+  root = 'result',
+): unknown {
   if (gaps === undefined) return parsed;
   const list = JSON.parse(gaps) as GapList;
-  return new Guards(list, owner()).apply(parsed, list.length - 1, 'result');
+  return new Guards(list, owner()).apply(parsed, list.length - 1, root);
 }
 
 /** Returns the descriptor of a member that throws when it is read. The member can be assigned like a field. */
@@ -100,7 +105,8 @@ class Guards {
     if (typeof stored !== 'object' || stored === null) return stored;
     const members = stored as Members;
     for (const [first, last, index] of items) {
-      for (let at = first; at <= last; at++) members[at] = this.apply(members[at], index, `${path}[]`);
+      for (let at = first; at <= last && at in members; at++)
+        members[at] = this.apply(members[at], index, `${path}[]`);
     }
     for (const [name, index] of fields) {
       const loss = (this.list[index] as Gap).lost;

@@ -3,7 +3,8 @@
  * (pins.ts). The enqueue calls this, and so does the worker, for jobs that were stored without the schema.
  *
  * A Standard Schema does not describe its defaults, so this file observes the schema. A *gap* is a place where the output
- * has a value and the input has none. A gap is generated if further runs give another value, or if the value looks like a
+ * has a value and the input has none, or has a UUID in place of the input's value, as after `.catch(randomUUID)`.
+ * A gap is generated if further runs give another value, or if the value looks like a
  * time, which changes too slowly for that test. The value is pinned as input if the schema returns that input unchanged.
  * Otherwise a transform would apply twice, and so the value is pinned as output.
  *
@@ -12,6 +13,7 @@
 import { types } from 'node:util';
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { ratchetError } from '../../errors/catalogue.js';
+import { isUuid } from '../../support/input/values.js';
 import { isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobDefinition } from '../definition/job-definition.js';
 import { jsonText, pathText } from './json-writer.js';
@@ -111,13 +113,19 @@ export function withOutputs(validated: Validated, pins: readonly OutputPin[]): u
 function gapsOf({ input, output }: Validated): Part[] {
   const gaps: Part[] = [];
   const path: (string | number)[] = [];
+  const made = new Set<object>();
   const visit = (given: unknown, value: unknown): void => {
     if (given === value || value === undefined || value === null) return;
     if (given === undefined || given === null) return void gaps.push({ path: [...path], value });
-    if (typeof given !== 'object' || typeof value !== 'object' || types.isUint8Array(value)) return;
+    if (typeof value === 'string' && isUuid(value)) return void gaps.push({ path: [...path], value });
+    if (typeof value !== 'object' || types.isUint8Array(value)) return;
+    // A transform has made this object from a single value. It may be a loaded entity with cycles.
+    const isMade = typeof given !== 'object';
+    if (isMade && (made.has(value) || !isContainer(value))) return;
+    if (isMade) made.add(value);
     for (const key of keysOf(value)) {
       path.push(key);
-      visit(ownValue(given, key), (value as Container)[key]);
+      visit(isMade ? given : ownValue(given, key), (value as Container)[key]);
       path.pop();
     }
   };

@@ -79,6 +79,8 @@ const MAX_DEPTH = 1_000;
 export class JsonWriter {
   /** True if the JSON form differs from the value in a way that could matter to a schema. */
   changed = false;
+  /** True if the value holds a result with members that were not stored. See `gap-guards.ts`. */
+  hasGuards = false;
   #out = '';
   readonly #path: (string | number)[] = [];
   readonly #ancestors: object[] = [];
@@ -194,8 +196,8 @@ export class JsonWriter {
     // fewer keys and could hide an extra property, but sparse arrays are rejected anyway.
     const own = Reflect.ownKeys(value);
     if (own.length > value.length + 1) {
-      const extraKey = own.slice(value.length).find((key) => key !== 'length' && !isGuard(value, key));
-      this.#checkOmittedKey(value, extraKey);
+      const extraKeys = own.slice(value.length).filter((key) => key !== 'length');
+      this.#checkOmittedKey(value, extraKeys.find((key) => !isGuard(value, key)) ?? extraKeys[0]);
     }
     this.#array(value);
   }
@@ -246,7 +248,8 @@ export class JsonWriter {
   #checkOmittedKey(value: object, key: PropertyKey | undefined): void {
     if (key === undefined) return;
     this.changed = true;
-    if (this.mode !== 'strict') return;
+    if (isGuard(value, key)) this.hasGuards = true;
+    if (this.mode !== 'strict' || isGuard(value, key)) return;
     const shown = pathText('', [key]);
     const why =
       typeof key === 'symbol'
@@ -496,16 +499,15 @@ function lostMemberOf(instance: object): string | undefined {
 
 /**
  * Returns the first own property that JSON would leave out. A non-enumerable symbol is ignored, because it is a
- * deliberately hidden marker and not data. A guard is ignored too, so that a result can be passed on as a payload.
+ * deliberately hidden marker and not data. A guard counts last, because it does not keep a result from being a payload.
  */
 function firstOmittedKey(value: object, keys: readonly string[]): PropertyKey | undefined {
   // These two calls are several times faster than `Reflect.ownKeys`, and this function runs for every object.
   const names = Object.getOwnPropertyNames(value);
-  const hidden =
-    names.length > keys.length
-      ? names.find((key) => !isEnumerable(value, key) && !isGuard(value, key))
-      : undefined;
-  return hidden ?? Object.getOwnPropertySymbols(value).find((key) => isEnumerable(value, key));
+  const symbol = Object.getOwnPropertySymbols(value).find((key) => isEnumerable(value, key));
+  if (names.length === keys.length) return symbol;
+  const hidden = names.filter((key) => !isEnumerable(value, key));
+  return hidden.find((key) => !isGuard(value, key)) ?? symbol ?? hidden[0];
 }
 
 function isEnumerable(value: object, key: PropertyKey): boolean {

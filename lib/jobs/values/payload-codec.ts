@@ -1,17 +1,16 @@
 /**
- * Converts a job's payload and metadata to the JSON that is stored, and reads payloads back. The client and the worker
- * call it. An invalid payload or metadata is rejected at enqueue.
+ * Converts a job's payload and metadata to the JSON that is stored. `stored-payload.ts` reads payloads back.
+ * An invalid payload or metadata is rejected at enqueue.
  */
-import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeError } from '../../errors/describe-error.js';
-import type { PayloadIssue } from '../../errors/table/enqueue-errors.js';
-import { andThen, isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
+import { andThen, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobDefinition } from '../definition/job-definition.js';
 import { CapturedPayload } from './captured-payload.js';
 import { EXTRAS_KEY } from './job-extras.js';
 import { JOB_LIMITS } from '../rules/job-rules.js';
-import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
+import { JsonFault, JsonTooLarge, JsonWriter } from './json-writer.js';
+import { requireNoLostMember } from './lost-members.js';
+import { outputOf, runSchema, type Validated, validateStored } from './payload-schema.js';
 import { RECURRENCE_KEYS } from '../definition/recurrence.js';
 
 /**
@@ -30,35 +29,35 @@ export async function encodePayload(
   root = 'payload',
 ): Promise<string> {
   const captured = new CapturedPayload(value, definition.schema !== undefined, maxBytes, root);
-  return await encodeCaptured(definition, captured);
+  return (await encodeCaptured(definition, captured)).text;
+}
+
+/** A payload that is ready to be stored. */
+export interface Encoded {
+  readonly text: string;
+  /** The schema's run on the stored form. Undefined without a schema. */
+  readonly validated?: Validated;
 }
 
 /**
  * Works like `encodePayload` for a payload that was captured earlier. Returns or throws immediately unless the schema is
  * asynchronous.
  */
-export function encodeCaptured(
-  { name, schema }: JobDefinition,
-  captured: CapturedPayload,
-): MaybePromise<string> {
-  if (!schema) return captured.requireJson(name);
+export function encodeCaptured(definition: JobDefinition, captured: CapturedPayload): MaybePromise<Encoded> {
+  const { name, schema } = definition;
+  if (!schema) return { text: captured.requireJson(name) };
   const { value, json, differsAsJson, root } = captured;
-  if (json !== undefined && !differsAsJson) {
-    // The schema gets a copy, because an asynchronous schema may read its input after the caller has changed it.
-    const copy: unknown = value === undefined ? undefined : JSON.parse(json);
-    return andThen(runSchema(name, schema, copy, root), (result) => {
-      outputOf(name, result, root);
-      return json;
-    });
-  }
-  return andThen(runSchema(name, schema, value, root), (result) => {
-    const isOutdated = result.issues !== undefined && captured.isOutdated();
-    if (!isOutdated) outputOf(name, result, root);
+  // The schema gets a copy, because an asynchronous schema may read its input after the caller has changed it.
+  const validateText = (text: string, hint = ''): MaybePromise<Encoded> =>
+    andThen(validateStored(definition, JSON.parse(text), hint, root), (validated) => ({ text, validated }));
+  if (json !== undefined && !differsAsJson && value !== undefined) return validateText(json);
+  return andThen(runSchema(definition, value, root), (result) => {
+    if (result.issues !== undefined && captured.isOutdated()) return validateText(captured.requireJson(name));
+    const output = outputOf(name, result, root);
     const text = captured.requireJson(name);
     // Each execution validates the stored JSON form. A schema that accepts only the original value would fail every
     // execution, so check that form here too.
-    const hint = isOutdated ? '' : STORED_HINT;
-    return andThen(validateStored(name, schema, JSON.parse(text), root, hint), () => text);
+    return andThen(requireNoLostMember(definition, captured, output), () => validateText(text, STORED_HINT));
   });
 }
 
@@ -75,113 +74,6 @@ export function payloadText({ name, schema }: JobDefinition, value: unknown, max
 const STORED_HINT =
   ' (The schema accepts the payload as you passed it, but rejects the JSON form in which it is stored. ' +
   'Make the schema accept that form. For a Date, use z.coerce.date(), or @Type(() => Date) in a class.)';
-
-/**
- * Returns the payload that the handler receives, which is the schema's *output* for the stored payload. A payload of an
- * older version goes through `upcast` first. The result of `upcast` does not have to be JSON. Without a schema, the
- * handler receives that result unchanged.
- *
- * @throws `PAYLOAD_INVALID`, `PAYLOAD_UPCAST_FAILED`
- */
-export async function decodePayload(
-  definition: JobDefinition,
-  stored: unknown,
-  version: number,
-): Promise<unknown> {
-  const { name, schema } = definition;
-  const older = version < definition.version;
-  const current = older ? await upcast(definition, stored, version) : stored;
-  if (!schema) return current;
-  return validateStored(name, schema, current, 'payload', older ? olderHint(definition, version) : '');
-}
-
-/**
- * Works like `decodePayload` for a payload of the definition's own version, but returns or throws immediately unless
- * the schema is asynchronous.
- */
-export function decodePayloadNow({ name, schema }: JobDefinition, stored: unknown): MaybePromise<unknown> {
-  return schema ? validateStored(name, schema, stored, 'payload', '') : stored;
-}
-
-/**
- * Returns a hint to add to a validation error if the payload has an older version than its definition. Without the
- * hint, someone who inspects the failed job could not see that.
- */
-function olderHint(definition: JobDefinition, version: number): string {
-  const how = definition.upcast ? 'It was validated after upcast.' : 'The definition has no upcast function.';
-  return ` (The payload was stored with version ${version}, and the current version is ${definition.version}. ${how})`;
-}
-
-async function upcast(definition: JobDefinition, stored: unknown, fromVersion: number): Promise<unknown> {
-  if (!definition.upcast) return stored;
-  try {
-    return await definition.upcast(stored, fromVersion);
-  } catch (error) {
-    const { message } = describeError(error);
-    throw ratchetError('PAYLOAD_UPCAST_FAILED', definition.name, fromVersion, definition.version, message, {
-      cause: error,
-    });
-  }
-}
-
-/**
- * Validates a stored payload and returns the schema's output. A missing payload is stored as `null`, so if the schema
- * rejects `null`, `undefined` is tried too.
- */
-function validateStored(
-  jobName: string,
-  schema: StandardSchemaV1,
-  stored: unknown,
-  root: string,
-  hint: string,
-): MaybePromise<unknown> {
-  return andThen(runSchema(jobName, schema, stored, root), (result) => {
-    if (stored !== null || result.issues === undefined) return outputOf(jobName, result, root, hint);
-    return andThen(runSchema(jobName, schema, undefined, root), (absent) =>
-      outputOf(jobName, absent.issues === undefined ? absent : result, root, hint),
-    );
-  });
-}
-
-/**
- * Returns the output of a successful validation.
- *
- * @throws `PAYLOAD_INVALID` with the path and the message of each issue, if the validation failed.
- */
-function outputOf(
-  jobName: string,
-  result: StandardSchemaV1.Result<unknown>,
-  root: string,
-  hint?: string,
-): unknown {
-  if (result.issues === undefined) return result.value;
-  const issues = result.issues.map((issue) => toIssue(issue, root));
-  throw ratchetError('PAYLOAD_INVALID', jobName, issues, hint);
-}
-
-function runSchema(
-  jobName: string,
-  schema: StandardSchemaV1,
-  value: unknown,
-  root: string,
-): MaybePromise<StandardSchemaV1.Result<unknown>> {
-  const reject = (error: unknown): never => {
-    const { message } = describeError(error);
-    const issue = { path: root, message: `The schema threw an error: ${message}` };
-    throw ratchetError('PAYLOAD_INVALID', jobName, [issue], '', { cause: error });
-  };
-  try {
-    const result = schema['~standard'].validate(value);
-    return isThenable(result) ? Promise.resolve(result).catch(reject) : result;
-  } catch (error) {
-    return reject(error);
-  }
-}
-
-function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): PayloadIssue {
-  const keys = path.map((part) => (typeof part === 'object' ? part.key : part));
-  return { path: pathText(root, keys), message };
-}
 
 /**
  * Returns the `metadata` option as JSON text, or undefined if there is no metadata.
@@ -245,5 +137,3 @@ function requireUnreserved(jobName: string, value: unknown, option: string): voi
       'Remove the key when you pass on the metadata of such a job.',
   );
 }
-
-export { encodeResult } from './result-codec.js';

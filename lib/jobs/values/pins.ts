@@ -15,6 +15,8 @@ export interface Pins {
   readonly inputs?: readonly InputPin[] | undefined;
   /** Generated values that replace a part of the schema's output, because the schema would not take them as input. */
   readonly outputs?: readonly OutputPin[] | undefined;
+  /** The JSON of a `GapList`, if the payload holds a result with members that were not stored. They throw in the handler too. */
+  readonly gaps?: string | undefined;
 }
 
 /** `version` is that of the format which the path describes. */

@@ -9,12 +9,13 @@ import { andThen, type MaybePromise } from '../../support/timing/maybe-promise.j
 import { FAILURE_SUFFIX } from '../definition/define-job.js';
 import type { JobDefinition } from '../definition/job-definition.js';
 import { payloadVersion } from '../definition/steps.js';
+import { guardGaps } from './gap-guards.js';
 import { findGenerated, withOutputs } from './generated-values.js';
 import { extrasOf } from './job-extras.js';
 import { tryStored, type Validated, validateStored } from './payload-schema.js';
 import { type InputPin, type Pins, pinsOf, withInputs } from './pins.js';
 import { versionOfUnknown } from './unknown-version.js';
-import { valueAt } from './value-differences.js';
+import { copyOfPlain, valueAt } from './value-differences.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 
 export interface StoredPayload {
@@ -33,7 +34,9 @@ export interface Decoded {
 /** False if the handler receives the stored payload as it is. */
 export function needsDecoding(definition: JobDefinition, job: StoredPayload): boolean {
   return (
-    definition.schema !== undefined || payloadVersion(job.version, definition.version) < definition.version
+    definition.schema !== undefined ||
+    payloadVersion(job.version, definition.version) < definition.version ||
+    extrasOf(job.metadata)?.pins !== undefined
   );
 }
 
@@ -77,21 +80,29 @@ export async function decodePayload(definition: JobDefinition, job: StoredPayloa
   return (await decodeStored(definition, job)).payload;
 }
 
-/** Returns the stored payload with the defaults that were generated for it, and its version as far as that is known. */
-export function shownPayload({ payload, version, metadata }: StoredPayload): Omit<StoredPayload, 'metadata'> {
-  const { version: pinned = version, inputs = [] } = pinsOf(metadata);
-  return { payload: withInputs(payload, inputs.filter(hasVersion(pinned))), version: pinned };
+/** Returns the schema's output for the payload of a schedule. Each run of the schedule generates its own defaults. */
+export async function decodeTemplate(definition: JobDefinition, json: string): Promise<unknown> {
+  return (await validateStored(definition, JSON.parse(json))).output;
+}
+
+/** Returns the stored payload with the defaults that were generated for its format. */
+export function shownPayload({ payload, version, metadata }: StoredPayload): unknown {
+  const { version: pinned = payloadVersion(version), inputs = [] } = pinsOf(metadata);
+  return withInputs(payload, inputs.filter(hasVersion(pinned)));
 }
 
 const hasVersion = (version: number) => (pin: InputPin) => pin[2] === version;
 
 function decodeAs(
   definition: JobDefinition,
-  stored: unknown,
+  parsed: unknown,
   version: number,
   pins: Pins,
 ): MaybePromise<Decoded> {
-  const { inputs = [] } = pins;
+  const { inputs = [], gaps } = pins;
+  const stored = gaps
+    ? guardGaps(copyOfPlain(parsed), gaps, () => `job "${definition.name}"`, 'payload')
+    : parsed;
   if (version >= definition.version || !definition.upcast)
     return validate(definition, stored, inputs, version, pins);
   // `upcast` gets the defaults that were generated for the old format, and so can carry them over.
@@ -153,7 +164,7 @@ function validateWithInputs(
 
 function mergePins(pins: Pins, found: Pins): Pins {
   return {
-    version: pins.version,
+    ...pins,
     inputs: found.inputs ? [...(pins.inputs ?? []), ...found.inputs] : pins.inputs,
     outputs: found.outputs ? [...(pins.outputs ?? []), ...found.outputs] : pins.outputs,
   };

@@ -12,13 +12,18 @@ import {
   copyOfPlain,
   differencesOf,
   isContainer,
+  isSame,
+  keysOf,
   leavesOf,
   type Part,
+  type Path,
   valueAt,
 } from './value-differences.js';
 
 /** What arithmetic or a template makes of a field that the payload does not have. */
 const MISSING_TEXT = /\b(undefined|NaN)\b/;
+/** How deep the converted payload is searched for the original one. */
+const MAX_NESTING = 4;
 
 /**
  * Returns `oldest` or the definition's version, or undefined if the schema rejects the payload in both readings.
@@ -33,9 +38,8 @@ export async function versionOfUnknown(
 ): Promise<number | undefined> {
   const { name, version, schema, upcast, defaultVersion } = definition;
   if (defaultVersion !== undefined) return Math.max(defaultVersion, oldest);
-  const isValid = async (payload: unknown): Promise<boolean> =>
-    !schema || (await tryStored(definition, copyOfPlain(payload))) !== undefined;
-  const fitsNewest = await isValid(stored);
+  const asNewest = await tryStored(definition, copyOfPlain(stored));
+  const fitsNewest = asNewest !== undefined;
   let converted: unknown;
   try {
     converted = await upcast?.(copyOfPlain(stored), oldest);
@@ -49,14 +53,20 @@ export async function versionOfUnknown(
       isVersionUnknown: true,
     });
   }
-  if (!(await isValid(converted))) return fitsNewest ? version : undefined;
-  if (!fitsNewest) return oldest;
+  const asOldest = await tryStored(definition, copyOfPlain(converted));
+  if (!asOldest) return fitsNewest ? version : undefined;
+  if (!asNewest) return oldest;
 
   const changes = [...differencesOf({ path: [], value: stored }, converted)];
   const having = (effect: Effect): Part | undefined =>
     changes.find((change) => effectOf(change, converted) === effect);
   const added = having('adds');
-  const doubt = having('changes') ?? (added && having('ruins'));
+  // A sender of the newest format may have left out a field that the schema does not require.
+  const isOptional = ({ path }: Part): boolean =>
+    !isSame(valueAt(asNewest.value, path), valueAt(asOldest.value, path));
+  const optional =
+    schema && changes.find((change) => effectOf(change, converted) === 'adds' && isOptional(change));
+  const doubt = having('changes') ?? optional ?? (added && (having('ruins') ?? nestingOf(stored, converted)));
   if (!doubt) return added ? oldest : version;
   const problem = `upcast would change ${pathText('payload', doubt.path)}`;
   throw ratchetError('PAYLOAD_UPCAST_FAILED', name, oldest, version, problem, { isVersionUnknown: true });
@@ -75,6 +85,17 @@ function effectOf({ path, value: before }: Part, converted: unknown): Effect {
   if (!isRuined) return 'changes';
   const [parent, key] = [valueAt(converted, path.slice(0, -1)), path.at(-1)];
   return key !== undefined && isContainer(parent) && !Object.hasOwn(parent, key) ? 'removes' : 'ruins';
+}
+
+/** Finds the whole payload inside the converted one. An `upcast` that only wraps its input accepts either format. */
+function nestingOf(stored: unknown, value: unknown, path: Path = []): Part | undefined {
+  if (path.length > 0 && isSame(stored, value)) return { path, value };
+  if (!isContainer(value) || path.length === MAX_NESTING) return undefined;
+  for (const key of keysOf(value)) {
+    const found = nestingOf(stored, value[key], [...path, key]);
+    if (found) return found;
+  }
+  return undefined;
 }
 
 function isMissing(value: unknown): boolean {

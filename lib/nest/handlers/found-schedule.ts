@@ -8,7 +8,8 @@ import type { RatchetError } from '../../errors/ratchet-error.js';
 import type { InputRefusal } from '../../support/input/reader.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
-import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/values/payload-codec.js';
+import { encodePayload, payloadText } from '../../jobs/values/payload-codec.js';
+import { decodeTemplate } from '../../jobs/values/stored-payload.js';
 import { permitsOf } from '../../jobs/rules/permits.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/definition/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
@@ -127,7 +128,7 @@ export function buildSchedule(
         if (declaration.limits) permitsOf(definition, JSON.parse(text));
         const { name, tags, debounce, expiresInMs } = definition;
         if (!tags && !debounce && expiresInMs === undefined) return;
-        const decoded = await decodePayloadNow(definition, JSON.parse(text));
+        const decoded = await decodeTemplate(definition, text);
         const all = combineTags(spec.template.tags, derivedTags(name, tags, decoded));
         schedule.spec = {
           ...spec,

@@ -22,7 +22,7 @@ import {
   outageOf,
   UNTIMED_OUTAGE,
 } from '../../jobs/rules/outage.js';
-import { encodeResult } from '../../jobs/values/payload-codec.js';
+import { encodeResult } from '../../jobs/values/result-codec.js';
 import { RETRIES_CAPPED } from '../../jobs/definition/recurrence.js';
 import {
   DefaultRetryPolicy,

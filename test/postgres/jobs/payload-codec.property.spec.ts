@@ -2,7 +2,8 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
-import { decodePayload, encodePayload } from '../../../lib/jobs/values/payload-codec.js';
+import { encodePayload } from '../../../lib/jobs/values/payload-codec.js';
+import { decodePayload } from '../../../lib/jobs/values/stored-payload.js';
 import { encodeResult } from '../../../lib/jobs/values/result-codec.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 
@@ -46,7 +47,7 @@ describe('the codec against PostgreSQL', () => {
           return;
         }
         accepted += 1;
-        const back = await decodePayload(Any, await stored(text), 1);
+        const back = await decodePayload(Any, { payload: await stored(text), version: 1 });
         // By their own JSON: that is where -0 and undefined properties are allowed to differ.
         expect(back).toEqual(value === undefined ? null : JSON.parse(JSON.stringify(value)));
       }),

@@ -3,7 +3,8 @@ import { runInNewContext } from 'node:vm';
 import { z } from 'zod';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
-import { decodePayload, encodeMetadata, encodePayload } from '../../../lib/jobs/values/payload-codec.js';
+import { encodeMetadata, encodePayload } from '../../../lib/jobs/values/payload-codec.js';
+import { decodePayload } from '../../../lib/jobs/values/stored-payload.js';
 import { encodeProgress, encodeResult } from '../../../lib/jobs/values/result-codec.js';
 
 const Any: JobDefinition = defineJob<unknown>('any.job');
@@ -11,7 +12,10 @@ const MB = 1_000_000;
 const encode = (value: unknown, definition = Any, maxBytes = MB): Promise<string> =>
   encodePayload(definition, value, maxBytes);
 const trip = async (value: unknown, definition = Any): Promise<unknown> =>
-  decodePayload(definition, JSON.parse(await encode(value, definition)), definition.version);
+  decodePayload(definition, {
+    payload: JSON.parse(await encode(value, definition)),
+    version: definition.version,
+  });
 
 class Money {
   constructor(readonly cents: number) {}
@@ -199,7 +203,9 @@ describe('a payload with a schema', () => {
   });
 
   it('fails to decode when the current schema rejects the stored value', async () => {
-    await expect(decodePayload(Resize, { width: 7 }, 1)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
+    await expect(decodePayload(Resize, { payload: { width: 7 }, version: 1 })).rejects.toMatchObject({
+      code: 'PAYLOAD_INVALID',
+    });
   });
 
   it('may be checked asynchronously', async () => {
@@ -271,7 +277,9 @@ describe('a payload with a schema', () => {
     };
     const Broken: JobDefinition = defineJob('broken', { schema });
     await expect(encode({}, Broken)).rejects.toThrow('The schema threw an error: broken schema');
-    await expect(decodePayload(Broken, {}, 1)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
+    await expect(decodePayload(Broken, { payload: {}, version: 1 })).rejects.toMatchObject({
+      code: 'PAYLOAD_INVALID',
+    });
   });
 });
 
@@ -283,12 +291,16 @@ describe('upcast', () => {
   });
 
   it('converts a payload that an older version stored', async () => {
-    expect(await decodePayload(Renamed, 'o1', 1)).toEqual({ orderId: 'o1' });
-    expect(await decodePayload(Renamed, { orderId: 'o2' }, 2)).toEqual({ orderId: 'o2' });
+    expect(await decodePayload(Renamed, { payload: 'o1', version: 1 })).toEqual({ orderId: 'o1' });
+    expect(await decodePayload(Renamed, { payload: { orderId: 'o2' }, version: 2 })).toEqual({
+      orderId: 'o2',
+    });
   });
 
   it('is not called for a payload of the current version', async () => {
-    await expect(decodePayload(Renamed, 'o1', 3)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
+    await expect(decodePayload(Renamed, { payload: 'o1', version: 3 })).rejects.toMatchObject({
+      code: 'PAYLOAD_INVALID',
+    });
   });
 
   it('causes PAYLOAD_UPCAST_FAILED with both versions when it throws', async () => {
@@ -298,7 +310,7 @@ describe('upcast', () => {
         throw null;
       },
     });
-    await expect(decodePayload(Failing, {}, 1)).rejects.toMatchObject({
+    await expect(decodePayload(Failing, { payload: {}, version: 1 })).rejects.toMatchObject({
       code: 'PAYLOAD_UPCAST_FAILED',
       jobName: 'failing',
       fromVersion: 1,
@@ -313,21 +325,25 @@ describe('upcast', () => {
     const Checked: JobDefinition = defineJob('checked', { ...policy, schema: z.date() });
     const Free: JobDefinition = defineJob('free', policy);
     const due = '2030-01-02T00:00:00.000Z';
-    expect(await decodePayload(Checked, due, 1)).toEqual(new Date(due));
-    await expect(decodePayload(Checked, 'none', 1)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
-    expect(await decodePayload(Free, due, 1)).toEqual(new Date(due));
-    expect(await decodePayload(Free, 'none', 1)).toBeUndefined();
+    expect(await decodePayload(Checked, { payload: due, version: 1 })).toEqual(new Date(due));
+    await expect(decodePayload(Checked, { payload: 'none', version: 1 })).rejects.toMatchObject({
+      code: 'PAYLOAD_INVALID',
+    });
+    expect(await decodePayload(Free, { payload: due, version: 1 })).toEqual(new Date(due));
+    expect(await decodePayload(Free, { payload: 'none', version: 1 })).toBeUndefined();
   });
 
   it('is optional, and a schema error for an older payload names both versions', async () => {
     const schema = z.object({ orderId: z.string() });
     const Bare: JobDefinition = defineJob('bare', { version: 2, schema });
-    expect(await decodePayload(Bare, { orderId: 'o1' }, 1)).toEqual({ orderId: 'o1' });
-    await expect(decodePayload(Bare, 'o1', 1)).rejects.toThrow(
+    expect(await decodePayload(Bare, { payload: { orderId: 'o1' }, version: 1 })).toEqual({ orderId: 'o1' });
+    await expect(decodePayload(Bare, { payload: 'o1', version: 1 })).rejects.toThrow(
       '(The payload was stored with version 1, and the current version is 2. The definition has no upcast function.)',
     );
-    await expect(decodePayload(Bare, 'o1', 2)).rejects.not.toThrow('stored with version');
-    await expect(decodePayload(Renamed, { id: 'o1' }, 2)).rejects.toThrow(
+    await expect(decodePayload(Bare, { payload: 'o1', version: 2 })).rejects.not.toThrow(
+      'stored with version',
+    );
+    await expect(decodePayload(Renamed, { payload: { id: 'o1' }, version: 2 })).rejects.toThrow(
       '(The payload was stored with version 2, and the current version is 3. It was validated after upcast.)',
     );
   });
