@@ -39,7 +39,7 @@ export interface FromClsOptions<Saved = SavedValues> {
   keepInSchedules?: readonly string[] | undefined;
   /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
   transactionHost?: string | { readonly tx: unknown } | false | undefined;
-  /** The proxy providers to resolve before each job that has saved values. If a listed one fails, so does the attempt. The default, `true`, resolves all, and a failed one throws its error when it is used. */
+  /** The proxy providers to resolve before each job. If a listed one fails, so does the attempt of a job that has saved values. The default, `true`, resolves all, and a failed one throws its error when it is used. */
   resolveProxyProviders?: readonly InjectionToken[] | boolean | undefined;
 }
 
@@ -91,10 +91,12 @@ export function fromCls<Saved = SavedValues>(
           setIn(cls.get(), typeof key === 'string' ? key.split('.') : [key], at(saved, field));
       const host = findHost?.();
       if (host && transaction !== undefined) adoptTransaction(host, transaction);
-      if (isStep || saved === undefined || !proxies) return next();
+      if (isStep || !proxies) return next();
       if (proxies === true) return resolveEachProxy().then(next);
       // nestjs-cls would resolve all providers for an empty list.
-      return proxies.length === 0 ? next() : resolveProxies(proxies).then(next);
+      if (proxies.length === 0) return next();
+      // A job that no request has enqueued may not need the listed providers.
+      return (saved === undefined ? resolveEachProxy(proxies) : resolveProxies(proxies)).then(next);
     });
   };
   const context = { ...settings, keepInSchedules, capture, run };

@@ -19,12 +19,12 @@ export function resolveProxies(tokens?: unknown[]): Promise<void> {
   return older.proxy ? cls.proxy.resolve(tokens) : older.resolveProxyProviders(tokens);
 }
 
-/** Resolves all providers. A provider that fails is replaced by a value that throws the provider's error when it is used. */
-export function resolveEachProxy(): Promise<void> {
-  return resolveProxies().catch(replaceFailedProviders);
+/** Works like `resolveProxies`, but a provider that fails is replaced by a value that throws the provider's error when it is used. */
+export function resolveEachProxy(tokens?: unknown[]): Promise<void> {
+  return resolveProxies(tokens).catch((error: unknown) => replaceFailedProviders(error, tokens));
 }
 
-async function replaceFailedProviders(firstError: unknown): Promise<void> {
+async function replaceFailedProviders(firstError: unknown, tokens?: unknown[]): Promise<void> {
   const store = ClsServiceManager.getClsService<Record<symbol, unknown>>().get();
   const key = Object.getOwnPropertySymbols(store).find(({ description }) => description === PROMISES_KEY);
   // Without the promises, Ratchet cannot tell which provider has failed, and the job might read `undefined` from it.
@@ -45,7 +45,7 @@ async function replaceFailedProviders(firstError: unknown): Promise<void> {
   };
   if (failures === 0) return replaceLateProviders(firstError);
   // The first call has ended at the first error. This call starts no provider again, and waits for the slower ones.
-  await resolveProxies().catch(replaceLateProviders);
+  await resolveProxies(tokens).catch(replaceLateProviders);
 }
 
 function throwingOnUse(error: unknown): object {

@@ -29,7 +29,7 @@ export class SaasModule {
         RatchetModule.forRoot({
           dataSource: 'default',
           schema: 'saas_jobs',
-          ...fromCls({ tenant: 'tenantId', resolveProxyProviders: [] }), // the proxy providers that jobs need
+          ...fromCls({ tenant: 'tenantId' }),
         }),
       ],
     };

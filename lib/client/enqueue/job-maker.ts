@@ -21,7 +21,11 @@ import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { CallersTenant } from '../../jobs/replayable-call.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
 import { enqueueRefusal, JOB_RULES } from '../../jobs/rules/job-rules.js';
-import { requireLimitsApplied } from '../../jobs/rules/inline-definitions.js';
+import {
+  requireLimitsApplied,
+  requireSchemaApplied,
+  unknownToHandler,
+} from '../../jobs/rules/inline-definitions.js';
 import { readNewLane } from '../../jobs/rules/lane-names.js';
 import type { AllTags } from '../../jobs/definition/job-tags.js';
 import { CapturedPayload, captureEarly, type EarlyPayload } from '../../jobs/values/captured-payload.js';
@@ -344,6 +348,8 @@ export class JobMaker {
     const { gaps } = payload;
     return andThen(encodeCaptured(definition, payload), ({ text, validated }) =>
       andThen(validated ? findGenerated(definition, validated) : gaps && { gaps }, (found) => {
+        if (validated && this.options.handlers)
+          requireSchemaApplied(definition, validated, this.options.handlers);
         const job = { id, name, version, payload: text, calledAtMs, ...settings };
         if (!found && isComplete(definition, job, origin)) return job;
         const checked = { validated, pins: found ? jsonText(found) : undefined };
@@ -428,6 +434,7 @@ export class JobMaker {
       // may have `history: 'drop'`.
       if (this.#placeholders.has(definition)) settings = { ...settings, mayDropHistory: true };
       if (definition.history === 'drop') settings = { ...settings, mayDropHistory: true, dropsHistory: true };
+      settings = { ...settings, ...unknownToHandler(definition, this.options.handlers) };
       if (definition.encrypted === false) settings = { ...settings, isPlain: true };
       this.#defaults.set(definition, settings);
     }

@@ -6,6 +6,7 @@ import { types } from 'node:util';
 import type { BatchPayloads } from '../../jobs/definition/batches.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { CapturedPayload } from '../../jobs/values/captured-payload.js';
+import { fieldsOf } from '../../jobs/values/gap-finder.js';
 import { isObjectLiteral } from '../../jobs/values/lazy-values.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import { isThenable } from '../../support/timing/maybe-promise.js';
@@ -42,5 +43,5 @@ export function captureItem(
   // A batch takes the fields of an entity. The copy of a Map or a Date would be empty, so an object without fields is
   // checked as in `enqueue`.
   const isCopied = isPlainObject(item) && (isObjectLiteral(item) || Object.keys(item).length > 0);
-  return maker.capture(definition, isCopied ? { ...item } : item, `payloads[${index}]`);
+  return maker.capture(definition, isCopied ? fieldsOf(item) : item, `payloads[${index}]`);
 }

@@ -6,7 +6,7 @@
  */
 import { types } from 'node:util';
 import { describeError } from '../../errors/describe-error.js';
-import { isStandIn, LOSS_REASONS, PROBED_NAMES } from './gap-guards.js';
+import { isStandIn, LOSS_REASONS, PROBED_NAMES, readableGuardOf } from './gap-guards.js';
 import { type Gap, type Loss, withGaps } from './gaps.js';
 import {
   type ChangeListener,
@@ -45,6 +45,21 @@ export function writeResult(result: unknown, maxBytes: number, options: GapOptio
   const finder = new GapFinder(options);
   const json = new JsonWriter('clean', 'result', maxBytes, finder).write(result);
   return withGaps(json, finder.gaps());
+}
+
+/** Copies the fields of an entity. Its getters become guards of the copy, so that no reader takes them for `undefined`. */
+export function fieldsOf(entity: object): object {
+  const copy = { ...entity };
+  const own = hiddenOwnMembersOf(entity).filter((name) => isGetter(entity, name));
+  for (const name of [...own, ...gettersOf(Reflect.getPrototypeOf(entity))]) {
+    if (!Object.hasOwn(copy, name))
+      Object.defineProperty(
+        copy,
+        name,
+        readableGuardOf(() => Reflect.get(entity, name)),
+      );
+  }
+  return copy;
 }
 
 /** A `Gap` that is still being collected. */
@@ -233,6 +248,21 @@ function membersOf(prototype: object | null): readonly string[] {
     membersByPrototype.set(prototype, members);
   }
   return members;
+}
+
+const gettersByPrototype = new WeakMap<object, readonly string[]>();
+
+function gettersOf(prototype: object | null): readonly string[] {
+  if (!prototype) return NONE;
+  return gettersByPrototype.getOrInsertComputed(prototype, () =>
+    membersOf(prototype).filter((name) => isGetter(prototype, name)),
+  );
+}
+
+function isGetter(owner: object | null, name: string): boolean {
+  if (!owner) return false;
+  const member = Reflect.getOwnPropertyDescriptor(owner, name);
+  return member ? member.get !== undefined : isGetter(Reflect.getPrototypeOf(owner), name);
 }
 
 /** False for a member that reads as undefined anyway, or that must stay readable. */

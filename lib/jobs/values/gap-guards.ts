@@ -74,6 +74,12 @@ export function guardOf(name: string, errorOf: () => Error): PropertyDescriptor 
   };
 }
 
+/** Works like `guardOf` for a getter that stays readable here, but that the stored form must not silently lack. */
+export function readableGuardOf(get: () => unknown): PropertyDescriptor {
+  guardGetters.add(get);
+  return { configurable: true, enumerable: false, get };
+}
+
 /** True if the member only stands for one that was not stored, so that it holds no data. */
 export function isGuard(owner: object, name: PropertyKey): boolean {
   // oxlint-disable-next-line typescript/unbound-method -- the getter is only compared

@@ -327,6 +327,8 @@ function unstartedWorkIn(value: object, place: Place): string | undefined {
   // Generators are recognized by their shape, because compilers for older targets replace them with plain objects.
   if (hasMethod(value, 'next') && hasMethod(value, 'throw') && hasMethod(value, 'return'))
     return 'a generator, whose code has not run. Use an async function, or iterate over the generator before you return.';
+  if (hasMethod(value, 'next') && Reflect.get(value, Symbol.toStringTag) === 'Iterator Helper')
+    return 'an iterator from a method such as map, whose callback has not run. Call toArray() on it.';
   // This matches the query builders of TypeORM and Kysely. The builders of Knex, Drizzle and Prisma need no check,
   // because they are thenables and run when they are awaited.
   if (hasMethod(value, 'execute') && (hasMethod(value, 'getQuery') || hasMethod(value, 'toOperationNode')))

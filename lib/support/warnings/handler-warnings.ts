@@ -63,9 +63,6 @@ export const HANDLER_WARNINGS = {
   WORK_OUTSIDE_STEP: `[once for each <jobName>] The handler <what> after the job had already stopped at a wait or a long
     retry, because the handler was still awaiting async work outside any step. That code runs again only when the job
     continues. Move the async work into a step, and use ctx.sleep instead of setTimeout.`,
-  EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
-    instead of the wait "<name>". That is right for parallel branches. If "<earlier>" has lost a race, pass its promise
-    to Promise.race without an async function around it, or use ctx.waitForAny.`,
   STEPS_REORDERED: `The handler did not call its steps in the recorded order, so this replay returns their results in
     the order of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does
     slow work between two steps. Move that work into a step.`,

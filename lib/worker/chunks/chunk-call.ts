@@ -14,7 +14,7 @@ import { ExecutionContext, runInJob } from '../execution/context.js';
 import { copyOf, runInSavedContext } from '../execution/hooks.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { sharedPart, WholeChunkContext } from './chunk-context.js';
-import { ChunkEntries } from './chunk-results.js';
+import { ChunkEntries, rejectionsIn } from './chunk-results.js';
 import { loggerOfJob } from '../../jobs/current-job.js';
 import { contextAs, tenantField, type TenantId } from '../../jobs/rules/tenants.js';
 import { chunkKeyOf, type HandlerWithChunk } from './gathering.js';
@@ -123,12 +123,16 @@ export class ChunkCall {
   #newContext(): WholeChunkContext {
     const entries = new ChunkEntries(
       () => this.#itemsInOrder(),
-      () => new Set(this.#participants.flatMap(({ failure }) => (failure ? [failure.error] : []))),
+      () => this.#reportedErrors(),
     );
     return new WholeChunkContext(
       this.#participants.map(({ item }) => item.ctx),
       entries.finish,
     );
+  }
+
+  #reportedErrors(): Set<unknown> {
+    return new Set(this.#participants.flatMap(({ failure }) => (failure ? [failure.error] : [])));
   }
 
   /** Returns the items in the order to which the entries of a returned array refer. */
@@ -154,12 +158,19 @@ export class ChunkCall {
     }
   }
 
-  /** Returns the result of each item, if the handler has returned an array. */
+  /**
+   * Returns the result of each item, if the handler has returned an array.
+   *
+   * @throws a rejection in the value that does not show which job has failed, unless it was passed to `fail`.
+   */
   #resultsOf(returned: unknown): Map<unknown, unknown> | undefined {
-    if (!Array.isArray(returned)) return undefined;
+    if (returned === undefined) return undefined;
     const items = this.#itemsInOrder();
-    const isMatched = returned.length === items.length;
-    return new Map(items.map((item, index) => [item, isMatched ? returned[index] : UNMATCHED]));
+    if (Array.isArray(returned) && returned.length === items.length)
+      return new Map(items.map((item, index) => [item, returned[index]]));
+    const reported = this.#reportedErrors();
+    for (const error of rejectionsIn(returned)) if (!reported.has(error)) throw error;
+    return Array.isArray(returned) ? new Map(items.map((item) => [item, UNMATCHED])) : undefined;
   }
 
   /** Says how to save the good jobs, if a job has failed permanently by an error of the whole call. */

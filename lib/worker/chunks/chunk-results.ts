@@ -5,7 +5,7 @@
 import { types } from 'node:util';
 import { propertyOf } from '../../errors/describe-error.js';
 import type { ChunkItem } from '../../jobs/definition/chunks.js';
-import type { ArrayFinisher } from '../../jobs/values/lazy-values.js';
+import { type ArrayFinisher, isObjectLiteral } from '../../jobs/values/lazy-values.js';
 
 export class ChunkEntries {
   /** The last array of results. It comes back through the interceptors, and must not be unwrapped a second time. */
@@ -59,6 +59,19 @@ export class ChunkEntries {
     }
     const reported = this.reportedErrors();
     for (const error of errors.values()) if (!reported.has(error)) throw error;
+  }
+}
+
+/** How deep `rejectionsIn` searches. Groups inside the field of an object need three levels. */
+const MAX_DEPTH = 3;
+
+/** Yields the reasons of the results of `Promise.allSettled` inside a value, such as `{ results }` or an array of groups. */
+export function* rejectionsIn(value: unknown, depth = 0): Generator {
+  if (typeof value !== 'object' || value === null || types.isProxy(value) || depth > MAX_DEPTH) return;
+  if (Array.isArray(value) && value.every(isSettledResult)) {
+    for (const entry of value) if (entry.status === 'rejected') yield entry.reason;
+  } else if (Array.isArray(value) || isObjectLiteral(value)) {
+    for (const key of Object.keys(value)) yield* rejectionsIn(propertyOf(value, key), depth + 1);
   }
 }
 

@@ -33,6 +33,7 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
+import type { Refusal } from '../basics/refusal.js';
 import { ExecutionLog } from './outcome.js';
 import { decodePayload } from '../../jobs/values/stored-payload.js';
 
@@ -59,12 +60,6 @@ export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'l
   readonly settings: Pick<WorkerSettings, 'context' | 'limits'>;
   /** Without it, the generated values of a payload are not stored. */
   readonly payloads?: PayloadDecoder;
-}
-
-/** The outcome to record for a job that must not run. If the job fails, `error` is the value that was thrown. */
-export interface Refusal {
-  readonly settlement: Settlement;
-  readonly error?: unknown;
 }
 
 export class ClaimGate {

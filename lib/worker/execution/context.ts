@@ -159,6 +159,7 @@ export class ExecutionContext
   #snoozeMs: number | undefined;
   #cleanups: Cleanups | undefined;
   #earlyCalls: EarlyCalls | undefined;
+  #children: HandlerChildren | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
 
@@ -342,7 +343,15 @@ export class ExecutionContext
     ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
   ): Promise<JobHandle<Result>> {
     const enqueued = this.#enqueueChild(definition, payload, options) as Promise<JobHandle<Result>>;
-    return this.currentStep()?.children?.watch(enqueued) ?? enqueued;
+    return (this.currentStep()?.children ?? (this.#children ??= new HandlerChildren())).watch(enqueued);
+  }
+
+  /**
+   * Waits for the handler's pending `ctx.enqueue` calls, and gives the first rejection that no code has caught. Called after
+   * the handler has ended. Returns no promise if there is nothing to wait for.
+   */
+  missedRefusal(): Promise<{ readonly error: unknown } | undefined> | undefined {
+    return this.#children?.isOpen ? this.#children.missedRefusal() : undefined;
   }
 
   override step(name: string, run: unknown, options?: unknown): Promise<never> {
@@ -446,7 +455,8 @@ export class ExecutionContext
   }
 
   takeRejection(error: unknown, isHandled: () => boolean): boolean {
-    return this.#owner.steps?.handlerReturn.takeRejection({ error, isHandled }) ?? false;
+    if (this.#owner.steps?.handlerReturn.takeRejection({ error, isHandled })) return true;
+    return !this.#hasEnded && (this.#children?.takeRejection(error, isHandled) ?? false);
   }
 
   engineLogger(): EngineLogger {
@@ -557,7 +567,6 @@ export class ExecutionContext
 export class TransactionalExecutionContext extends ExecutionContext implements TransactionalJobContext {
   transaction: DeclaredTransaction<unknown>;
   declare manager: EntityManager;
-  readonly #children = new HandlerChildren();
 
   /** Sets `ctx.transaction` and `ctx.manager`. Called after the transaction has started and before the handler runs. */
   enter({ handle, manager }: Pick<AppTransaction, 'handle' | 'manager'>): void {
@@ -567,21 +576,6 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
     };
     if (manager) this.manager = manager;
     else Object.defineProperty(this, 'manager', { get: refuse });
-  }
-
-  override enqueue<In, Out, Result>(
-    definition: JobDefinition<In, Out, Result>,
-    ...rest: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
-  ): Promise<JobHandle<Result>> {
-    return this.#children.watch(super.enqueue(definition, ...rest));
-  }
-
-  /**
-   * Waits for the handler's pending `ctx.enqueue` calls, and returns the first rejection that the handler neither
-   * awaited nor caught. Called after the handler has ended.
-   */
-  missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
-    return this.#children.missedRefusal();
   }
 
   /** A transactional handler cannot have steps. */

@@ -98,9 +98,15 @@ export class OrdinaryRunner implements Runner {
   #callHandler(): void {
     const { stages, inJob } = this.parts;
     inJob(() => stages.callHandler()).then(
-      (result) => this.#handlerEnded({ result }),
+      (result) => this.#handlerReturned(result),
       (error: unknown) => this.#handlerEnded({ error }),
     );
+  }
+
+  #handlerReturned(result: unknown): void {
+    const enqueues = this.parts.context.missedRefusal();
+    if (enqueues) void enqueues.then((missed) => this.#handlerEnded(missed ?? { result }));
+    else this.#handlerEnded({ result });
   }
 
   #handlerEnded(end: HandlerEnd): void {

@@ -15,7 +15,7 @@ import type { DeclaredLimit, LimitStore } from '../../store/limits/limit-store.j
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { FORGET_AFTER_MS } from '../../store/rules/limit-view.js';
 import type { NodeBasics } from '../basics/node-basics.js';
-import type { Refusal } from '../execution/claim-gate.js';
+import type { Refusal } from '../basics/refusal.js';
 
 /** A job is snoozed for as long as it has already waited, within these bounds. */
 const MIN_SNOOZE_MS = 5_000;

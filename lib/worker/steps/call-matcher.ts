@@ -3,7 +3,7 @@
  * file does no I/O. A wrong match would lose a job, so in doubt a call has no match.
  *
  * A call matches exactly if its hash and tenant are recorded. A payload with a time or a random id never does, so such
- * a call is matched by its order in its segment: the calls of one group that follow the same step. That match is a
+ * a call is matched by its order in its segment: the calls of one group, which have the same words, after the same step. That match is a
  * guess until the replay has made as many calls as the segment has. If the counts differ, the segment is refuted, and
  * its recorded calls only match exactly from then on.
  */

@@ -22,6 +22,7 @@ export interface CallKind {
   readonly label?: string;
   /** True for a wait or a batch. */
   readonly isWait: boolean;
+  readonly isSleep?: boolean;
   /** The app's transaction that is open around the call, or undefined. */
   readonly transaction: unknown;
 }
@@ -45,6 +46,8 @@ export class Call<T = unknown> {
   readonly uses: PromiseUses;
   /** The number of answers that the handler had received when it last used the promise. */
   usedAtAnswerNo = 0;
+  /** For a wait for a signal: true until the code that made the call has had time to await anything. */
+  isFresh = true;
   resolve!: (value: T) => void;
   reject!: (error: unknown) => void;
 
@@ -60,6 +63,10 @@ export class Call<T = unknown> {
       this.reject = reject;
     });
     this.promise.watch(this.uses);
+    if (kind.stepKind === 'wait' && !kind.isSleep)
+      void Promise.resolve()
+        .then()
+        .then(() => (this.isFresh = false));
   }
 }
 

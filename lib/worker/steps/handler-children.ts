@@ -1,12 +1,19 @@
 /**
- * Tracks the child jobs that a transactional handler or step enqueues. The children are committed together with the
- * handler's writes, so a failed enqueue must not go unnoticed. If an enqueue rejects and the handler neither awaited
- * nor caught it, the execution or step fails. `TransactionalExecutionContext` and `StepTransactions` use this class.
+ * Tracks the child jobs that a handler or a transactional step enqueues, so that none is lost unnoticed. The job waits for
+ * the enqueues that the handler has not awaited. If one rejects and no code catches the error, the execution or step fails.
+ * `ExecutionContext` and `StepTransactions` use this class.
  */
+import { setImmediate } from 'node:timers';
+
 export class HandlerChildren {
   readonly #pending = new Set<Promise<unknown>>();
-  readonly #refused: { readonly child: Child<unknown>; readonly error: unknown }[] = [];
+  readonly #refused: { readonly error: unknown; isHandled(): boolean }[] = [];
   #hasHandlerEnded = false;
+
+  /** False if `missedRefusal` has nothing to wait for or to report. */
+  get isOpen(): boolean {
+    return this.#pending.size > 0 || this.#refused.length > 0;
+  }
 
   /** Tracks one `ctx.enqueue` call, and returns the promise to give to the handler. */
   watch<T>(enqueued: Promise<T>): Promise<T> {
@@ -20,11 +27,18 @@ export class HandlerChildren {
       () => void this.#pending.delete(watched),
       (error: unknown) => {
         this.#pending.delete(watched);
-        if (!child.isHandled) this.#refused.push({ child, error });
+        this.#refused.push({ error, isHandled: () => child.isHandled });
       },
     );
     this.#pending.add(watched);
     return child;
+  }
+
+  /** Returns true if this rejection of an async function comes from an enqueue, and so will fail the job. */
+  takeRejection(error: unknown, isHandled: () => boolean): boolean {
+    if (this.#hasHandlerEnded || !this.#refused.some((refusal) => refusal.error === error)) return false;
+    this.#refused.push({ error, isHandled });
+    return true;
   }
 
   /**
@@ -32,9 +46,14 @@ export class HandlerChildren {
    * after the handler has ended.
    */
   async missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
+    for (let isOpen = this.isOpen; isOpen; isOpen = this.#pending.size > 0) {
+      await Promise.all(this.#pending);
+      // A branch that has awaited its enqueue may make the next one. Node also reports unhandled rejections first.
+      await new Promise(setImmediate);
+    }
     this.#hasHandlerEnded = true;
-    await Promise.all(this.#pending);
-    return this.#refused.find(({ child }) => !child.isHandled);
+    const missed = this.#refused.find((refusal) => !refusal.isHandled());
+    return missed && { error: missed.error };
   }
 }
 

@@ -19,6 +19,8 @@ export interface Rejection {
 export class HandlerReturn {
   #rejections: Rejection[] | undefined;
   #returnedIn: Turn | undefined;
+  /** The waits for a signal after whose start the handler has awaited something. */
+  #outwaited: readonly AnyCall[] = [];
   #work: UnawaitedWork | undefined;
   #isFinishingWork = false;
 
@@ -29,7 +31,10 @@ export class HandlerReturn {
 
   /** Must be called one microtask after the handler's method has returned. */
   noteTurn(): void {
-    this.#returnedIn ??= this.replay.calls.turns.current();
+    if (this.#returnedIn) return;
+    const { turns, pending } = this.replay.calls;
+    this.#returnedIn = turns.current();
+    this.#outwaited = [...pending].filter(({ isFresh }) => !isFresh);
   }
 
   /** Returns false for a call that must not start, because the handler has returned and the call's branch has lost a race. */
@@ -60,7 +65,11 @@ export class HandlerReturn {
     const { replay } = this;
     this.warnings.handlerReturned();
     if (replay.calls.pending.size === 0 && !this.#rejections) return onEnd({ result });
-    const work = new UnawaitedWork(replay, this.#returnedIn ?? replay.calls.turns.current());
+    const work = new UnawaitedWork(
+      replay,
+      this.#returnedIn ?? replay.calls.turns.current(),
+      new Set(this.#outwaited),
+    );
     const end = (): void => {
       if (replay.isEnding) return replay.advance();
       const unhandled = this.#rejections?.find((rejection) => !rejection.isHandled());

@@ -26,7 +26,7 @@ import { RecordedCalls } from './recorded-calls.js';
 import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
-import { type Branch, readStep, requireTenantFor } from './step-arguments.js';
+import { type Branch, readStep, requireMeantTimes, requireTenantFor } from './step-arguments.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
 import { tenantOf } from '../../jobs/values/job-extras.js';
@@ -305,6 +305,7 @@ export class JobSteps {
       if (record?.state === 'succeeded') return this.#answerFromRecord(request, record, answerOf);
       // A wait that began before its signal became `perTenant` continues, even without a tenant.
       if (!record) requireTenantFor(branches, tenantOf(this.parts.job.metadata));
+      if (!record) requireMeantTimes(label, branches);
       return this.#startNewWork(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });
   }
@@ -406,7 +407,12 @@ export class JobSteps {
   ): Promise<T> {
     const replay = this.#replay;
     const transaction = this.parts.node.surrounding.current();
-    const callKind = { stepKind: kind, isWait: kind === 'wait' || kind === 'batch', transaction };
+    const callKind = {
+      stepKind: kind,
+      isWait: kind === 'wait' || kind === 'batch',
+      isSleep: method === 'sleep',
+      transaction,
+    };
     const scope = this.parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
     // Once the execution has stopped, a `ctx` call may get a promise that never settles. A call from inside a step must
@@ -673,7 +679,7 @@ export class JobSteps {
   }
 
   #lostWaits(): LostWaits {
-    return (this.#lost ??= new LostWaits(this.parts.log));
+    return (this.#lost ??= new LostWaits());
   }
 
   #openWaits(): OpenWaits {

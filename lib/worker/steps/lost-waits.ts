@@ -4,7 +4,6 @@
  * handler may use its promise again. Every replay makes the same calls in the same order, so nothing here is stored.
  */
 import type { OpenBranch } from '../../store/steps/step-store.js';
-import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import type { AnyCall } from './handler-calls.js';
 import type { Role } from './promise-uses.js';
 import type { Branch } from './step-arguments.js';
@@ -23,6 +22,8 @@ interface Overtaker {
   readonly sources: readonly string[];
   /** True if the call was passed to a function such as `Promise.race`. Otherwise an async function has awaited it. */
   readonly isInCombinator: boolean;
+  /** True if no other `ctx` call was passed to that function directly. */
+  readonly hasHiddenRival: boolean;
 }
 
 export class LostWaits {
@@ -30,8 +31,6 @@ export class LostWaits {
   readonly #byCall = new Map<AnyCall, SignalWait>();
   readonly #bySource = new Map<string, SignalWait[]>();
   readonly #overtakers = new Map<Turn, Overtaker>();
-
-  constructor(private readonly log: JobWarnings) {}
 
   /** Notes a wait, even if its result is recorded, because a later wait can show that an earlier wait has lost. */
   add(name: string, call: AnyCall, branches: readonly Branch[]): void {
@@ -52,7 +51,12 @@ export class LostWaits {
     const mayOvertake = isInCombinator || (call.kind.isWait && roles.has('await'));
     if (!mayOvertake || call.turn.callCount < 2 || this.#overtakers.has(call.turn)) return;
     const sources = this.#byCall.get(call)?.sources ?? [];
-    this.#overtakers.set(call.turn, { answerNo, sources, isInCombinator });
+    this.#overtakers.set(call.turn, {
+      answerNo,
+      sources,
+      isInCombinator,
+      hasHiddenRival: roles.has('combinator'),
+    });
   }
 
   /** True if an answer that is on its way to the handler can still make this wait lose. */
@@ -75,38 +79,64 @@ export class LostWaits {
     const ending = new Set(branches.flatMap(({ step, came }) => (came ? step : [])));
     const [first, last]: [OpenBranch[], OpenBranch[]] = [[], []];
     let turnNo: number | undefined;
+    const awaitedTurnNo = (): number => (turnNo ??= lastTurnNo());
     for (const branch of branches) {
       const wait = branch.source === undefined ? undefined : this.#byName.get(branch.step);
-      const hasLost = wait?.call.uses.hasLost;
-      if (!wait || (!hasLost && !this.#isSuperseded(wait))) first.push(branch);
+      if (!wait || this.#mayTakeSignal(wait, awaitedTurnNo)) first.push(branch);
       // A wait that only seems to have lost gets the signal if the job would otherwise wait for ever.
-      else if (ending.has(wait.name) || (!hasLost && wait.call.turn.no >= (turnNo ??= lastTurnNo())))
+      else if (ending.has(wait.name) || (!wait.call.uses.hasLost && wait.call.turn.no >= awaitedTurnNo()))
         last.push(branch);
     }
     return [...first, ...last];
   }
 
   /**
-   * A race between async functions is not visible. A wait seems to have lost one if a call that started together with it
-   * was answered first, and the handler then waits for the same signal again. Parallel branches can do the same. So the
-   * first call must have been in a race, or the new wait must again have a rival.
+   * A wait that may be a loser leaves the signal alone while a step runs, because the next round of a loop may follow that
+   * step. If the handler then waits for something else, the wait is still in use.
    */
-  #isSuperseded({ name, call, sources }: SignalWait): boolean {
+  #mayTakeSignal(wait: SignalWait, awaitedTurnNo: () => number): boolean {
+    const { uses, turn } = wait.call;
+    if (uses.hasLost) {
+      // A callback such as `() => (isApproved = true)` is still meant to run after the race.
+      const isLatest = wait.sources.every((source) => this.#bySource.get(source)?.at(-1) === wait);
+      return uses.hasCallback && isLatest && awaitedTurnNo() > turn.no && awaitedTurnNo() < Infinity;
+    }
+    const overtaker = this.#overtakerOf(wait);
+    if (!overtaker) return true;
+    if (overtaker.hasHiddenRival && awaitedTurnNo() === Infinity) return false;
+    return !this.#isWaitedForAgain(wait, overtaker);
+  }
+
+  /** A race between async functions is not visible. A wait may have lost one if a call that started together with it was answered first. */
+  #overtakerOf({ call, sources }: SignalWait): Overtaker | undefined {
     const overtaker = this.#overtakers.get(call.turn);
-    if (!overtaker || overtaker.sources.some((source) => sources.includes(source))) return false;
+    if (!overtaker || overtaker.sources.some((source) => sources.includes(source))) return undefined;
     const { roles } = call.uses;
-    if (roles.size === 0 || roles.has('race') || call.usedAtAnswerNo >= overtaker.answerNo) return false;
-    let unclear: SignalWait | undefined;
+    return roles.size === 0 || roles.has('race') || call.usedAtAnswerNo >= overtaker.answerNo
+      ? undefined
+      : overtaker;
+  }
+
+  /**
+   * True if the handler has begun another wait for the same signal since the overtaker's answer. A parallel branch can do the
+   * same. In doubt the later wait comes first: parallel branches then only swap their signals, while a loser would lose one.
+   */
+  #isWaitedForAgain({ sources }: SignalWait, { answerNo, isInCombinator }: Overtaker): boolean {
     for (const source of sources) {
       const waits = this.#bySource.get(source) ?? [];
       for (let index = waits.length - 1; index >= 0; index -= 1) {
-        const later = waits[index] as SignalWait;
-        if (later.call.turn.no < overtaker.answerNo) break;
-        if (overtaker.isInCombinator || later.call.turn.callCount > 1) return true;
-        unclear = later;
+        const { turn } = (waits[index] as SignalWait).call;
+        if (turn.no < answerNo) break;
+        if (isInCombinator || turn.callCount > 1 || mayFollowRace(turn, answerNo)) return true;
       }
     }
-    if (unclear) this.log.warn('EARLIER_WAIT_OPEN', { earlier: name, name: unclear.name });
     return false;
   }
+}
+
+/** True if the turn descends from this answer, and the answer may have decided a race on the way. */
+function mayFollowRace(turn: Turn, answerNo: number): boolean {
+  let first = turn;
+  while (first.parent && first.parent.no >= answerNo) first = first.parent;
+  return first.no === answerNo && first.link !== 'direct';
 }

@@ -56,6 +56,11 @@ export class PromiseUses {
     return hasDecidedRace && roles.size === 0;
   }
 
+  /** True if a callback of `then` takes the value. Such a callback may act on it, even after a lost race. */
+  get hasCallback(): boolean {
+    return this.#uses.some((use) => use.kind === 'callback' && use.takesValue);
+  }
+
   add(use: Use): void {
     this.#uses.push(use);
     this.onUse();
@@ -70,13 +75,13 @@ export class PromiseUses {
     const roles = new Set<Role>();
     let hasDecidedRace = false;
     // A chain of `then` calls can be thousands long, so this is a loop and not a recursion.
-    const chain = [{ uses: this.#uses, isHeard: false }];
-    for (const { uses, isHeard } of chain) {
-      if (uses.length === 0 && isHeard) roles.add('listener');
+    const chain = [{ uses: this.#uses, hasListener: false }];
+    for (const { uses, hasListener } of chain) {
+      if (uses.length === 0 && hasListener) roles.add('listener');
       for (const use of uses) {
         if (use.kind === 'await') roles.add('await');
         else if (use.kind === 'callback')
-          chain.push({ uses: use.next.#uses, isHeard: isHeard || use.takesValue });
+          chain.push({ uses: use.next.#uses, hasListener: hasListener || use.takesValue });
         else if (use.resolve.isCalled || use.reject.isCalled) hasDecidedRace = true;
         else if (use.resolve.memberCount > 1) roles.add('race');
         else if (use.kind === 'forward') roles.add('await');

@@ -32,16 +32,19 @@ export class StartedCall {
   readonly tenant: CallersTenant;
   #identity: CallIdentity;
   #hash: string | undefined;
+  /** A hash of the number of payloads, and of the words in them. */
+  #wording: string | undefined;
 
   constructor(identity: CallIdentity) {
     this.#identity = identity;
     this.tenant = identity.tenant;
   }
 
-  /** Equal for the calls that differ at most in their payloads. */
+  /** Equal for the calls that differ at most in the numbers, times and ids of their payloads. */
   get group(): string {
     const { kind, name, keys, tenant } = this.#identity;
-    return JSON.stringify([kind, name, keys, tenant]);
+    this.hash();
+    return JSON.stringify([kind, name, keys, tenant, this.#wording]);
   }
 
   /** Returns the hash of everything but the tenant, and frees the payloads. */
@@ -49,6 +52,7 @@ export class StartedCall {
     const { kind, name, keys, inputs, isChild } = this.#identity;
     if (!inputs) return this.#hash;
     this.#identity = { ...this.#identity, inputs: undefined };
+    this.#wording = hashOfTexts([String(inputs.length), ...inputs.map(wordsIn)]).slice(0, 12);
     this.#hash = isChild
       ? hashOfJson(name, inputs.join()) + keys
       : hashOfTexts([kind, name, keys].concat(inputs));
@@ -113,6 +117,21 @@ export class EarlyCalls implements CallRecorder {
     this.started.push(started);
     return started.run(call);
   }
+}
+
+/** Finds each e-mail address, and each other run of letters and digits. */
+const TOKEN = /[\p{L}\p{N}_.+-]{1,64}@[\p{L}\p{N}.-]+|[\p{L}\p{N}_-]+/gu;
+/** A number, a random id or a part of a printed date may be new in each replay. */
+const CHANGING_TOKEN =
+  /\d|^[\w-]{16,}$|^(Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec|[AP]M)$/;
+
+/** Returns the words of a payload. A payload with other words, such as another recipient, asks for other work. */
+function wordsIn(json: string): string {
+  const tokens = json.match(TOKEN) ?? [];
+  return tokens
+    .filter((token) => token.includes('@') || !CHANGING_TOKEN.test(token))
+    .sort()
+    .join();
 }
 
 function refusalOf(error: unknown): NoteOrRefusal | undefined {

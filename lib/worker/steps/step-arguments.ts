@@ -120,14 +120,19 @@ export function readTimer(call: string, time: unknown): TimerWait {
   });
 }
 
-/** Lets a timestamp pass, because only `requireMeantTimes` knows whether the wait is new. */
+/** Lets a timestamp and a negative number pass, because only `requireMeantTimes` knows whether the wait is new. */
 function readWaitMs(input: Input): number {
-  return isTimestamp(input.value) ? Math.round(input.value) : accept.duration(input);
+  const { value } = input;
+  return isTimestamp(value) || isNegative(value) ? Math.round(value) : accept.duration(input);
+}
+
+function isNegative(value: unknown): value is number {
+  return typeof value === 'number' && value < 0;
 }
 
 /**
- * Rejects a new wait whose duration is a timestamp, or whose Date was made from seconds. A recorded wait must not be
- * checked, because an earlier release may have accepted it, and its workflow must continue.
+ * Rejects a new wait whose duration is a timestamp or negative, or whose Date was made from seconds. A recorded wait must
+ * not be checked: an earlier release may have accepted it, and `due - Date.now()` is negative in the replay after the wait.
  *
  * @throws `INVALID_STEP`
  */
@@ -140,7 +145,9 @@ export function requireMeantTimes(call: string, branches: readonly Omit<Branch, 
 
 function misreadTimeProblem(time: unknown): string | undefined {
   if (isDate(time)) return earlyDateProblem(time, wallClockMs());
-  const fix = 'To wait until then, pass the Date itself to ctx.sleep, ctx.timer or ctx.snooze.';
+  const fix = 'To wait until a date, pass the Date itself to ctx.sleep, ctx.timer or ctx.snooze.';
+  if (isNegative(time))
+    return `cannot be ${time}, because a duration cannot be negative. If it is the time until a date, that date has passed. ${fix}`;
   return isTimestamp(time) ? timestampProblem(time, fix) : undefined;
 }
 

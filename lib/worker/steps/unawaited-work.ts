@@ -32,17 +32,22 @@ export class UnawaitedWork {
   #answeredDuty: number = Duty.nothing;
   #mayContinue = false;
 
-  /** @param returnedIn - The turn in which the handler has returned. */
+  /**
+   * @param returnedIn - The turn in which the handler has returned.
+   * @param outwaited - Waits that may have lost a race which no `ctx` call has won, and that could hold the job for ever.
+   */
   constructor(
     private readonly replay: Replay,
     returnedIn: Turn,
+    outwaited: ReadonlySet<AnyCall>,
   ) {
     const besideTurn = dutiesBeside(returnedIn);
     for (const call of replay.calls.pending) {
       const isUntouched = call.uses.roles.size === 0 && call.kind.stepKind !== 'wait';
       const duty = isUntouched ? Duty.waits : dutyIn(call.turn, besideTurn);
       // The call may have lost against a promise that is not a `ctx` call.
-      this.#assign(call, call.uses.roles.has('combinator') ? Math.min(duty, Duty.steps) : duty);
+      const mayHaveLost = call.uses.roles.has('combinator') || outwaited.has(call);
+      this.#assign(call, mayHaveLost ? Math.min(duty, Duty.steps) : duty);
     }
   }
 
@@ -68,7 +73,10 @@ export class UnawaitedWork {
     const duty = this.#duties.get(call) ?? Duty.nothing;
     if (duty < Duty.retries || call.uses.hasLost) return false;
     if (call.kind.stepKind !== 'wait') return true;
-    return duty === Duty.waits && [...call.uses.roles].some((role) => role !== 'listener');
+    // A callback for a signal may be meant to end with the handler. The callback of a sleep is the branch's next work.
+    return (
+      duty === Duty.waits && [...call.uses.roles].some((role) => role !== 'listener' || call.kind.isSleep)
+    );
   }
 
   /** Decides whether a new call may start. The call continues the branch whose answer has led to it. */

@@ -36,8 +36,11 @@ const FLOODS: Flood[] = [
   { of: 'a flood whose limit is larger than the node', policy: { concurrency: 50 } },
   {
     of: 'a flood on a node with serveLanes',
-    options: { serveLanes: [LANE] },
-    first: ['If your nodes set `serveLanes`, add "flood"', { serveLanes: [LANE, 'flood'] }],
+    options: { serveLanes: [LANE], lanes: { [LANE]: {} } },
+    first: [
+      'If your nodes set `serveLanes`, add "flood"',
+      { serveLanes: [LANE, 'flood'], lanes: { [LANE]: {} } },
+    ],
   },
   {
     of: 'a flood on a node that reserves half of its slots',

@@ -111,6 +111,8 @@ describe('a chunk with one bad row', () => {
   });
 });
 
+const NOT_KEPT = expect.objectContaining({ ratchet: 'the result was not kept' });
+
 describe('a handler that returns a rejection', () => {
   const save = ({ no }: Row) => (no === 1 ? Promise.reject(new Error('bad row')) : Promise.resolve(no));
   const settle: ChunkWork = (items) => Promise.allSettled(items.map(({ payload }) => save(payload)));
@@ -148,7 +150,17 @@ describe('a handler that returns a rejection', () => {
             }),
           ),
         ),
-      [undefined, 'bad row', undefined],
+      [NOT_KEPT, 'bad row', NOT_KEPT],
+    ],
+    [
+      'inside an object fails all jobs',
+      async (items, chunk) => ({ results: await settle(items, chunk) }),
+      ['bad row', 'bad row', 'bad row'],
+    ],
+    [
+      'in one of several groups fails all jobs',
+      (items, chunk) => Promise.all([settle(items.slice(0, 2), chunk), settle(items.slice(2), chunk)]),
+      ['bad row', 'bad row', 'bad row'],
     ],
     [
       'as its own data among other results fails no job',

@@ -13,6 +13,26 @@ const IS_TIMESTAMP = 'cannot be a duration, because it is the timestamp of 2031-
 const IS_IN_1970 = 'Multiply a timestamp in seconds by 1000';
 
 describe('a timestamp as a duration, or a Date that was made from seconds', () => {
+  it.each<[string, (ctx: JobContext) => unknown, string]>([
+    ['a sleep', (ctx) => ctx.sleep('x', DUE.getTime()), IS_TIMESTAMP],
+    ['a sleep until such a Date', (ctx) => ctx.sleep('x', FROM_SECONDS), IS_IN_1970],
+    ['a sleep for the time until a past date', (ctx) => ctx.sleep('x', -5), 'pass the Date itself'],
+    ['a timer', (ctx) => ctx.waitForAny('x', { late: ctx.timer(DUE.getTime()) }), IS_TIMESTAMP],
+    ['a timeout', (ctx) => ctx.waitForSignal('x', Approved, { timeout: DUE.getTime() }), IS_TIMESTAMP],
+    ['a snooze', (ctx) => ctx.snooze(DUE.getTime()), IS_TIMESTAMP],
+  ])('fails the job at once in %s', async (_, call, problem) => {
+    const { scheduler } = await apps.boot({ work: [Work, (_, ctx) => call(ctx)] });
+    await expect((await scheduler.enqueue(Work, undefined)).result()).rejects.toThrow(problem);
+  });
+
+  it('does not stop a replay whose remaining time is negative after the sleep', async () => {
+    const sleepUntil = (_: unknown, ctx: JobContext) => ctx.sleep('x', ctx.execution === 1 ? 1_100 : -5);
+    const { scheduler } = await apps.boot({ work: [Work, sleepUntil] });
+    const job = await scheduler.enqueue(Work, undefined);
+    await job.result();
+    expect(await scheduler.executions(job.id)).toHaveLength(2);
+  });
+
   it('does not stop a workflow whose wait an earlier release has recorded', async () => {
     const approve = (timeout: number) => async (_: unknown, ctx: JobContext) => {
       await ctx.sleep('start', timeout === DUE.getTime() ? FROM_SECONDS : 0);

@@ -69,6 +69,35 @@ describe('a default that the schema generates', () => {
     expect((await scheduler.get(job.id))?.metadata).toEqual({ by: 'ada' });
   });
 
+  it.each<[string, Options]>([
+    ['without', {}],
+    ['with', { encryption: { keys: { first: randomBytes(32) } } }],
+  ])('is stored by the enqueue, which derives its tags from it, %s encryption', async (_, options) => {
+    const Pay = defineJob('pay', { schema: z.object({ key }), tags: (payload) => [payload.key] });
+    const { id } = await (await bootSender(options)).enqueue(Pay, {});
+    const { app, scheduler } = await apps.boot({ pay: [Pay, (payload: unknown) => payload] }, options);
+    const writes = jest.spyOn(connectionOf(app).jobs, 'pinPayloads');
+    const used = (await scheduler.handle(id).result()) as { key: string };
+    expect(await scheduler.get(id)).toMatchObject({ payload: used, tags: [used.key] });
+    expect(writes).not.toHaveBeenCalled();
+  });
+
+  it('is the same in every attempt if it replaces a given value', async () => {
+    const schema = z.object({
+      caught: z.uuid().catch(() => randomUUID()),
+      emptied: z.preprocess((value) => value || undefined, key),
+      parsed: z
+        .string()
+        .transform((text): unknown => JSON.parse(text))
+        .pipe(z.object({ key })),
+    });
+    const Pay = defineJob('pay', { ...AT_ONCE, schema });
+    const { seen, handler } = thirdTimeLucky();
+    const { scheduler } = await apps.boot({ pay: [Pay, handler] });
+    await (await scheduler.enqueue(Pay, { caught: '', emptied: '', parsed: '{}' })).result();
+    expectOnePayload(seen, { caught: anyKey, emptied: anyKey, parsed: { key: anyKey } });
+  });
+
   it('is the same in every attempt if it is the initial value of a property of a class', async () => {
     class Line {
       @IsUUID() id: string = randomUUID();
@@ -251,6 +280,20 @@ describe('a job whose enqueue states no version', () => {
     await recurring.update('yearly', { payload: { width: 4, height: 3 } });
     await recurring.update('yearly', { expression: '0 0 2 1 *' });
     expect(await trigger()).toEqual({ width: 4, height: 3 });
+  });
+
+  it.each<[string, object]>([
+    ['wraps its input', { upcast: (stored: unknown) => ({ items: [stored] }) }],
+    [
+      'fills a field that has a default',
+      {
+        schema: z.object({ items: z.array(z.number()), currency: z.string().default('USD') }),
+        upcast: (stored: object) => ({ ...stored, currency: 'EUR' }),
+      },
+    ],
+  ])('fails instead of guessing if upcast %s', async (_, options) => {
+    const { ends } = await run(defineJob('work', { version: 2, ...options }), [{ items: [1] }]);
+    expect(ends).toEqual([expect.stringContaining('PAYLOAD_UPCAST_FAILED')]);
   });
 
   it('fails if both formats fit, and runs after a redrive once the definition has defaultVersion', async () => {

@@ -7,6 +7,7 @@ import {
   RatchetLimits,
   RecurringScheduler,
 } from 'nestjs-ratchet';
+import { z } from 'zod';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
@@ -219,6 +220,15 @@ describe('a handler that has only the name of a job whose definition has limits'
     const schedule = { id: 'daily', every: '1d', job: Charge, payload } as const;
     await expect(app.get(RecurringScheduler).create(schedule)).rejects.toThrow(FIX);
     expect(await (await scheduler.enqueueNamed('charge', payload)).result()).toBe('ran');
+  });
+
+  it('gets the retries of that definition, and makes the enqueue fail if the schema would change the payload', async () => {
+    const schema = z.object({ cents: z.number(), currency: z.string().default('EUR') });
+    const Pay = defineJob('pay', { maxRetries: 0, schema });
+    const { scheduler } = await apps.boot({ pay: () => Promise.reject(new Error('declined')) });
+    await expect(scheduler.enqueue(Pay, { cents: 1 })).rejects.toThrow(FIX);
+    const job = await scheduler.enqueue(Pay, { cents: 1, currency: 'USD' });
+    await expect(job.result()).rejects.toMatchObject({ executions: 1 });
   });
 
   it('accepts the definition if its own options have the same limit', async () => {

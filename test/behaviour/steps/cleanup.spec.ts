@@ -203,18 +203,6 @@ describe('handler cleanup on a real node', () => {
     await draining;
   });
 
-  it('a wait that may have lost a race of async functions gets a warning at the next wait for its signal', async () => {
-    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
-      const calls = [ctx.waitForSignal('first', Answered), ctx.sleep('reminder', 1)];
-      await Promise.race(calls.map(async (call) => await call));
-      await ctx.waitForSignal('second', Answered);
-    });
-    const job = await start();
-    await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'second'));
-    await until(async () => (await scheduler.get(job.id))?.status === 'waiting');
-    expect(apps.lines(/"first" is still open.*ctx\.waitForAny/)).toHaveLength(1);
-  });
-
   it('a step that waits for a short retry rejects when the job is canceled, and is not retried', async () => {
     const ended = deferred<boolean>();
     const { done } = await canceledIn(async (ctx, did, untilCanceled) => {

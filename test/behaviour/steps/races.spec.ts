@@ -3,6 +3,7 @@ import { describe, expect, it } from '@jest/globals';
 import type { JobContext } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
+import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
 import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
@@ -66,8 +67,7 @@ const remindUntil =
     return 'nobody';
   };
 
-describe('in the test kit', () => {
-  const kit = new ListKit();
+describe.each([new ListKit(), new StoreKit()])('with $name', (kit) => {
   useKit(kit);
 
   async function start(handler: FlowHandler) {
@@ -97,7 +97,33 @@ describe('in the test kit', () => {
       },
     );
 
-    it.each(VISIBLE_RACES)('leaves a signal that comes between two rounds, with %s', async (_, race) => {
+    it('leaves the signal to a plain wait that follows a race of async functions', async () => {
+      const { pass, send, job } = await start(async (ctx) => {
+        await Promise.race([wrapped(wait(ctx, 1)), wrapped(pause(ctx, 1))]);
+        await ctx.step('remind', () => 1);
+        return ctx.waitForSignal('last', Answered, { timeout: '1d' });
+      });
+      await pass('36h');
+      await send('ada');
+      expect(await job()).toMatchObject({ result: { by: 'ada' } });
+    });
+
+    it('still calls its callback if the handler then waits for something else', async () => {
+      const { pass, send, job } = await start(async (ctx) => {
+        let approver = 'nobody';
+        await Promise.race([wait(ctx, 1).then(({ by }) => (approver = by)), pause(ctx, 1)]);
+        await pause(ctx, 'grace');
+        return approver;
+      });
+      await pass('36h');
+      await send('ada');
+      await pass('1d');
+      expect(await job()).toMatchObject({ result: 'ada' });
+    });
+
+    const withoutCallback = VISIBLE_RACES.filter(([name]) => name !== 'then and finally');
+
+    it.each(withoutCallback)('leaves a signal that comes between two rounds, with %s', async (_, race) => {
       const { pass, send, job } = await start(
         remindUntil(race, (ctx, round) => pause(ctx, `after ${round}`)),
       );
@@ -201,6 +227,14 @@ describe('in the test kit', () => {
       expect(await job()).toMatchObject({ status: 'succeeded', result: 'next' });
     });
 
+    it.each<[string, () => Promise<string>]>([
+      ['is settled', () => Promise.resolve('cached')],
+      ['settles soon', () => wrapped(wrapped(Promise.resolve('cached')))],
+    ])('a wait in an async function, against a plain promise that %s', async (_, winner) => {
+      const { job } = await start((ctx) => Promise.race([winner(), wrapped(wait(ctx, 1))]));
+      expect(await job()).toMatchObject({ status: 'succeeded', result: 'cached' });
+    });
+
     it('a loop of steps', async () => {
       const poll = async (ctx: JobContext) => {
         for (let round = 0; ; round += 1) await ctx.step(`poll ${round}`, () => round);
@@ -246,6 +280,17 @@ describe('in the test kit', () => {
       expect([done, (await job())?.status]).toEqual([['bob'], 'waiting']);
       await pass('2d');
       expect([done, (await job())?.status]).toEqual([['bob', 'ada'], 'succeeded']);
+    });
+
+    it('includes the callback of a sleep, and the waits of a forEach', async () => {
+      const { job, done, pass, send } = await start(async (ctx, did) => {
+        await ctx.step('load', () => 1);
+        void pause(ctx, 1).then(() => ctx.step('remind', () => did('remind')));
+        void wrapped(wait(ctx, 1)).then(() => ctx.step('book', () => did('book')));
+      });
+      await pass('2d');
+      await send('ada');
+      expect([done, (await job())?.status]).toEqual([['remind', 'book'], 'succeeded']);
     });
 
     it('includes the long retries of a forEach, although the handler has awaited another step', async () => {
@@ -296,12 +341,21 @@ describe('in the test kit', () => {
 describe('on a worker', () => {
   const apps = new HandlerApps();
 
-  it('a signal that comes during the reminder reaches the next round', async () => {
+  it.each<[string, Race]>([
+    ...VISIBLE_RACES,
+    ...HIDDEN_RACES.slice(1),
+    [
+      'Promise.all',
+      (ctx, round, time) =>
+        Promise.race([Promise.all([wait(ctx, round)]).then(([one]) => one), pause(ctx, round, time)]),
+    ],
+  ])('a signal that comes during the reminder reaches the next round, with %s', async (_, race) => {
     const signaled = deferred();
     const { scheduler, start, done } = await bootFlow(apps, async (ctx, did) => {
-      await Promise.race([wait(ctx, 1), pause(ctx, 1, '20ms')]);
-      await ctx.step('remind', () => (did('remind'), signaled.promise));
-      return Promise.race([wait(ctx, 2), pause(ctx, 2)]);
+      await race(ctx, 1, '20ms');
+      // The step outlasts a check for signals.
+      await ctx.step('remind', () => (did('remind'), signaled.promise.then(() => sleep(250))));
+      return race(ctx, 2, '1d');
     });
     const job = await start();
     await until(() => done.length > 0);
@@ -332,6 +386,25 @@ describe('on a worker', () => {
     await (await start()).result();
     expect(done.toSorted()).toEqual(['ada', 'bob']);
     expect(apps.lines(/without awaiting/)).toEqual([]);
+  });
+
+  it('a forEach that enqueues twice and then runs a step does all of that', async () => {
+    const { start, done, scheduler } = await bootFlow(apps, (ctx, did) => {
+      // oxlint-disable-next-line typescript/no-misused-promises -- the mistake under test
+      [1, 2].forEach(async (number) => {
+        await ctx.enqueue(Child, number);
+        await ctx.enqueue(Child, -number);
+        await ctx.step(`note ${number}`, () => did('note'));
+      });
+    });
+    await (await start()).result();
+    expect([done.length, await scheduler.count({ name: Child.name })]).toEqual([2, 4]);
+  });
+
+  it('a forgotten enqueue that is rejected fails the job', async () => {
+    const forget = (ctx: JobContext) => void ctx.enqueue(Child, NaN);
+    const { start, scheduler } = await bootFlow(apps, forget, { policy: { maxRetries: 0 } });
+    expect(await failureOf(scheduler, await start())).toContain('PAYLOAD_NOT_JSON');
   });
 
   it.each<[string, (ctx: JobContext) => unknown, RegExp]>([

@@ -13,6 +13,7 @@ import {
 import { z } from 'zod';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { bootFlow, hasLeft } from './support.js';
 
@@ -20,7 +21,7 @@ const apps = new HandlerApps();
 const Mail = defineJob<unknown>('mail', { lane: 'unserved' });
 const Wake = defineSignal('wake');
 const Paid = defineSignal<unknown>('paid');
-const stamped = (to: string) => ({ to, at: Date.now(), id: randomUUID() });
+const stamped = (to: string) => ({ to, at: nowMs(), id: randomUUID() });
 
 /** Boots a workflow whose `pause` suspends the job. `finish` wakes the job from that many pauses. */
 async function boot(handler: (ctx: JobContext, pause: (name: string) => Promise<unknown>) => unknown) {
@@ -66,6 +67,33 @@ describe('a call outside a step', () => {
     expect([seen.length >= 4, new Set(seen).size]).toEqual([true, 1]);
   });
 
+  it('never drops a mail to another recipient, or the new items of a list, and still sends the same mail once', async () => {
+    const { scheduler, finish } = await boot(async (ctx, pause) => {
+      const isFirst = ctx.execution === 1;
+      await scheduler.enqueue(Mail, stamped(isFirst ? 'ana' : 'bob'));
+      await ctx.enqueue(Mail, stamped(`user${isFirst ? 1 : 2}@example.com`));
+      for (const to of isFirst ? ['cy'] : ['di', 'cy']) await scheduler.enqueue(Mail, stamped(to));
+      const numbers = isFirst ? ['1'] : ['2', '3'];
+      await scheduler.enqueueMany(
+        Mail,
+        numbers.map((to) => ({ payload: stamped(to) })),
+      );
+      await scheduler.enqueueBatch(
+        Mail,
+        numbers.map((to) => stamped(`0${to}`)),
+      );
+      for (const name of 'xy') await pause(name);
+    });
+    await finish(2);
+    const { jobs } = await scheduler.find({ name: 'mail' });
+    expect(
+      jobs
+        .map(({ payload }) => (payload as { to: string }).to)
+        .sort()
+        .join(' '),
+    ).toBe('01 02 03 1 2 3 ana bob cy di user1@example.com user2@example.com');
+  });
+
   it('sends a signal once', async () => {
     const { scheduler, finish } = await boot(async (ctx, pause) => {
       await scheduler.signal(Paid, stamped('a'));
@@ -95,7 +123,7 @@ describe('a call outside a step', () => {
       const { job, scheduledFor } = await recurring.trigger('digest');
       const canceled = await scheduler.cancel({
         name: Mail,
-        created: { from: new Date(Date.now() - 86_400_000) },
+        created: { from: new Date(nowMs() - 86_400_000) },
       });
       const isPaused = await app.get(RatchetBuckets).pauseLane('unserved');
       seen.push([schedule, job?.id, scheduledFor, canceled, isPaused]);

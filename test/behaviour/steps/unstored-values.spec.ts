@@ -5,6 +5,7 @@ import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { createJobContext } from 'nestjs-ratchet/testing';
 import { lastValueFrom } from 'rxjs';
+import { z } from 'zod';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { bootFlow, failureOf } from './support.js';
 
@@ -106,6 +107,51 @@ describe("a getter in a step's result", () => {
     const { invoice } = (await (await start()).result()) as { invoice: Invoice };
     expect(invoice).toEqual({ net: 100 });
     expect(() => invoice.gross).toThrow('VALUE_NOT_STORED');
+  });
+});
+
+describe('a getter that would be lost on its way into a payload', () => {
+  it.each([{}, ENCRYPTED])(
+    'throws in the child that reads it, after a step has returned it',
+    async (options) => {
+      const Charge = defineJob<{ gross: number }, number>('charge');
+      const bill = async (ctx: JobContext) => {
+        const invoices = await ctx.step('invoices', () => [new Invoice(100)]);
+        return (await ctx.all('charges', Charge, invoices)).succeeded;
+      };
+      const charge = ({ gross }: { gross: number }) => gross;
+      const { start, scheduler } = await bootFlow(apps, bill, {
+        options,
+        more: { charge: [Charge, charge] },
+      });
+
+      expect(await failureOf(scheduler, await start())).toMatch(/BATCH_FAILED/);
+      expect((await scheduler.find({ name: 'charge' })).jobs[0]?.error).toContain(
+        'payload.gross of job "charge"',
+      );
+    },
+  );
+
+  it('throws in the job of a batch that was given the instance', async () => {
+    const Charge = defineJob<{ gross: number }, number>('charge');
+    const { scheduler } = await apps.boot({ charge: [Charge, ({ gross }: { gross: number }) => gross] });
+    await scheduler.enqueueBatch(Charge, [new Invoice(100)]);
+    const [job] = (await scheduler.find({ name: 'charge' })).jobs;
+
+    await expect(scheduler.handle(job?.id ?? '').result()).rejects.toThrow('payload.gross of job "charge"');
+    expect(getterCalls).toBe(0);
+  });
+
+  it('fails the enqueue if the schema reads it, instead of giving way to a default', async () => {
+    const Charge = defineJob('charge', {
+      schema: z.object({ net: z.number(), gross: z.number().default(0) }),
+    });
+    const Book = defineJob('book', { schema: z.object({ net: z.number() }) });
+    const { scheduler } = await apps.boot({}, { worker: false });
+
+    await expect(scheduler.enqueue(Charge, new Invoice(100))).rejects.toThrow(/payload.gross is a getter/);
+    await expect(scheduler.enqueue(Book, new Invoice(100))).resolves.toMatchObject({ created: true });
+    getterCalls = 0;
   });
 });
 

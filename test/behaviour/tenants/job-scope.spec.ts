@@ -35,8 +35,21 @@ describe('fromCls with proxy providers', () => {
       { imports },
     );
     const run = async () => (await scheduler.forTenant('acme').enqueue(Work)).result();
-    return { seen, run };
+    return { seen, run, scheduler };
   }
+
+  it.each([[['account']], [undefined]])(
+    'resolves them for a job without saved values, with the list %j',
+    async (list) => {
+      const { seen, scheduler } = await boot(
+        list,
+        () => Promise.resolve(),
+        (account) => Object.keys(account),
+      );
+      await (await scheduler.enqueue(Work)).result();
+      expect(seen).toEqual([['id']]);
+    },
+  );
 
   it.each([[['account']], [undefined]])(
     'resolves a slow provider although an unused one needs the request, with the list %j',

@@ -59,14 +59,15 @@ export const TIME_RULES: Rules = {
       // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, or
       // the context is restored.
       const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
+      // A request may wait for an earlier one, and each takes the latency there and back.
+      const pinMs = has(job.definition, 'generatesDefault') ? 4 * facts.workload.settings.latencyMs : 0;
       const hasKnownStart =
-        restoreMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
+        restoreMs + pinMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
       if (
         !parts &&
         !isTransactional &&
-        !has(job.definition, 'generatesDefault') &&
         hasKnownStart &&
-        timedOutAfterMs < timeoutMs - restoreMs - facts.toleranceMs
+        timedOutAfterMs < timeoutMs - restoreMs - pinMs - facts.toleranceMs
       )
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
       // The time in which Ratchet waits for a recorded step does not count.

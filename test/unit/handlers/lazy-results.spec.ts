@@ -164,6 +164,12 @@ describe.each<[string, RatchetSettings, Scope]>([
     });
   });
 
+  it('fails when it returns an iterator whose callback has not run', async () => {
+    const run = await bootWork();
+    const { error } = (await run(() => new Set([1]).values().map(String))) as { error?: string };
+    expect(error).toMatch(/LAZY_VALUE.*toArray/);
+  });
+
   it('still succeeds when it returns a client, a logger, an iterator, or data that refers to itself', async () => {
     const run = await bootWork();
     class Client {

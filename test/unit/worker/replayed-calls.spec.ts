@@ -169,7 +169,8 @@ describe('calls whose payloads change in each replay', () => {
     let calls = 0;
     const { scheduler, result } = await run(
       async (ctx, own) => {
-        await flow(ctx, (to, keys) => own.enqueue(Mail, { to, call: (calls += 1) }, keys));
+        // The recipient is stored as a number, because a word would tell the calls apart.
+        await flow(ctx, (to, keys) => own.enqueue(Mail, { to: to.charCodeAt(0), call: (calls += 1) }, keys));
         return 'done';
       },
       {},
@@ -178,7 +179,7 @@ describe('calls whose payloads change in each replay', () => {
     expect(result).toBe('done');
     const { jobs } = await scheduler.find({ name: 'mail' });
     return jobs
-      .map(({ payload }) => (payload as { to: string }).to)
+      .map(({ payload }) => String.fromCharCode((payload as { to: number }).to))
       .sort()
       .join('');
   }

@@ -41,7 +41,6 @@ describe('the stored result of a job', () => {
     row('undefined in an array', [undefined], [null]),
     row('undefined', undefined, undefined),
     row('null', null, null),
-    row('a function', () => 1, null),
     row('an Observable', of(1n, DATE), ISO),
     row('a promise of an Observable', Promise.resolve(of(DATE)), ISO),
     row('a response of axios', response, { data: { due: ISO }, status: 200, statusText: 'OK', headers: {} }),
