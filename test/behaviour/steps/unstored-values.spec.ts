@@ -138,7 +138,7 @@ describe('a getter that would be lost on its way into a payload', () => {
     await scheduler.enqueueBatch(Charge, [new Invoice(100)]);
     const [job] = (await scheduler.find({ name: 'charge' })).jobs;
 
-    await expect(scheduler.handle(job?.id ?? '').result()).rejects.toThrow('payload.gross of job "charge"');
+    await expect(scheduler.handle(job?.id ?? '').result()).rejects.toThrow('VALUE_NOT_STORED: payload.gross');
     expect(getterCalls).toBe(0);
   });
 
