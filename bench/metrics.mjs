@@ -10,11 +10,12 @@ import { once } from 'node:events';
 import { setTimeout } from 'node:timers/promises';
 import { metrics } from '@opentelemetry/api';
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics';
-import * as sdk from '@opentelemetry/sdk-trace-node';
+import * as sdk from '@opentelemetry/sdk-trace';
 import pg from 'pg';
 import { RatchetBuckets } from '../dist/index.js';
 import { RatchetMetrics, RatchetMetricsModule } from '../dist/metrics/index.js';
 import { RatchetMetricProducer } from '../dist/metrics/metric-producer.js';
+import { registerTracing } from '../test/support/tracing.ts';
 import { Noop, startApp } from './app.mjs';
 import { median } from './measures.mjs';
 import { freshDatabase, startServer } from './server.mjs';
@@ -35,12 +36,11 @@ const AT_ONCE = 1_000;
 
 function startTracing(sampled) {
   const exporter = { export: (_, done) => done({ code: 0 }), shutdown: async () => {} };
-  const provider = new sdk.NodeTracerProvider({
+  const provider = registerTracing({
     sampler: new sdk.ParentBasedSampler({ root: new sdk.TraceIdRatioBasedSampler(sampled) }),
-    spanProcessors: [new sdk.BatchSpanProcessor(exporter)],
+    spanProcessors: [new sdk.BatchSpanProcessor({ exporter })],
   });
-  provider.register();
-  // From its first use on, its AsyncLocalStorage costs each promise of the process.
+  // The first span loads and warms up the SDK, which must not count as time of the jobs.
   provider.getTracer('bench').startActiveSpan('first', (span) => span.end());
 }
 

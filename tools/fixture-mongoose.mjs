@@ -63,7 +63,7 @@ const stopServer = await provideMongoServer();
 try {
   await install();
   const url = process.env.RATCHET_TEST_MONGODB_URL;
-  checks.equal('mongoose: compiles', await node([join(ROOT, 'node_modules/typescript/bin/tsc')]), '');
+  checks.equal('mongoose: compiles', await node([join(ROOT, 'node_modules/@typescript/native/bin/tsc')]), '');
   // The sample's own failure must be the only warning.
   const lines = (await node(['src/main.js'], { DATABASE_URL: url })).split('\n');
   const story = lines.filter((line) => !line.includes('a simulated failure'));

@@ -21,7 +21,7 @@ const EXPECTED = Array(2)
   ])
   .flat()
   .join('\n');
-const TSC = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc');
+const TSC = join(ROOT, 'node_modules', '@typescript', 'native', 'bin', 'tsc');
 const BUNDLERS = ['esbuild', 'webpack', 'rspack'];
 
 const home = await mkdtemp(join(tmpdir(), 'ratchet-fixtures-'));

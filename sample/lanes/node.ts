@@ -18,4 +18,4 @@ process.send?.('ready');
 await stopped;
 await app.get(RatchetRuntime).drain();
 await app.close();
-if (process.connected) process.disconnect();
+if (process.connected) process.disconnect?.();

@@ -17,4 +17,4 @@ const app = await NestFactory.createApplicationContext(TickModule.for(databaseUr
 await stopped;
 await app.get(RatchetRuntime).drain();
 await app.close();
-if (process.connected) process.disconnect();
+if (process.connected) process.disconnect?.();

@@ -2,10 +2,7 @@ import { expect, it } from '@jest/globals';
 import { createTestDatabase } from '../../test/support/database.js';
 import { watchWarnings } from '../../test/support/warnings.js';
 import { captureLogs } from '../../test/support/engine-node.js';
-import '../../test/support/nestjs-cls.js';
-
-// The sample imports nestjs-cls, which Jest can load only after the support file has run.
-const { tellStory } = await import('./story.js');
+import { tellStory } from './story.js';
 
 const warnings = watchWarnings();
 

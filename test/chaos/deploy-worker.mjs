@@ -37,6 +37,7 @@ if (main === 'hooks') {
 }
 if (main === 'own listener')
   process.once('SIGTERM', () => setTimeout(() => say('ended', { state: runtime.state })));
-if (main === 'signal-exit') (await import('signal-exit')).default(() => say('exit'));
+if (main === 'signal-exit 3') (await import('signal-exit-old')).default(() => say('exit'));
+if (main === 'signal-exit 4') (await import('signal-exit')).onExit(() => void say('exit'));
 await app.listen(0, '127.0.0.1');
 get(await app.getUrl(), () => say('ready'));

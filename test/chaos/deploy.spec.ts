@@ -32,7 +32,8 @@ describe('an HTTP app during a deploy', () => {
     ['SIGTERM', 'nothing'],
     ['SIGINT', 'nothing'],
     ['SIGTERM', 'beginDrain'],
-    ['SIGTERM', 'signal-exit'],
+    ['SIGTERM', 'signal-exit 3'],
+    ['SIGTERM', 'signal-exit 4'],
   ] as const)(
     'without shutdown hooks, drains on %s and then exits with that signal (main.ts: %s)',
     async (signal, main) => {

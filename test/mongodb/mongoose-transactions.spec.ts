@@ -1,13 +1,12 @@
 /** Uses transactions as Mongoose apps do: with `transactionAsyncLocalStorage`, and with callbacks that the driver repeats. */
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { type ClientSession } from 'mongodb';
-import { type Connection, Mongoose, Schema } from 'mongoose';
+import { type ClientSession, type Connection, Mongoose, Schema } from 'mongoose';
 import { defineJob, Job, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { captureLogs, deferred } from '../support/engine-node.js';
 import { HandlerApps, type Options } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
-import { fromCls } from '../support/nestjs-cls.js';
 
 const apps = new HandlerApps();
 const connections: Connection[] = [];

@@ -54,7 +54,9 @@ async function boot({
   ...options
 }: BootOptions = {}) {
   const connection = kind === 'Mongoose' ? await mongoose.createConnection(url).asPromise() : undefined;
-  const client = connection?.getClient() ?? (await MongoClient.connect(url, driver));
+  // Mongoose has its own copy of the driver, whose classes TypeScript tells apart from ours.
+  const client =
+    (connection?.getClient() as MongoClient | undefined) ?? (await MongoClient.connect(url, driver));
   toClose.push(connection ?? client);
   const orders = await client.db().createCollection<{ _id: string; count?: number }>('app.order');
   const store = mongoStore({ client: connection ?? client });
@@ -68,7 +70,8 @@ async function boot({
     { providers },
   );
   const transaction = <T>(work: (session: ClientSession) => Promise<T>): Promise<T> =>
-    connection?.transaction(work) ?? client.withSession((session) => session.withTransaction(work));
+    connection?.transaction((session) => work(session as unknown as ClientSession)) ??
+    client.withSession((session) => session.withTransaction(work));
   const begin = (): ClientSession => {
     const session = client.startSession();
     session.startTransaction();

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/definition/backoff.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
@@ -118,7 +118,7 @@ describe('PostgresJobStore.insert', () => {
            from gone g order by id`,
       );
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 10 }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 10 }), async (steps) => {
         const fields = { lane: 'runs-a' };
         const jobs = steps.flatMap(([change, payloads]) => {
           Object.assign(fields, change);

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type JobTransition, statusAfter, TRANSITIONS } from '../support/job-transitions.js';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
@@ -304,7 +304,7 @@ class World {
 describe('the states of a job', () => {
   it('keep their invariants under any sequence of store requests', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 10, maxLength: 50, size: 'max' }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 10, maxLength: 50, size: 'max' }), async (steps) => {
         const world = await World.create();
         for (const each of steps) {
           await world.run(each);

@@ -1,7 +1,9 @@
 /** Boots an app whose `@Transactional()` methods and Ratchet share one client, as `fromCls` sets them up. */
+import { ClsPluginTransactional, TransactionHost } from '@nestjs-cls/transactional';
 import { Global, Module, type Provider } from '@nestjs/common';
+import { ClsModule } from 'nestjs-cls';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { type HandlerApps, type Options } from './handler-app.js';
-import { ClsModule, ClsPluginTransactional, fromCls, TransactionHost } from './nestjs-cls.js';
 import { type AppOrm } from './stores/store-entry.js';
 
 export function bootWithCls(

@@ -2,7 +2,7 @@
 import 'reflect-metadata';
 import { afterAll, expect, jest } from '@jest/globals';
 import { ConsoleLogger, Logger } from '@nestjs/common';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { leaveOutHeartbeatThread } from './heartbeat-thread.js';
 import { needsOf } from './jest/suites.mjs';
 import { keepConnection } from './kept-connection.js';

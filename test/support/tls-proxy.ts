@@ -64,7 +64,7 @@ function selfSigned(host: string, validUntil: string): { key: string; cert: stri
   );
   const signed = sequence(body, algorithm, der(0x03, Buffer.of(0), sign(null, body, privateKey)));
   return {
-    key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
+    key: privateKey.export({ type: 'pkcs8', format: 'pem' }),
     cert: new X509Certificate(signed).toString(),
   };
 }

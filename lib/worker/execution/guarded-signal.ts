@@ -54,7 +54,7 @@ export function guardListeners(signal: AbortSignal, onError: (error: unknown) =>
       get: () => onabort,
       set: (handler: unknown) => {
         onabort = typeof handler === 'function' ? (handler as AbortSignal['onabort']) : null;
-        setHandler(onabort === null ? null : wrapped(onabort as Listener));
+        setHandler(onabort === null ? null : wrapped(onabort));
       },
     },
   });

@@ -1,10 +1,10 @@
 /** Tests what happens to steps when the nestjs-cls transaction around them fails or rolls back. */
 import { setImmediate } from 'node:timers/promises';
 import { expect, it } from '@jest/globals';
+import { ClsService } from 'nestjs-cls';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
-import { ClsService } from '../../support/nestjs-cls.js';
 import { describeWithTransactions, itWithTransactions } from '../../support/test-store.js';
 import { sleep } from '../../support/time.js';
 import { aborted, Child, milestones } from './flows.js';

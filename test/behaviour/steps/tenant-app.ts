@@ -1,6 +1,8 @@
 /** A multi-tenant app whose tenant and transaction travel in async context, in the ways in which apps set that up. */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { ClsPluginTransactional, Transactional, TransactionHost } from '@nestjs-cls/transactional';
 import { Global, Inject, Injectable, Module } from '@nestjs/common';
+import { ClsModule, ClsService } from 'nestjs-cls';
 import {
   defineJob,
   Job,
@@ -11,13 +13,6 @@ import {
   type RatchetOptions,
 } from 'nestjs-ratchet';
 import { type HandlerApps } from '../../support/handler-app.js';
-import {
-  ClsModule,
-  ClsPluginTransactional,
-  ClsService,
-  Transactional,
-  TransactionHost,
-} from '../../support/nestjs-cls.js';
 import { type AppOrm } from '../../support/stores/store-entry.js';
 import { Child } from './flows.js';
 import { AT_ONCE } from './support.js';
@@ -27,8 +22,8 @@ export const HAND_WRITTEN = 'hand-written AsyncLocalStorages';
 export const CLS_WITHOUT_OPTION = 'nestjs-cls without the option transaction';
 export type Setup = typeof CLS | typeof HAND_WRITTEN | typeof CLS_WITHOUT_OPTION;
 
-type Cls = InstanceType<typeof ClsService<{ tenant?: string }>>;
-type Host = InstanceType<typeof TransactionHost<AppOrm['clsAdapter']>>;
+type Cls = ClsService<{ tenant?: string }>;
+type Host = TransactionHost<AppOrm['clsAdapter']>;
 
 interface Ambient {
   /** The handle of the open transaction, or the root handle. */

@@ -1,6 +1,8 @@
 /** The check that `fromCls` must pass with each adapter of `@nestjs-cls/transactional`. */
 import { expect } from '@jest/globals';
+import { ClsPluginTransactional, Transactional, TransactionHost } from '@nestjs-cls/transactional';
 import { Global, Injectable, Module } from '@nestjs/common';
+import { ClsModule, ClsService } from 'nestjs-cls';
 import {
   defineJob,
   Job,
@@ -9,15 +11,8 @@ import {
   RatchetModule,
   type RatchetOptions,
 } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { type HandlerApps } from '../../support/handler-app.js';
-import {
-  ClsModule,
-  ClsPluginTransactional,
-  ClsService,
-  fromCls,
-  Transactional,
-  TransactionHost,
-} from '../../support/nestjs-cls.js';
 import { type AppOrm } from '../../support/stores/store-entry.js';
 
 type Orm = Pick<AppOrm, 'options' | 'client' | 'clsAdapter' | 'write' | 'committed'>;
@@ -68,7 +63,7 @@ export async function expectServicesToJoin(
   })
   class App {}
   const app = await (await apps.create(App)).init();
-  const cls = app.get<InstanceType<typeof ClsService<{ tenantId: string; unsaved: string }>>>(ClsService);
+  const cls = app.get<ClsService<{ tenantId: string; unsaved: string }>>(ClsService);
   const scheduler = app.get(JobScheduler);
   const callers = {
     request: (what: string) => host().withTransaction(() => app.get(Service).work(what)),

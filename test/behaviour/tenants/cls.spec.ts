@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
+import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
 import { defineJob, type HookContext, JobScheduler, RatchetLimits, RecurringScheduler } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { HandlerApps } from '../../support/handler-app.js';
-import { fromCls } from '../../support/nestjs-cls.js';
 import { itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
 import { expectServicesToJoin } from './cls-transactions.js';
 
-const { CLS_ID, ClsServiceManager } = await import('nestjs-cls');
 const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
 const jobWith = (transaction?: object) => ({ jobId: '1', transaction }) as HookContext;
 

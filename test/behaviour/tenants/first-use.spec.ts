@@ -1,6 +1,8 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
+import { TransactionHost } from '@nestjs-cls/transactional';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { ObjectId } from 'mongodb';
+import { ClsModule, ClsServiceManager } from 'nestjs-cls';
 import {
   defineJob,
   defineLimit,
@@ -10,6 +12,7 @@ import {
   JobScheduler,
   RatchetLimits,
 } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import {
   createJobContext,
   RatchetTester,
@@ -18,14 +21,13 @@ import {
 } from 'nestjs-ratchet/testing';
 import { type Work } from '../limits/support.js';
 import { captureLogs } from '../../support/engine-node.js';
-import { ClsModule, fromCls, TransactionHost } from '../../support/nestjs-cls.js';
 import { Stage } from '../../support/testing/limited-jobs.js';
 
 interface Saved {
   tenantId: string;
 }
 
-const cls = (await import('nestjs-cls')).ClsServiceManager.getClsService<Record<string, unknown>>();
+const cls = ClsServiceManager.getClsService<Record<string, unknown>>();
 const Plan = defineLimit('plan', { perTenant: true, concurrency: 2 });
 const Export = defineJob<Work>('export', { limits: [Plan] });
 const keyOf = (payload: Work, saved = { id: 0 }) => `${payload.key}:${saved.id}`;

@@ -1,12 +1,12 @@
 /** Tests that proxy providers, compensations and the children of a replay get the values of nestjs-cls that belong to them. */
 import { describe, expect, it } from '@jest/globals';
+import { CLS_REQ, ClsModule, ClsServiceManager } from 'nestjs-cls';
 import { defineJob, defineSignal, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { HandlerApps } from '../../support/handler-app.js';
-import { ClsModule, fromCls } from '../../support/nestjs-cls.js';
 import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
-const { CLS_REQ, ClsServiceManager } = await import('nestjs-cls');
 const cls = ClsServiceManager.getClsService<Record<string, unknown>>();
 const apps = new HandlerApps();
 const OPTIONS = { tenant: 'tenantId', transactionHost: false } as const;

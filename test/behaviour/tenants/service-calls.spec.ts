@@ -1,13 +1,15 @@
 import { describe, expect } from '@jest/globals';
+import { ClsPluginTransactional, TransactionHost } from '@nestjs-cls/transactional';
 import { Global, Module } from '@nestjs/common';
+import { ClsModule, ClsServiceManager } from 'nestjs-cls';
 import { defineJob, type HookContext, type JobContext } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
-import { ClsModule, ClsPluginTransactional, fromCls, TransactionHost } from '../../support/nestjs-cls.js';
 import { describeWithTransactions, itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
 import { expectJobsToMatchRequests, PROPAGATIONS } from './service-calls.js';
 
-const cls = (await import('nestjs-cls')).ClsServiceManager.getClsService<{ tenantId: string }>();
+const cls = ClsServiceManager.getClsService<{ tenantId: string }>();
 const apps = new HandlerApps();
 
 describe.each(STORE_ENTRY.appClients ?? ['any client'])('a service on %s', (client) => {

@@ -3,17 +3,13 @@
  * The request is the reference, because `@nestjs-cls/transactional` alone decides what happens there.
  */
 import { expect } from '@jest/globals';
+import { ClsPluginTransactional, Propagation, TransactionHost } from '@nestjs-cls/transactional';
 import { Global, Module } from '@nestjs/common';
+import { ClsModule, ClsServiceManager } from 'nestjs-cls';
 import { defineJob, type JobContext } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { deferred } from '../../support/engine-node.js';
 import { type HandlerApps } from '../../support/handler-app.js';
-import {
-  ClsModule,
-  ClsPluginTransactional,
-  fromCls,
-  Propagation,
-  TransactionHost,
-} from '../../support/nestjs-cls.js';
 import { type AppOrm } from '../../support/stores/store-entry.js';
 
 export type Orm = Pick<AppOrm, 'options' | 'client' | 'clsAdapter' | 'write' | 'committed'>;
@@ -34,7 +30,6 @@ interface Outcome {
   readonly errors: string[];
 }
 
-const { ClsServiceManager } = await import('nestjs-cls');
 const cls = ClsServiceManager.getClsService<{ tenantId: string }>();
 const host = () => TransactionHost.getInstance<Orm['clsAdapter']>();
 

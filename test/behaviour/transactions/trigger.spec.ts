@@ -1,12 +1,12 @@
 /** `recurring.trigger` in a `@Transactional()` method. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
+import { Transactional } from '@nestjs-cls/transactional';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, RatchetEvents, RecurringScheduler } from 'nestjs-ratchet';
 import { bootWithCls, currentTransaction } from '../../support/cls-app.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
-import { Transactional } from '../../support/nestjs-cls.js';
 import { describeWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { FailureStreak, FaultLog } from '../../../lib/store/faults/fault-log.js';
 import { type ExchangeRequest } from '../../../lib/store/queue/exchange.js';
@@ -60,8 +60,8 @@ describe('the claim and settle requests of a node', () => {
 });
 
 describe('store faults', () => {
-  it('always have a retry delay of at least 50 ms and less than 4 s', () => {
-    fc.assert(
+  it('always have a retry delay of at least 50 ms and less than 4 s', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 10_000 }),
         fc.double({ min: 0, max: 1, noNaN: true }),

@@ -1,6 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { ClsPluginTransactional, TransactionHost } from '@nestjs-cls/transactional';
 import { ConsoleLogger, Global, Injectable, Logger, Module } from '@nestjs/common';
+import { ClsModule, ClsService } from 'nestjs-cls';
 import {
   defineJob,
   type FailedAttempt,
@@ -17,7 +19,6 @@ import { resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { Child, type FlowHandler, startInKit, useKit } from '../steps/flows.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
-import { ClsModule, ClsPluginTransactional, ClsService, TransactionHost } from '../../support/nestjs-cls.js';
 import { type AppOrm } from '../../support/stores/store-entry.js';
 import { describeWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
@@ -243,8 +244,8 @@ describeWithTransactions('the option context with nestjs-cls', () => {
   it('makes the transaction of a handler or step the ambient one, but not that of its cleanups', async () => {
     const orm = await apps.testStore.appOrm();
     const [Whole, Stepped] = [defineJob('whole'), defineJob('stepped')];
-    type Cls = InstanceType<typeof ClsService<{ tenant?: string }>>;
-    type Host = InstanceType<typeof TransactionHost<AppOrm['clsAdapter']>>;
+    type Cls = ClsService<{ tenant?: string }>;
+    type Host = TransactionHost<AppOrm['clsAdapter']>;
     const write = (what: string) =>
       orm.write(app.get<Host>(TransactionHost).tx, `${what} for ${cls.get('tenant')}`);
     @Injectable()

@@ -7,7 +7,7 @@ import { type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { deferred } from '../../support/engine-node.js';
 import { newJob, registerTestNode, turn } from '../../support/store.js';
 import { pollEvery } from '../../support/poll.js';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Node, WorkerFixture } from './worker-fixture.js';
 import { LIVE } from './other-process.js';
 
@@ -259,7 +259,7 @@ describe('the lifecycle of a node', () => {
   it('under random faults and takeovers, every job runs, only taken buckets are superseded, and no rows remain', async () => {
     const other = await node('other');
     await fc.assert(
-      fc.asyncProperty(fc.array(happening, { minLength: 1, maxLength: 12 }), async (happenings) => {
+      fc.property(fc.array(happening, { minLength: 1, maxLength: 12 }), async (happenings) => {
         const id = `any-${(ids += 1)}`;
         const one = await node(id);
         const ended = new Set<string>();

@@ -4,7 +4,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { readPage, ROOT } from '../../unit/docs/markdown.js';
-import { TSGO } from '../../unit/slow/docs/compile.js';
+import { TSC } from '../../unit/slow/docs/compile.js';
 import { ENTRIES, EXPORTS, reachedFrom, textOf } from './typings.js';
 
 const SNAPSHOT = 'test/compatibility/public-api.txt';
@@ -35,7 +35,7 @@ describe('the typings of the package', () => {
       files: [...ENTRIES.values()].map((file) => join(ROOT, file)),
     };
     writeFileSync(join(project, 'tsconfig.json'), JSON.stringify(settings));
-    const { stdout, stderr } = spawnSync(process.execPath, [TSGO, '-p', project, '--pretty', 'false'], {
+    const { stdout, stderr } = spawnSync(process.execPath, [TSC, '-p', project, '--pretty', 'false'], {
       cwd: ROOT,
       encoding: 'utf8',
     });

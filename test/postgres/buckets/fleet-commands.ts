@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 import { LANES, type Lane, type Outcome, OUTCOMES } from './fleet-model.js';
 

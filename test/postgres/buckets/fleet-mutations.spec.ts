@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { auditBuckets } from '../../support/bucket-audit.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { fleetProperty } from './fleet-property.js';
@@ -91,9 +91,11 @@ describe('the fleet property test fails when', () => {
         const fleet = await FleetStore.open(database.url, [edit]);
         try {
           const settings = { seed: 1, numRuns: 200, endOnFailure: true };
-          const { errorInstance } = await fc.check(fleetProperty(fleet, database), settings);
+          const cause = await fc
+            .assert(fleetProperty(fleet, database), settings)
+            .catch((error: unknown) => (error as Error).cause);
           expect(fleet.used).toContain(edit);
-          expect(String(errorInstance)).toMatch(finds);
+          expect(String(cause)).toMatch(finds);
         } finally {
           await fleet.close();
         }

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type TestDatabase } from '../../support/database.js';
 import { check, heal } from './fleet-check.js';
 import { type Command, command } from './fleet-commands.js';
@@ -6,12 +6,9 @@ import { type FleetStore } from './fleet-store.js';
 import { FleetWorld } from './fleet-world.js';
 
 /** Every command is followed by a look at everything, and the last one by the end of all jobs. */
-export function fleetProperty(
-  fleet: FleetStore,
-  database: TestDatabase,
-): fc.IAsyncProperty<[readonly Command[]]> {
+export function fleetProperty(fleet: FleetStore, database: TestDatabase): fc.Property<[readonly Command[]]> {
   const commands = fc.array(command, { minLength: 20, maxLength: 40, size: 'max' });
-  return fc.asyncProperty(commands, async (given) => {
+  return fc.property(commands, async (given) => {
     const world = await FleetWorld.create(fleet, database);
     for (const each of given) {
       await world.run(each);
@@ -25,13 +22,7 @@ export function fleetProperty(
  * `RATCHET_PROPERTY_RUNS`: how many; `RATCHET_PROPERTY_SEED` and `RATCHET_PROPERTY_PATH`: those of a report. Without them the first
  * failure is reported as it is; with a seed it is made smaller first, which takes its time.
  */
-export function propertySettings(): {
-  numRuns: number;
-  seed?: number;
-  path?: string;
-  endOnFailure: boolean;
-  includeErrorInReport: boolean;
-} {
+export function propertySettings(): fc.Parameters<[readonly Command[]]> & { numRuns: number } {
   const {
     RATCHET_PROPERTY_RUNS: runs = '25',
     RATCHET_PROPERTY_SEED: seed,
@@ -39,7 +30,7 @@ export function propertySettings(): {
   } = process.env;
   return {
     numRuns: Number(runs),
-    includeErrorInReport: true,
+    plugins: [fc.defaultReporter({ includeErrorInReport: true })],
     endOnFailure: seed === undefined,
     ...(seed === undefined ? {} : { seed: Number(seed) }),
     ...(path === undefined ? {} : { path }),

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { auditBuckets } from '../../support/bucket-audit.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { fleetProperty, propertySettings } from './fleet-property.js';

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { OwnedBucket } from '../../../lib/worker/buckets/owned-bucket.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
@@ -17,8 +17,8 @@ describe('bucket status transitions', () => {
     ]);
   });
 
-  it('only ready_to_delete is a final status, and a lost bucket never becomes active or completing again', () => {
-    fc.assert(
+  it('only ready_to_delete is a final status, and a lost bucket never becomes active or completing again', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 5 }), { maxLength: 30 }), (choices) => {
         let at: BucketStatus = 'active';
         let owned = true;

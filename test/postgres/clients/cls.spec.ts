@@ -4,7 +4,11 @@
  */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type EntityManager as MikroManager } from '@mikro-orm/postgresql';
+import { TransactionHost } from '@nestjs-cls/transactional';
+import { TransactionalAdapterDrizzleOrm } from '@nestjs-cls/transactional-adapter-drizzle-orm';
+import { TransactionalAdapterPrisma } from '@nestjs-cls/transactional-adapter-prisma';
 import { defineJob, type HookContext } from 'nestjs-ratchet';
+import { fromCls } from 'nestjs-ratchet/cls';
 import { DataSource } from 'typeorm';
 import { expectServicesToJoin } from '../../behaviour/tenants/cls-transactions.js';
 import { expectJobsToMatchRequests, type Orm, PROPAGATIONS } from '../../behaviour/tenants/service-calls.js';
@@ -14,11 +18,7 @@ import { until } from '../../support/until.js';
 import { type TestDatabase } from '../../support/database.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
-import { fromCls, TransactionHost } from '../../support/nestjs-cls.js';
 import { SOURCES, type Subject } from './set-ups.js';
-
-const { TransactionalAdapterPrisma } = await import('@nestjs-cls/transactional-adapter-prisma');
-const { TransactionalAdapterDrizzleOrm } = await import('@nestjs-cls/transactional-adapter-drizzle-orm');
 
 const cleanups: (() => Promise<unknown>)[] = [];
 afterEach(async () => {

@@ -1,9 +1,7 @@
 import { once } from 'node:events';
 import { type IncomingMessage, type OutgoingHttpHeaders, request } from 'node:http';
 import { buffer } from 'node:stream/consumers';
-import { runInThisContext } from 'node:vm';
 import {
-  HttpException,
   type INestApplication,
   Module,
   type ModuleMetadata,
@@ -11,7 +9,7 @@ import {
 } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';
-import type * as Fastify from '@nestjs/platform-fastify';
+import { FastifyAdapter } from '@nestjs/platform-fastify';
 import { RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { type TestDatabase } from '../../support/database.js';
 import { captureLogs } from '../../support/engine-node.js';
@@ -31,20 +29,6 @@ export async function ask(url: string, headers: OutgoingHttpHeaders = {}, body?:
   const text = bytes.toString();
   const json: unknown = response.headers['content-type']?.includes('json') ? JSON.parse(text) : undefined;
   return { status: response.statusCode, headers: response.headers, bytes, text, json };
-}
-
-/** By Node's own loader: its packages `require` ES modules, which jest's cannot before Node 24. */
-export function fastifyAdapter(options?: object): Fastify.FastifyAdapter {
-  const load = (runInThisContext('process') as NodeJS.Process)
-    .getBuiltinModule('module')
-    .createRequire(import.meta.url);
-  const adapter = new (load('@nestjs/platform-fastify') as typeof Fastify).FastifyAdapter(options);
-  // It would make the exceptions of its own copy of Nest, which the app's does not know.
-  adapter.mapException = (error) => {
-    const { message, statusCode = 500 } = error as Error & { statusCode?: number };
-    return new HttpException(message, statusCode);
-  };
-  return adapter;
 }
 
 interface Setup extends ModuleMetadata {
@@ -83,7 +67,7 @@ export class WebApps {
       ],
     })
     class App {}
-    const adapter = platform === 'fastify' ? fastifyAdapter(fastifyOptions) : new ExpressAdapter();
+    const adapter = platform === 'fastify' ? new FastifyAdapter(fastifyOptions) : new ExpressAdapter();
     const app = await NestFactory.create(App, adapter, { abortOnError: false, ...options });
     this.#open.push(app);
     await prepare?.(app);

@@ -1,18 +1,14 @@
 import { pathToFileURL } from 'node:url';
 import { describe, expect, it } from '@jest/globals';
+import { ClsPluginTransactional, TransactionHost } from '@nestjs-cls/transactional';
+import { TransactionalAdapterTypeOrm } from '@nestjs-cls/transactional-adapter-typeorm';
 import { type DynamicModule, Injectable } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import { TypeOrmModule } from '@nestjs/typeorm';
+import { ClsModule, ClsService, ClsServiceManager } from 'nestjs-cls';
 import { defineJob, Job, JobScheduler } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
-import {
-  ClsModule,
-  ClsPluginTransactional,
-  ClsService,
-  TransactionalAdapterTypeOrm,
-  TransactionHost,
-} from '../../support/nestjs-cls.js';
 import { snippetsOf, writeSnippets } from '../../unit/docs/markdown.js';
 
 const SaveNote = defineJob<{ fails: boolean }>('note.save', { maxRetries: 0 });
@@ -21,7 +17,6 @@ const SaveNote = defineJob<{ fails: boolean }>('note.save', { maxRetries: 0 });
 class NoteJobs {
   @Job(SaveNote, { transactional: true })
   async save({ fails }: { fails: boolean }): Promise<void> {
-    const { ClsServiceManager } = await import('nestjs-cls');
     const tenant = ClsServiceManager.getClsService().get<string>('tenantId');
     const manager = TransactionHost.getInstance().tx as DataSource['manager'];
     await manager.query('insert into note values ($1)', [tenant]);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { defineJob, defineLimit, type JobContext, RatchetBuckets } from 'nestjs-ratchet';
 import type pg from 'pg';
 import { z } from 'zod';
@@ -214,7 +214,7 @@ function singleValueCalls(): Call[] {
   ];
 }
 
-function generatedCalls(): Call[] {
+async function generatedCalls(): Promise<Call[]> {
   const sometimes = (values: unknown[]) => fc.option(fc.constantFrom(...values), { nil: undefined, freq: 2 });
   const rarely = (values: unknown[]) =>
     fc.oneof({ arbitrary: fc.constant(undefined), weight: 3 }, fc.constantFrom(...values));
@@ -256,7 +256,7 @@ function generatedCalls(): Call[] {
     options: fc.oneof(mixed, timed, keyed, keyed),
     before,
   });
-  return fc.sample(call, { seed: 17, numRuns: 400 }) as Call[];
+  return (await fc.sample(call, { seed: 17, numRuns: 400 })) as Call[];
 }
 
 /** Makes the calls, and returns their results and every row that they wrote. Each id is replaced by the number of its call. */
@@ -298,7 +298,7 @@ describe('the SQL function enqueue', () => {
     const { scheduler } = await apps.boot({}, { worker: false });
     const client = await apps.database.connect();
     await client.query(`insert into ratchet.lane (name, disabled) values ('default', '{0}')`);
-    const calls = [...singleValueCalls(), ...generatedCalls()];
+    const calls = [...singleValueCalls(), ...(await generatedCalls())];
     const expected = await outcomeOf(
       client,
       calls,

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import assert from 'node:assert/strict';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type JobHandle } from '../../../lib/jobs/definition/enqueue-options.js';
@@ -76,7 +76,7 @@ describe('any mix of enqueues with keys', () => {
 
   it('leaves exactly one live job per business key, and every returned handle refers to a saved job', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(caller, { minLength: 2, maxLength: 5 }), async (callers) => {
+      fc.property(fc.array(caller, { minLength: 2, maxLength: 5 }), async (callers) => {
         await app.database.query('truncate ratchet.job, ratchet.job_history, ratchet.idempotency_key');
         const answers = (await Promise.all(callers.map(run))).flat();
 

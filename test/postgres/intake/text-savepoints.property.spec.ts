@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type DataSource, type QueryRunner } from 'typeorm';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
@@ -177,7 +177,7 @@ describe.each(matrix)(
         maxLength: 3,
       });
       await fc.assert(
-        fc.asyncProperty(transactions, async (all) => {
+        fc.property(transactions, async (all) => {
           await app.database.query('truncate ratchet.job');
           const runner = source.createQueryRunner();
           try {

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
 import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
 import { encodePayload } from '../../../lib/jobs/values/payload-codec.js';
@@ -19,7 +19,7 @@ const anything = fc.anything({
   withSparseArray: true,
   withTypedArray: true,
   stringUnit: 'binary',
-} as fc.ObjectConstraints);
+});
 const json = fc.jsonValue({ stringUnit: 'grapheme' });
 
 let database: TestDatabase;
@@ -38,7 +38,7 @@ describe('the codec against PostgreSQL', () => {
   it('returns every accepted payload unchanged, and rejects the others with a payload error', async () => {
     let accepted = 0;
     await fc.assert(
-      fc.asyncProperty(fc.oneof(anything, json), async (value) => {
+      fc.property(fc.oneof(anything, json), async (value) => {
         let text: string;
         try {
           text = await encodePayload(Any, value, 1_000_000);
@@ -58,7 +58,7 @@ describe('the codec against PostgreSQL', () => {
 
   it('encodes every result as JSON that fits the limit and can be stored', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.oneof(anything, fc.string({ unit: 'binary' })), async (value) => {
+      fc.property(fc.oneof(anything, fc.string({ unit: 'binary' })), async (value) => {
         const result = encodeResult(value, 2_000);
         if (value === undefined) return;
         expect(Buffer.byteLength(result!.text.trimStart())).toBeLessThanOrEqual(2_000);

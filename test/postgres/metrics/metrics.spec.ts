@@ -1,6 +1,7 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';
+import { FastifyAdapter } from '@nestjs/platform-fastify';
 import { Test } from '@nestjs/testing';
 import { metrics, ValueType } from '@opentelemetry/api';
 import {
@@ -17,7 +18,6 @@ import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { Gauge, type OpenMetricsContentType, Registry } from 'prom-client';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { fastifyAdapter } from '../dashboard/support.js';
 import { readPage } from '../../unit/docs/markdown.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
@@ -168,7 +168,7 @@ describe('the metrics page', () => {
     ];
     const app = await NestFactory.create(
       apps.module({}, { worker: false, isGlobal: false }, { imports }),
-      platform === 'fastify' ? fastifyAdapter() : new ExpressAdapter(),
+      platform === 'fastify' ? new FastifyAdapter() : new ExpressAdapter(),
     );
     try {
       await app.setGlobalPrefix('api').listen(0, '127.0.0.1');

@@ -4,15 +4,14 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { propagation, trace } from '@opentelemetry/api';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
-import { BatchSpanProcessor, NodeTracerProvider } from '@opentelemetry/sdk-trace-node';
+import { BatchSpanProcessor } from '@opentelemetry/sdk-trace';
+import { registerTracing } from '../../support/tracing.ts';
 
 const [connection, nodeId, options, library] = process.argv.slice(2);
 const { defineJob, Job, OnJobFailure, RatchetModule } = await import(library);
 const { RatchetMetricsModule } = await import(new URL('metrics/index.js', library));
 const exporter = new OTLPTraceExporter(JSON.parse(options));
-new NodeTracerProvider({
-  spanProcessors: [new BatchSpanProcessor(exporter, { scheduledDelayMillis: 10 })],
-}).register();
+registerTracing({ spanProcessors: [new BatchSpanProcessor({ exporter, scheduledDelayMillis: 10 })] });
 
 const Look = defineJob('look');
 const Doomed = defineJob('doomed', { maxRetries: 1, backoff: { type: 'fixed', delay: 1 } });

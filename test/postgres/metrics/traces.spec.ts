@@ -8,7 +8,7 @@ import { type INestApplicationContext } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import { context, propagation, ROOT_CONTEXT, trace } from '@opentelemetry/api';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
-import { BatchSpanProcessor, NodeTracerProvider } from '@opentelemetry/sdk-trace-node';
+import { BatchSpanProcessor } from '@opentelemetry/sdk-trace';
 import {
   defineJob,
   Job,
@@ -25,6 +25,7 @@ import { type TestDatabase } from '../../support/database.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { until } from '../../support/until.js';
+import { registerTracing } from '../../support/tracing.js';
 
 interface Span {
   name: string;
@@ -99,8 +100,8 @@ async function boot(traces: true | 'link'): Promise<void> {
 beforeAll(async () => {
   await once(endpoint.listen(0, '127.0.0.1'), 'listening');
   const options = { url: `http://127.0.0.1:${(endpoint.address() as AddressInfo).port}/v1/traces` };
-  processor = new BatchSpanProcessor(new OTLPTraceExporter(options), { scheduledDelayMillis: 10 });
-  new NodeTracerProvider({ spanProcessors: [processor] }).register();
+  processor = new BatchSpanProcessor({ exporter: new OTLPTraceExporter(options), scheduledDelayMillis: 10 });
+  registerTracing({ spanProcessors: [processor] });
   database = await createMigratedDatabase();
   const { url } = database;
   worker = new WorkerProcess({

@@ -2,11 +2,12 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { context, metrics, propagation, trace } from '@opentelemetry/api';
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics';
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
+import { InMemorySpanExporter, SimpleSpanProcessor } from '@opentelemetry/sdk-trace';
 import type { DashboardGuardFunction } from 'nestjs-ratchet/dashboard';
 import { RatchetHealthIndicator } from 'nestjs-ratchet/health';
 import { reaches, scrape } from '../../behaviour/metrics/scrape.js';
 import { openInstancesApp } from '../../support/instances-app.js';
+import { registerTracing } from '../../support/tracing.js';
 
 type Opened = Awaited<ReturnType<typeof openInstancesApp>>;
 
@@ -36,7 +37,7 @@ describe('an app with an unnamed instance, a named instance, and a named instanc
   let id: string;
   beforeAll(async () => {
     metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
-    new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(spans)] }).register();
+    registerTracing({ spanProcessors: [new SimpleSpanProcessor({ exporter: spans })] });
     opened = await openInstancesApp(['default', 'billing', 'away'], guard, {
       openTelemetry: true,
     });

@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto';
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   defineJob,
   defineLimit,
@@ -230,14 +230,18 @@ afterAll(() => database.close());
 it(
   'the in-memory test kit starts the same jobs as PostgreSQL, and reports the same reasons for waiting',
   async () => {
-    const property = fc.asyncProperty(history, async (one) => {
+    const property = fc.property(history, async (one) => {
       try {
         expect(await play(database, one)).toEqual(await play(list, one));
       } finally {
         await Promise.all([list.clear(), database.clear()]);
       }
     });
-    await fc.assert(property, { numRuns: RUNS, endOnFailure: true, includeErrorInReport: true });
+    await fc.assert(property, {
+      numRuns: RUNS,
+      endOnFailure: true,
+      plugins: [fc.defaultReporter({ includeErrorInReport: true })],
+    });
   },
   RUNS * 10_000,
 );

@@ -2,17 +2,8 @@
  * One sandbox for all spec files of a jest worker, so that runtime.mjs can keep the packages that are loaded in it. What a
  * file may leave behind is cleared after it. `npm test -- --env=node` gives each file a sandbox of its own, as jest does.
  */
-import { AsyncLocalStorage } from 'node:async_hooks';
 import vm from 'node:vm';
 import { TestEnvironment } from 'jest-environment-node';
-
-/** Node 20 copies each storage that was ever used to each new promise, and the storages of earlier files are no longer needed. */
-const storages = new Set();
-const { run } = AsyncLocalStorage.prototype;
-AsyncLocalStorage.prototype.run = function (...given) {
-  storages.add(this);
-  return run.apply(this, given);
-};
 
 export default class SharedEnvironment extends TestEnvironment {
   static #only;
@@ -44,7 +35,5 @@ export default class SharedEnvironment extends TestEnvironment {
     for (const symbol of Object.getOwnPropertySymbols(this.context)) {
       if (!this.#symbols.has(symbol)) Reflect.deleteProperty(this.global, symbol);
     }
-    for (const storage of storages) storage.disable();
-    storages.clear();
   }
 }

@@ -117,7 +117,6 @@ export async function createAppOrm(
 }
 
 async function openDriver(url: string, options: MongoClientOptions) {
-  await import('../nestjs-cls.js');
   const { TransactionalAdapterMongoDB } = await import('@nestjs-cls/transactional-adapter-mongodb');
   const client = await MongoClient.connect(url, options);
   return {
@@ -131,12 +130,12 @@ async function openDriver(url: string, options: MongoClientOptions) {
 }
 
 async function openMongoose(url: string, options: MongoClientOptions) {
-  await import('../nestjs-cls.js');
   const { TransactionalAdapterMongoose } = await import('@nestjs-cls/transactional-adapter-mongoose');
   const { default: mongoose } = await import('mongoose');
   const connection = await mongoose.createConnection(url, options as object).asPromise();
   return {
-    client: connection.getClient(),
+    // Mongoose has its own copy of the driver, whose classes TypeScript tells apart from ours.
+    client: connection.getClient() as unknown as MongoClient,
     given: connection,
     clsAdapter: new TransactionalAdapterMongoose({ mongooseConnectionToken: CLIENT }) as AppOrm['clsAdapter'],
     root: null,

@@ -1,7 +1,7 @@
 /** The `AppOrm` for PostgreSQL: TypeORM, whose `DataSource` Ratchet shares. */
+import { TransactionalAdapterTypeOrm } from '@nestjs-cls/transactional-adapter-typeorm';
 import { DataSource, type EntityManager } from 'typeorm';
 import { type TestDatabase } from '../database.js';
-import { TransactionalAdapterTypeOrm } from '../nestjs-cls.js';
 import { type AppOrm, type AppOrmOptions, type OnDrop } from './store-entry.js';
 
 const query = (handle: unknown, text: string, parameters?: unknown[]): Promise<unknown> =>

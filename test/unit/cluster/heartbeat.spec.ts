@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { MainThreadBeater } from '../../../lib/worker/heartbeat/beater.js';
 import { DynamicHeartbeatCalculator } from '../../../lib/worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { Heartbeat } from '../../../lib/worker/heartbeat/heartbeat.js';
@@ -17,8 +17,8 @@ describe('DynamicHeartbeatCalculator', () => {
     baseMs: fc.integer({ min: 100, max: 600_000 }),
   });
 
-  it('keeps the interval short enough to survive one lost heartbeat, for any cluster size and backlog', () => {
-    fc.assert(
+  it('keeps the interval short enough to survive one lost heartbeat, for any cluster size and backlog', async () => {
+    await fc.assert(
       fc.property(limits, conditions, (limit, condition) => {
         const wait = new DynamicHeartbeatCalculator(limit).intervalMs(condition);
         // One beat lost, the next one on its way: two waits and something for the round trip.
@@ -28,8 +28,8 @@ describe('DynamicHeartbeatCalculator', () => {
     );
   });
 
-  it('never lengthens the interval for more nodes or a larger backlog', () => {
-    fc.assert(
+  it('never lengthens the interval for more nodes or a larger backlog', async () => {
+    await fc.assert(
       fc.property(limits, conditions, conditions, (limit, one, other) => {
         const calculator = new DynamicHeartbeatCalculator(limit);
         const more = {

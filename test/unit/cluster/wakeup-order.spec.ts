@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ANNOUNCEMENT_LIFETIME_MS, STEP_IN_MS, WakeupOrder } from '../../../lib/cluster/wakeup-order.js';
 import { type Availability, type Wakeup } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { FakeClock } from '../../support/fake-clock.js';
@@ -65,7 +65,7 @@ describe('WakeupOrder', () => {
     for (const id of ids) expect(firsts.filter((first) => first === id).length / 4_000).toBeCloseTo(0.25, 1);
   });
 
-  it('lets some node claim at once, whichever announcements are lost', () => {
+  it('lets some node claim at once, whichever announcements are lost', async () => {
     const ids = ['a', 'b', 'c', 'd', 'e'];
     const losses = fc.array(fc.tuple(fc.constantFrom(...ids), fc.constantFrom(...ids)));
     const check = fc.property(losses, fc.nat(), fc.constantFrom('web', ...ids), (lost, ticket, source) => {
@@ -73,7 +73,7 @@ describe('WakeupOrder', () => {
       cluster.isLost = (from, to) => lost.some((pair) => pair.join() === [from, to].join());
       expect(firstOf(cluster.warmUp().wake(ticket, { source }))).not.toEqual([]);
     });
-    fc.assert(check, { seed: 30, numRuns: 200 });
+    await fc.assert(check, { seed: 30, numRuns: 200 });
   });
 
   it('puts the node that enqueued the job first', () => {

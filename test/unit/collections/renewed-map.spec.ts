@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { RenewedMap } from '../../../lib/support/collections/renewed-map.js';
 
 describe('RenewedMap', () => {
-  it('behaves like a Map for any sequence of set and delete', () => {
+  it('behaves like a Map for any sequence of set and delete', async () => {
     const step = fc.record({ key: fc.integer({ min: 0, max: 30 }), stays: fc.boolean(), value: fc.nat() });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 600 }), (steps) => {
         const renewed = new RenewedMap<number, number>();
         const map = new Map<number, number>();

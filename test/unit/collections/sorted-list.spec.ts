@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SortedList } from '../../../lib/support/collections/sorted-list.js';
 
 describe('SortedList', () => {
-  it('has the same items in the same order as a sorted array, after additions and deletions that split and empty its chunks', () => {
+  it('has the same items in the same order as a sorted array, after additions and deletions that split and empty its chunks', async () => {
     const number = fc.nat(3_000);
-    fc.assert(
+    await fc.assert(
       fc.property(number, number, number, number, (size, from, until, cursor) => {
         const list = new SortedList<number>((one, other) => one - other);
         // 3001 is prime, so these numbers are all different.

@@ -1,6 +1,6 @@
 import { runInNewContext } from 'node:vm';
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describeError, errorText } from '../../../lib/errors/describe-error.js';
 import { cleanText } from '../../../lib/errors/wording.js';
 
@@ -69,8 +69,8 @@ describe('describeError', () => {
     expect(message).toContain('5000000 characters');
   });
 
-  it('never throws, whatever is thrown', () => {
-    fc.assert(
+  it('never throws, whatever is thrown', async () => {
+    await fc.assert(
       fc.property(
         fc.anything({ withNullPrototype: true, withDate: true, withMap: true, withSymbol: true } as object),
         (thrown) => {
@@ -115,8 +115,8 @@ describe('cleanText', () => {
     expect(cleanText('a\0b\ud800c😀')).toBe('ab\uFFFDc😀');
   });
 
-  it('returns a well-formed string within the byte limit', () => {
-    fc.assert(
+  it('returns a well-formed string within the byte limit', async () => {
+    await fc.assert(
       fc.property(
         fc.string({ unit: 'binary', maxLength: 300 }),
         fc.integer({ min: 0, max: 200 }),
@@ -129,8 +129,8 @@ describe('cleanText', () => {
     );
   });
 
-  it('does not cut a string that fits the limit', () => {
-    fc.assert(
+  it('does not cut a string that fits the limit', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'grapheme' }), (text) => {
         expect(cleanText(text, 100_000)).toBe(text.replaceAll('\0', ''));
       }),

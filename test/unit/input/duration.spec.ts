@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { durationMs, MAX_DURATION_MS } from '../../../lib/support/input/values.js';
 
 describe('durationMs', () => {
@@ -65,8 +65,8 @@ describe('durationMs', () => {
     expect(durationMs(value)).toBeUndefined();
   });
 
-  it('returns whole milliseconds of at most 100 years, or undefined, for any input', () => {
-    fc.assert(
+  it('returns whole milliseconds of at most 100 years, or undefined, for any input', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.anything(), fc.double(), fc.string()), (value) => {
         const ms = durationMs(value);
         expect(ms === undefined || (Number.isInteger(ms) && ms >= 0 && ms <= MAX_DURATION_MS)).toBe(true);

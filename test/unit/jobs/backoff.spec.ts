@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   DEFAULT_BACKOFF,
   nextBackoffMs,
@@ -26,8 +26,8 @@ const failures = fc.integer({ min: 1, max: 1_000_000 });
 const random = fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true });
 
 describe('nextBackoffMs', () => {
-  it('is a whole number between 0 and maxDelay', () => {
-    fc.assert(
+  it('is a whole number between 0 and maxDelay', async () => {
+    await fc.assert(
       fc.property(backoffs, failures, random, (backoff, count, chance) => {
         const ms = nextBackoffMs(backoff, count, chance);
         expect(Number.isInteger(ms)).toBe(true);
@@ -37,8 +37,8 @@ describe('nextBackoffMs', () => {
     );
   });
 
-  it('never decreases with more failures when there is no jitter', () => {
-    fc.assert(
+  it('never decreases with more failures when there is no jitter', async () => {
+    await fc.assert(
       fc.property(backoffs, failures, (backoff, count) => {
         const still = { ...backoff, jitter: 0 };
         expect(nextBackoffMs(still, count + 1)).toBeGreaterThanOrEqual(nextBackoffMs(still, count));
@@ -46,8 +46,8 @@ describe('nextBackoffMs', () => {
     );
   });
 
-  it('differs from the base delay by no more than the jitter', () => {
-    fc.assert(
+  it('differs from the base delay by no more than the jitter', async () => {
+    await fc.assert(
       fc.property(backoffs, failures, random, (backoff, count, chance) => {
         const wait = nextBackoffMs({ ...backoff, jitter: 0 }, count);
         const off = Math.abs(nextBackoffMs(backoff, count, chance) - wait);

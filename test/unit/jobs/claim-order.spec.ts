@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { claimOrder, MAX_BOOSTS, type PriorityRank } from '../../../lib/jobs/definition/priority.js';
 
 const ranks = fc.constantFrom<PriorityRank>(0, 1, 2, 3, 4);
@@ -19,8 +19,8 @@ describe('claimOrder', () => {
     expect(claimOrder(0, 4 * 1_000, 1_000)).toBe(claimOrder(4, 0, 1_000));
   });
 
-  it('equals the priority when the boost is off or the job is not due', () => {
-    fc.assert(
+  it('equals the priority when the boost is off or the job is not due', async () => {
+    await fc.assert(
       fc.property(ranks, overdue, boosts, (rank, ms, boost) => {
         expect(claimOrder(rank, ms, 0)).toBe(rank);
         expect(claimOrder(rank, -Math.abs(ms), boost)).toBe(rank);
@@ -28,8 +28,8 @@ describe('claimOrder', () => {
     );
   });
 
-  it('never decreases with age, and rises by at most MAX_BOOSTS', () => {
-    fc.assert(
+  it('never decreases with age, and rises by at most MAX_BOOSTS', async () => {
+    await fc.assert(
       fc.property(ranks, overdue, fc.nat(1e9), boosts, (rank, ms, more, boost) => {
         const level = claimOrder(rank, ms, boost);
         expect(claimOrder(rank, ms + more, boost)).toBeGreaterThanOrEqual(level);

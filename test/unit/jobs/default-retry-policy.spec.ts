@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { UnrecoverableError } from '../../../lib/errors/execution-errors.js';
 import { DEFAULT_BACKOFF } from '../../../lib/jobs/definition/backoff.js';
 import { DefaultRetryPolicy } from '../../../lib/jobs/definition/retry-policy.js';
@@ -18,8 +18,8 @@ const failure = (
 });
 
 describe('DefaultRetryPolicy', () => {
-  it('allows exactly maxRetries retries, whatever was thrown', () => {
-    fc.assert(
+  it('allows exactly maxRetries retries, whatever was thrown', async () => {
+    await fc.assert(
       fc.property(
         fc.anything(),
         fc.integer({ min: 1, max: 50 }),

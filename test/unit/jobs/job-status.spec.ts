@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type JobTransition, statusAfter, TRANSITIONS } from '../../support/job-transitions.js';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../../lib/jobs/job-status.js';
 
@@ -56,8 +56,8 @@ describe('the transition table', () => {
     for (const status of LIVE_STATUSES) expect(statusAfter(status, 'cancel')).toBe('canceled');
   });
 
-  it('starts a job only through a claim, and each claim has a higher claim_seq', () => {
-    fc.assert(
+  it('starts a job only through a claim, and each claim has a higher claim_seq', async () => {
+    await fc.assert(
       fc.property(walks, (steps) => {
         let highest = 0;
         walk(steps, (step, _before, after) => {
@@ -70,9 +70,9 @@ describe('the transition table', () => {
     );
   });
 
-  it('raises claim_seq whenever a running job is changed by anything but its own execution', () => {
+  it('raises claim_seq whenever a running job is changed by anything but its own execution', async () => {
     const own: readonly JobTransition[] = ['succeed', 'fail', 'retry', 'snooze'];
-    fc.assert(
+    await fc.assert(
       fc.property(walks, (steps) => {
         walk(steps, (step, before, after) => {
           if (before.status !== 'running') return;

@@ -11,10 +11,10 @@ import {
 } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';
+import { FastifyAdapter } from '@nestjs/platform-fastify';
 import { RatchetDashboardModule } from 'nestjs-ratchet/dashboard';
 import { RatchetMetricsModule } from 'nestjs-ratchet/metrics';
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
-import { fastifyAdapter } from '../../postgres/dashboard/support.js';
 import { captureLogs } from '../../support/engine-node.js';
 
 @Controller()
@@ -64,7 +64,7 @@ async function serve(platform: string, { controllers = [Pages], configure, prepa
     }
   }
   logs = captureLogs();
-  app = await NestFactory.create(App, platform === 'fastify' ? fastifyAdapter() : new ExpressAdapter());
+  app = await NestFactory.create(App, platform === 'fastify' ? new FastifyAdapter() : new ExpressAdapter());
   prepare?.(app);
   await app.listen(0, '127.0.0.1');
   return async (path: string) => (await fetch(`${await app.getUrl()}${path}`)).text();

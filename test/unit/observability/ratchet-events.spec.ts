@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type JobCanceledEvent, type RatchetEventName } from '../../../lib/events/ratchet-event-map.js';
 import { BRIDGES, RatchetEvents } from '../../../lib/events/ratchet-events.js';
@@ -153,13 +153,13 @@ describe('RatchetEvents', () => {
     expect(engine.hasListeners('settled')).toBe(false);
   });
 
-  it('calls exactly the registered listeners, even when listeners are added or removed during an emit', () => {
+  it('calls exactly the registered listeners, even when listeners are added or removed during an emit', async () => {
     type Step = { kind: 'on' | 'off' | 'emit' | 'offWhileCalled' | 'onWhileCalled'; who: number };
     const step = fc.record<Step>({
       kind: fc.constantFrom('on', 'off', 'emit', 'offWhileCalled', 'onWhileCalled'),
       who: fc.nat(3),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
         const bus = new EngineEvents();
         const told = new RatchetEvents(bus, () => {});

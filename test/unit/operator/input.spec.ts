@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { listItem } from '../../../lib/support/input/list-text.js';
 import { readAction } from '../../../lib/admin/operator/action.js';
 import { readFilterText } from '../../../lib/admin/operator/filter-text.js';
@@ -65,9 +65,9 @@ describe('names and keys in a filter', () => {
     expect(readFilterText({ ...filter, under: ' b' })).toEqual({ ...filter, limit: ' b' });
   });
 
-  it('reads back any name that listItem has written', () => {
+  it('reads back any name that listItem has written', async () => {
     const names = fc.string({ unit: fc.constantFrom('a', ' ', '\n', ',', '\\'), minLength: 1, maxLength: 5 });
-    fc.assert(
+    await fc.assert(
       fc.property(names, (name) => {
         expect(readFilterText({ name: listItem(name) })).toEqual({ name: [name] });
       }),

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { inOrder, orderOfText, orderOfValue } from '../../../lib/stores/postgres/key-order/value-order.js';
 
 const key = fc.oneof(
@@ -46,8 +46,8 @@ function throughJsonb(text: string): unknown {
 const restored = (text: string, order: unknown): unknown => inOrder(throughJsonb(text), order);
 
 describe('the order of keys beside a jsonb value', () => {
-  it('restores every value exactly', () => {
-    fc.assert(
+  it('restores every value exactly', async () => {
+    await fc.assert(
       fc.property(json, (text) => {
         expect(JSON.stringify(restored(text, orderOfText(text)))).toBe(text);
         expect(orderOfValue(JSON.parse(text))).toBe(orderOfText(text));
@@ -56,8 +56,8 @@ describe('the order of keys beside a jsonb value', () => {
     );
   });
 
-  it('loses and adds nothing if it belongs to another value', () => {
-    fc.assert(
+  it('loses and adds nothing if it belongs to another value', async () => {
+    await fc.assert(
       fc.property(json, json, (text, other) => {
         const again = JSON.stringify(restored(text, orderOfText(other)));
         expect(JSON.stringify(throughJsonb(again))).toBe(JSON.stringify(throughJsonb(text)));

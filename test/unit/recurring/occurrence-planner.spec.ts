@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Misfire, type Overlap } from '../../../lib/jobs/definition/recurrence.js';
 import {
   type DueTimes,
@@ -198,13 +198,13 @@ describe('planFiring', () => {
     });
   });
 
-  it('runs or records each due occurrence once, in order and with exact counts, after any outage', () => {
+  it('runs or records each due occurrence once, in order and with exact counts, after any outage', async () => {
     const misfires = fc.oneof<fc.Arbitrary<Misfire>[]>(
       fc.constant('skip'),
       fc.constant('once'),
       fc.integer({ min: 1, max: 1_000 }).map((catchUp) => ({ catchUp })),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         misfires,
         fc.constantFrom<Overlap>('skip', 'queue', 'allow'),
@@ -248,8 +248,8 @@ describe('planFiring', () => {
 });
 
 describe('jitter', () => {
-  it('stays within its inclusive bounds, and is the same for the same occurrence', () => {
-    fc.assert(
+  it('stays within its inclusive bounds, and is the same for the same occurrence', async () => {
+    await fc.assert(
       fc.property(fc.string(), fc.date({ noInvalidDate: true }), fc.nat(86_400_000), (id, at, most) => {
         const delay = jitterOf(id, at, most);
         expect(delay).toBeGreaterThanOrEqual(0);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { cursorAfter, idOfCursor } from '../../../lib/client/job-arguments.js';
 import { type JobView } from '../../../lib/store/jobs/job-control.js';
@@ -25,25 +25,21 @@ function storeOf(count: number, most = Infinity) {
 describe('the pages of find', () => {
   it('contain every job once and in order, for any page size', async () => {
     await fc.assert(
-      fc.asyncProperty(
-        fc.integer({ min: 0, max: 25 }),
-        fc.integer({ min: 1, max: 8 }),
-        async (count, limit) => {
-          const { scheduler, ids } = storeOf(count);
-          const seen: string[] = [];
-          let cursor: string | undefined;
-          let pages = 0;
-          do {
-            const page = await scheduler.find({}, { limit, cursor });
-            seen.push(...page.jobs.map(({ id }) => id));
-            cursor = page.cursor;
-            pages += 1;
-          } while (cursor !== undefined);
-          expect(seen).toEqual(ids);
-          // No empty last page.
-          expect(pages).toBe(Math.max(1, Math.ceil(count / limit)));
-        },
-      ),
+      fc.property(fc.integer({ min: 0, max: 25 }), fc.integer({ min: 1, max: 8 }), async (count, limit) => {
+        const { scheduler, ids } = storeOf(count);
+        const seen: string[] = [];
+        let cursor: string | undefined;
+        let pages = 0;
+        do {
+          const page = await scheduler.find({}, { limit, cursor });
+          seen.push(...page.jobs.map(({ id }) => id));
+          cursor = page.cursor;
+          pages += 1;
+        } while (cursor !== undefined);
+        expect(seen).toEqual(ids);
+        // No empty last page.
+        expect(pages).toBe(Math.max(1, Math.ceil(count / limit)));
+      }),
       { numRuns: 50 },
     );
   });
@@ -77,8 +73,8 @@ describe('findAll', () => {
 });
 
 describe('a page cursor', () => {
-  it('is URL-safe, and decodes to the job id', () => {
-    fc.assert(
+  it('is URL-safe, and decodes to the job id', async () => {
+    await fc.assert(
       fc.property(fc.uuid(), (id) => {
         const cursor = cursorAfter(id);
         expect(encodeURIComponent(cursor)).toBe(cursor);
@@ -87,8 +83,8 @@ describe('a page cursor', () => {
     );
   });
 
-  it('is rejected unless it is the exact encoding of an id', () => {
-    fc.assert(
+  it('is rejected unless it is the exact encoding of an id', async () => {
+    await fc.assert(
       fc.property(fc.string(), (text) => {
         const id = idOfCursor(text);
         if (id !== undefined) expect(cursorAfter(id)).toBe(text);

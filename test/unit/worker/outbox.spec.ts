@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Settlement } from '../../../lib/store/queue/exchange.js';
 import {
   type Batch,
@@ -135,9 +135,9 @@ describe('Outbox batches', () => {
 });
 
 describe('outcomes that the database rejects', () => {
-  it('are isolated in few sends and then recorded as failed or parked, while valid outcomes are recorded unchanged', () => {
+  it('are isolated in few sends and then recorded as failed or parked, while valid outcomes are recorded unchanged', async () => {
     const kind = fc.constantFrom('good', 'bad result', 'bad reason', 'hopeless');
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(kind, { minLength: 1, maxLength: 40 }), (kinds) => {
         const outbox = new Outbox();
         const all = kinds.map((_, id) => add(outbox, String(id), { result: '"r"' }));

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type PollSettings } from '../../../lib/settings/worker-settings.js';
 import { paceOf, Poll, PollPace, type PollSituation } from '../../../lib/worker/buckets/poll.js';
 
@@ -35,8 +35,8 @@ function idleWaits(pace: PollPace, fromMs: number, looks: number, situation = FR
 }
 
 describe('paceOf', () => {
-  it('returns a wait within the bounds of its state', () => {
-    fc.assert(
+  it('returns a wait within the bounds of its state', async () => {
+    await fc.assert(
       fc.property(anySettings, anyQuiet, fc.boolean(), (settings, quietMs, wakeups) => {
         const { state, waitMs = Infinity } = paceOf(settings, quietMs, wakeups);
         const [least, most] = {
@@ -51,8 +51,8 @@ describe('paceOf', () => {
     );
   });
 
-  it('never returns a shorter wait for a longer idle time', () => {
-    fc.assert(
+  it('never returns a shorter wait for a longer idle time', async () => {
+    await fc.assert(
       fc.property(anySettings, anyQuiet, anyQuiet, fc.boolean(), (settings, one, other, wakeups) => {
         const wait = (quietMs: number): number => paceOf(settings, quietMs, wakeups).waitMs as number;
         expect(wait(Math.min(one, other))).toBeLessThanOrEqual(wait(Math.max(one, other)));
@@ -83,8 +83,8 @@ describe('PollPace', () => {
     expect(pace.nextInMs(1_020_000, { ...FREE, wakeupsExpected: false })).toBe(0);
   });
 
-  it('returns to burst after activity or a poll that finds a job, however long it was idle', () => {
-    fc.assert(
+  it('returns to burst after activity or a poll that finds a job, however long it was idle', async () => {
+    await fc.assert(
       fc.property(
         anySettings,
         anyQuiet,
@@ -103,8 +103,8 @@ describe('PollPace', () => {
     );
   });
 
-  it('does not count time without a free slot as idle time', () => {
-    fc.assert(
+  it('does not count time without a free slot as idle time', async () => {
+    await fc.assert(
       fc.property(anySettings, anyQuiet, (settings, fullMs) => {
         const pace = new PollPace(settings);
         pace.polled(0, true);
@@ -123,8 +123,8 @@ describe('PollPace', () => {
     expect(pace.now({ ...FREE, claiming: false }).state).toBe('held');
   });
 
-  it('shortens each wait by up to 10 percent, so that nodes woken together do not poll together', () => {
-    fc.assert(
+  it('shortens each wait by up to 10 percent, so that nodes woken together do not poll together', async () => {
+    await fc.assert(
       fc.property(
         anySettings,
         anyQuiet,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type LaneSlots, NodeSlots, type BucketSlots, Suspects } from '../../../lib/worker/buckets/slots.js';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /** A bucket's loop, as far as slots go: it claims what it finds, an exchange may be on its way, and it rests by saying what it wants. */
 class Loop {
@@ -123,8 +123,8 @@ const at = <T>(list: readonly T[], place: number): T => list[place % list.length
 const sum = (counts: readonly number[]): number => counts.reduce((total, count) => total + count, 0);
 
 describe('the slots of a node', () => {
-  it('are never overused, stay available to the lane that reserved them, and are not left free while a bucket waits', () => {
-    fc.assert(
+  it('are never overused, stay available to the lane that reserved them, and are not left free while a bucket waits', async () => {
+    await fc.assert(
       fc.property(cases(6), steps, (setting, moves) => {
         const { node, loops } = loopsOf(setting);
         for (const { what, bucket, count } of moves) {
@@ -163,8 +163,8 @@ describe('the slots of a node', () => {
     );
   });
 
-  it('reach each waiting bucket after at most as many releases as there are buckets', () => {
-    fc.assert(
+  it('reach each waiting bucket after at most as many releases as there are buckets', async () => {
+    await fc.assert(
       fc.property(cases(0), fc.array(fc.nat(), { minLength: 60, maxLength: 60 }), (setting, ends) => {
         const { loops } = loopsOf(setting);
         for (const loop of loops) {

@@ -11,7 +11,7 @@ import {
 } from '../../../lib/worker/buckets/stream-cursors.js';
 import type { BucketRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock } from '../../support/fake-clock.js';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 const SLOW = FAST_PROBE_MS * 5;
 const P = 2;
@@ -119,7 +119,7 @@ describe('ScanCursors', () => {
    * A model of one stream: rows at places, some claimed, some appearing behind; exchanges and probes that overlap in every
    * order. Whatever happened: two undisturbed probes and claims later, no row is left.
    */
-  it('never hides a job permanently, however claims, inserts and probes overlap', () => {
+  it('never hides a job permanently, however claims, inserts and probes overlap', async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('insert' as const), at: fc.integer({ min: 0, max: 60 }) }),
       fc.constantFrom(
@@ -130,7 +130,7 @@ describe('ScanCursors', () => {
         { kind: 'hear-fast' as const },
       ),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(step, { maxLength: 120 }),
         fc.uniqueArray(fc.nat({ max: 60 })),

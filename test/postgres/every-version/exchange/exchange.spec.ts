@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type pg from 'pg';
 import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
@@ -108,7 +108,7 @@ describe('claiming', () => {
       overdue: fc.integer({ min: 1, max: 4 * 3600 }),
     });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(row, { minLength: 1, maxLength: 60 }),
         fc.integer({ min: 1, max: 25 }),
         async (rows, want) => {
@@ -312,7 +312,7 @@ describe('settling', () => {
       { requiredKeys: ['id', 'ranMs'] },
     );
     await fc.assert(
-      fc.asyncProperty(fc.uniqueArray(success, { selector: ({ id }) => id, minLength: 2 }), async (batch) => {
+      fc.property(fc.uniqueArray(success, { selector: ({ id }) => id, minLength: 2 }), async (batch) => {
         await database.query('delete from ratchet.job_history');
         await insertJobs(database, batch);
         await database.query('update ratchet.job set claim_seq = array_position($1::uuid[], id) - 1', [

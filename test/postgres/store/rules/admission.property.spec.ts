@@ -2,7 +2,7 @@
  * Admissions of several jobs at once, with claims ahead and with jobs without limits. `test/postgres/testing/limits.property.spec.ts` compares
  * admissions of one job, also under rates by key, holds and changes at run time.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Permit } from '../../../../lib/jobs/rules/permits.js';
 import { type ClaimedJob } from '../../../../lib/store/queue/exchange.js';
 import { type DeclaredLimit } from '../../../../lib/store/limits/limit-store.js';

@@ -3,7 +3,7 @@
  * Real time passes on both. So all durations are whole minutes, which is more than a history takes.
  */
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { type PriorityRank } from '../../../../lib/jobs/definition/priority.js';
@@ -125,7 +125,7 @@ export function itAgreesWithPostgres<History>(
     title,
     async () => {
       const played: History[] = [];
-      const property = fc.asyncProperty(histories, async (history) => {
+      const property = fc.property(histories, async (history) => {
         const [postgres, memory] = await Promise.all(connections.map((store) => linesOf(store, history)));
         expect(memory).toEqual(postgres);
         played.push(history);
@@ -134,7 +134,7 @@ export function itAgreesWithPostgres<History>(
         numRuns: RUNS,
         seed: SEED,
         endOnFailure: true,
-        includeErrorInReport: true,
+        plugins: [fc.defaultReporter({ includeErrorInReport: true })],
       });
       await checkReach?.(played, (history) => linesOf(connections[1]!, history));
     },

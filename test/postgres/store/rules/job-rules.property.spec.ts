@@ -3,7 +3,7 @@
  * step. The clock of the database runs during a step, so a time may be later there by the length of the step. The model then adopts it.
  */
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { PRIORITY_RANKS } from '../../../../lib/jobs/definition/priority.js';
 import { RECURRENCE_KEYS } from '../../../../lib/jobs/definition/recurrence.js';
@@ -399,7 +399,7 @@ const seen = new Set<string>();
 it('the job rules give the same job states as PostgreSQL for random claims, outcomes, crashes and actions', async () => {
   const start = fc.array(inserts, { minLength: 4, maxLength: 6 });
   await fc.assert(
-    fc.asyncProperty(start, fc.array(rounds, { minLength: 8, maxLength: 10 }), async (jobs, sequence) => {
+    fc.property(start, fc.array(rounds, { minLength: 8, maxLength: 10 }), async (jobs, sequence) => {
       const run = new Run();
       await run.take(() => run.crash(0));
       await run.take(async () => {

@@ -3,7 +3,7 @@
  * from SQL's `enqueue`. The memory store has no SQL, so it gets such a call as an ordinary insert.
  */
 import { expect } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { tenantInText, withExtras } from '../../../../lib/jobs/values/job-extras.js';
 import { bareKey } from '../../../../lib/jobs/rules/job-rules.js';
 import { scopedKey } from '../../../../lib/jobs/rules/tenants.js';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { type ScheduleSpec } from '../../../../lib/jobs/definition/recurrence.js';
 import { itAgreesWithPostgres, MINUTE_MS } from './both-stores.js';

@@ -3,7 +3,7 @@
  * bucket claims. `rivals.spec.ts` has examples of what these histories leave out.
  */
 import { describe, expect } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { itAdmitsLikePostgres, MINUTE_MS, type Play } from './both-stores.js';
 import {
   type Admission,

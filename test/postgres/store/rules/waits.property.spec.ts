@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { childId, newBatchId } from '../../../../lib/jobs/definition/batches.js';
 import { type ClaimRef } from '../../../../lib/store/queue/exchange.js';
 import { completeUntil, matchWaits } from '../../../../lib/worker/steps/match-waits.js';

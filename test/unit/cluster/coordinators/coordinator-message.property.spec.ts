@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type CoordinatorMessage,
   decode,
@@ -35,8 +35,8 @@ const signal: fc.Arbitrary<CoordinatorMessage> = fc.record(
 const messages = fc.array(fc.oneof(wakeup, signal), { maxLength: 60 });
 
 describe('coordinator messages', () => {
-  it('survive encoding and decoding, in payloads that never exceed the byte limit', () => {
-    fc.assert(
+  it('survive encoding and decoding, in payloads that never exceed the byte limit', async () => {
+    await fc.assert(
       fc.property(messages, fc.integer({ min: 2_000, max: 8_000 }), (sent, maxBytes) => {
         const texts = encode({ from: 'me', messages: sent }, maxBytes);
         for (const one of texts) expect(Buffer.byteLength(one)).toBeLessThanOrEqual(maxBytes);
@@ -53,8 +53,8 @@ describe('coordinator messages', () => {
     expect(texts.flatMap((one) => decode(one)!.messages)).toEqual([short, short]);
   });
 
-  it('are never decoded from arbitrary strings on the channel', () => {
-    fc.assert(
+  it('are never decoded from arbitrary strings on the channel', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.string(), fc.json()), (noise) => {
         expect(decode(noise)).toBeUndefined();
       }),

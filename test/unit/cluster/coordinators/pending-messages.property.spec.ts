@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type CoordinatorMessage,
   PendingMessages,
@@ -30,8 +30,8 @@ const wakeupOf = (lane: string): CoordinatorMessage => ({
 });
 
 describe('PendingMessages', () => {
-  it('merges the wakeups of a lane into the highest priority, the earliest time and any flag, also after a failed send', () => {
-    fc.assert(
+  it('merges the wakeups of a lane into the highest priority, the earliest time and any flag, also after a failed send', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(wakeup, fc.boolean()), { minLength: 1, maxLength: 30 }), (given) => {
         const pending = new PendingMessages();
         for (const [message, failsThen] of given) {

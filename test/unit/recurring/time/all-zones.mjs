@@ -3,7 +3,7 @@
  * days around every clock change of every distinct history of offsets (minute by minute), and over four hours around it second by
  * second. Prints its figures; exit code 1 on the first disagreement of each window.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
@@ -48,9 +48,9 @@ function ruleOf(expression, zone) {
   }
 }
 
-function compare(oracle, arbitrary, count) {
+async function compare(oracle, arbitrary, count) {
   totals.windows += 1;
-  for (const expression of fc.sample(arbitrary, { numRuns: count, seed: seed + totals.windows })) {
+  for (const expression of await fc.sample(arbitrary, { numRuns: count, seed: seed + totals.windows })) {
     totals.comparisons += 1;
     totals.occurrences += oracle.occurrences(expression).length;
     const difference = disagreement(oracle, expression, ruleOf(expression, oracle.zone));
@@ -66,9 +66,9 @@ for (const { zone, transitions } of histories) {
     totals.transitions += 1;
     const minute = Math.floor(at / 60_000) * 60_000;
     const about = expressionAbout(new Date(at));
-    compare(new SlowOracle(zone, minute - 36 * HOUR, minute + 36 * HOUR), about, numRuns);
+    await compare(new SlowOracle(zone, minute - 36 * HOUR, minute + 36 * HOUR), about, numRuns);
     const seconds = new SlowOracle(zone, minute - 2 * HOUR, minute + 2 * HOUR, 1_000);
-    compare(seconds, withSeconds(about), Math.ceil(numRuns / 4));
+    await compare(seconds, withSeconds(about), Math.ceil(numRuns / 4));
   }
 }
 const took = ((performance.now() - started) / 1_000).toFixed(0);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 const number = (min: number, max: number) => fc.integer({ min, max }).map(String);
 const list = (min: number, max: number) =>

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpressionParser } from 'cron-parser';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { calendarDay, dayNumber, monthLength, weekdayOf } from '../../../../lib/schedules/time/calendar.js';
 import { wallPattern } from '../../../../lib/schedules/time/cron-text.js';
 import { expressionAbout, withSeconds } from './expressions.js';
@@ -14,9 +14,9 @@ const expressionAndTime = day.chain((from) => {
 });
 
 describe('the local times of a cron expression', () => {
-  it('equal those of cron-parser in a zone without clock changes', () => {
+  it('equal those of cron-parser in a zone without clock changes', async () => {
     let compared = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(expressionAndTime, ([expression, from]) => {
         let theirs: ReturnType<typeof CronExpressionParser.parse>;
         try {
@@ -40,8 +40,8 @@ describe('the local times of a cron expression', () => {
     expect(compared).toBeGreaterThan(400);
   });
 
-  it('match exactly when the slow oracle matches', () => {
-    fc.assert(
+  it('match exactly when the slow oracle matches', async () => {
+    await fc.assert(
       fc.property(
         expressionAndTime,
         fc.integer({ min: -2_000, max: 2_000 }),
@@ -60,8 +60,8 @@ describe('the local times of a cron expression', () => {
 });
 
 describe('the calendar functions', () => {
-  it('agree with Date', () => {
-    fc.assert(
+  it('agree with Date', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: -800_000, max: 3_000_000 }), (number) => {
         const date = new Date(number * 86_400_000);
         const [year, month, dayOfMonth] = [date.getUTCFullYear(), date.getUTCMonth() + 1, date.getUTCDate()];

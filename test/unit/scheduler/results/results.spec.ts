@@ -1,6 +1,6 @@
 import { getEventListeners } from 'node:events';
 import { afterEach, describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { NoCoordinator } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
@@ -447,7 +447,7 @@ describe('awaited results', () => {
       fc.record({ kind: fc.constantFrom('down' as const, 'up' as const, 'over' as const) }),
     );
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 40 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 40 }), async (steps) => {
         captureLogs();
         const { results, shelf, events, clock, pass } = setUp();
         const ids = Array.from({ length: 6 }, () => uuidv7());

@@ -5,7 +5,7 @@ import { dirname, join, resolve } from 'node:path';
 import { GUIDE } from '../../docs/guide.js';
 import { ROOT, type Snippet, type SnippetFile } from '../../docs/markdown.js';
 
-export const TSGO = join(ROOT, 'node_modules/@typescript/native-preview/bin/tsgo');
+export const TSC = join(ROOT, 'node_modules/@typescript/native/bin/tsc');
 
 /** A file of the guide is assembled from several blocks, so messages name the file as well as the page. */
 export function nameOf({ page, fileName }: Snippet): string {
@@ -35,7 +35,7 @@ export async function compileSnippets(
   return faults;
 }
 
-/** `tsgo` needs a fraction of the time that `tsc` needs for the snippets and the library. */
+/** TypeScript 7 needs a fraction of the time that version 6 needs for the snippets and the library. */
 async function compile(files: readonly SnippetFile[], options: object): Promise<Map<string, string[]>> {
   const project = join(dirname(files[0]!.path), 'tsconfig.json');
   writeFileSync(
@@ -47,23 +47,23 @@ async function compile(files: readonly SnippetFile[], options: object): Promise<
       files: files.map(({ path }) => path),
     }),
   );
-  const { hasFailed, output } = await tsgo(project);
+  const { hasFailed, output } = await tsc(project);
   const faults = new Map<string, string[]>();
   // The further lines of a message are indented.
   for (const message of output.split(/\r?\n(?! )/).filter(Boolean)) {
     const [, file, line, text] = /^(.+?\.[cm]?ts)\((\d+),\d+\): (.*)$/s.exec(message) ?? [];
-    if (!file) throw new Error(`tsgo could not check the snippets:\n${output}`);
+    if (!file) throw new Error(`tsc could not check the snippets:\n${output}`);
     const path = resolve(ROOT, file);
     const snippet = files.find((each) => each.path === path);
     const where = snippet ? `${nameOf(snippet)}:${pageLine(snippet, Number(line) - 1)}` : `${path}:${line!}`;
     faults.set(path, [...(faults.get(path) ?? []), `${where} ${text!}`]);
   }
-  if (hasFailed && faults.size === 0) throw new Error('tsgo has failed without a message.');
+  if (hasFailed && faults.size === 0) throw new Error('tsc has failed without a message.');
   return faults;
 }
 
-function tsgo(project: string): Promise<{ hasFailed: boolean; output: string }> {
-  const parameters = [TSGO, '-p', project, '--pretty', 'false', '--singleThreaded'];
+function tsc(project: string): Promise<{ hasFailed: boolean; output: string }> {
+  const parameters = [TSC, '-p', project, '--pretty', 'false', '--singleThreaded'];
   return new Promise((done) => {
     execFile(process.execPath, parameters, { cwd: ROOT }, (error, stdout, stderr) =>
       done({ hasFailed: error !== null, output: stdout + stderr }),

@@ -11,6 +11,7 @@ import {
   type Provider,
   type Type,
 } from '@nestjs/common';
+import { ClsServiceManager } from 'nestjs-cls';
 import {
   defineJob,
   Job,
@@ -26,7 +27,6 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { captureLogs } from '../../../support/engine-node.js';
 import { Apps } from '../../../support/module/app.js';
-import '../../../support/nestjs-cls.js';
 import { monotonicMs, sleep, useVirtualTime } from '../../../support/time.js';
 import { until } from '../../../support/until.js';
 import { snippetsOf, writeSnippets } from '../../docs/markdown.js';
@@ -35,7 +35,6 @@ const [MINUTE_MS, HOUR_MS] = [60_000, 3_600_000];
 const FILES = writeSnippets(snippetsOf('docs/recipes.md', 'ts'), 'recipe-promises');
 const apps = new Apps();
 const closers: (() => Promise<void>)[] = [];
-const { ClsServiceManager } = await import('nestjs-cls');
 
 beforeEach(() => void captureLogs());
 afterEach(async () => {

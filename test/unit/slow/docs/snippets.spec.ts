@@ -4,7 +4,6 @@ import { beforeAll, describe, expect, it } from '@jest/globals';
 import { SECOND_PART } from '../../docs/guide-files.mjs';
 import { GUIDE, guideSnippets } from '../../docs/guide.js';
 import { pages, snippetsOf, writeSnippets } from '../../docs/markdown.js';
-import '../../../support/nestjs-cls.js';
 import { compileSnippets, nameOf } from './compile.js';
 import { migrationSnippets } from './migration.js';
 

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { Cron, CronExpression } from '@nestjs/schedule';
 import { CronTime } from 'cron';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { RecurringScheduler } from 'nestjs-ratchet';
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { Apps } from '../../../../support/module/app.js';
@@ -51,17 +51,19 @@ function field(min: number, max: number, ...more: string[]): fc.Arbitrary<string
   return fc.array(fc.oneof(base, stepped), { minLength: 1, maxLength: 3 }).map((items) => items.join(','));
 }
 
+const drawn = fc.tuple(
+  fc.oneof(fc.constant(''), field(0, 59)),
+  fc.oneof(fc.constant('00'), field(0, 59)),
+  fc.oneof(fc.constant('09'), field(0, 23)),
+  field(1, 31),
+  field(1, 12, 'jan', 'FEB-Oct'),
+  field(0, 7, 'Sun', 'mon-FRI', 'thu'),
+);
+const randomFields = await fc.sample(drawn, { numRuns: 300, seed: 1 });
+
 describe('cron expressions, compared with the cron package that @nestjs/schedule uses', () => {
   const dates = ['*', '*/1', '1/1', '1-31', '1-15,16-31', '*,5', '*/2', '1-29', '1-30', '1', '1,1'];
   const weekdays = ['*', '*/1', '0-6', '1-7', '0-7', 'sun-SAT', '1-5,6,7', '*/2', '1-5', '0,7', '5-7,0'];
-  const drawn = fc.tuple(
-    fc.oneof(fc.constant(''), field(0, 59)),
-    fc.oneof(fc.constant('00'), field(0, 59)),
-    fc.oneof(fc.constant('09'), field(0, 23)),
-    field(1, 31),
-    field(1, 12, 'jan', 'FEB-Oct'),
-    field(0, 7, 'Sun', 'mon-FRI', 'thu'),
-  );
 
   it.each([
     [
@@ -73,7 +75,7 @@ describe('cron expressions, compared with the cron package that @nestjs/schedule
       'other spellings',
       ['@DAILY', '@Weekdays', ' 0\t9 * * 1-5\r\n', '*/15,30 * * * *', '0 0 31 2 1', '0 0 31 2 0-6'],
     ],
-    ['random expressions', fc.sample(drawn, { numRuns: 300, seed: 1 }).map((fields) => fields.join(' '))],
+    ['random expressions', randomFields.map((fields) => fields.join(' '))],
   ])('are due at the same times: %s', async (_, texts) => {
     const recurring = await adopt('@daily');
     const differing: string[] = [];

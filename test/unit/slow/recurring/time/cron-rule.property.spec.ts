@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpressionParser } from 'cron-parser';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { occurrencesUntil } from '../../../../../lib/schedules/time/occurrences.js';
 import { parseRule, type RecurrenceRule } from '../../../../../lib/schedules/time/recurrence-rule.js';
 import { disagreement } from '../../../recurring/time/agreement.js';
@@ -45,7 +45,7 @@ const changesOf = (zone: string) =>
     .slice(-2)
     .map(({ at }) => [zone, new Date(at).toISOString()] as const);
 
-const shuffled = fc.sample(fc.shuffledSubarray(ZONES, { minLength: 60, maxLength: 60 }), {
+const shuffled = await fc.sample(fc.shuffledSubarray(ZONES, { minLength: 60, maxLength: 60 }), {
   numRuns: 1,
   seed: SEED,
 });
@@ -53,33 +53,39 @@ const drawn = shuffled[0]!.filter((zone) => changesOf(zone).length > 0).slice(0,
 const changes = [...new Set([...KINDS, ...drawn])].flatMap(changesOf);
 
 describe('next() of a cron rule agrees with the slow oracle', () => {
-  it.each(changes)('%s, three days around the change of %s, minute by minute', (zone, change) => {
+  it.each(changes)('%s, three days around the change of %s, minute by minute', async (zone, change) => {
     const at = Date.parse(change);
     const oracle = new SlowOracle(zone, at - 1.5 * DAY, at + 1.5 * DAY);
-    agrees(oracle, fc.sample(expressionAbout(new Date(at)), { numRuns: 30, seed: SEED }));
+    agrees(oracle, await fc.sample(expressionAbout(new Date(at)), { numRuns: 30, seed: SEED }));
   });
 
-  it.each(changes.slice(0, 6))('%s, two hours around the change of %s, second by second', (zone, change) => {
-    const at = Date.parse(change);
-    const oracle = new SlowOracle(zone, at - HOUR, at + HOUR, 1_000);
-    agrees(oracle, fc.sample(withSeconds(expressionAbout(new Date(at))), { numRuns: 15, seed: SEED }));
-  });
+  it.each(changes.slice(0, 6))(
+    '%s, two hours around the change of %s, second by second',
+    async (zone, change) => {
+      const at = Date.parse(change);
+      const oracle = new SlowOracle(zone, at - HOUR, at + HOUR, 1_000);
+      agrees(
+        oracle,
+        await fc.sample(withSeconds(expressionAbout(new Date(at))), { numRuns: 15, seed: SEED }),
+      );
+    },
+  );
 
-  it('in random weeks of random zones', () => {
+  it('in random weeks of random zones', async () => {
     const week = fc.record({
       zone: fc.constantFrom(...ZONES),
       hour: fc.integer({ min: Date.UTC(2021, 0) / HOUR, max: Date.UTC(2031, 0) / HOUR }),
     });
-    fc.assert(
-      fc.property(week, fc.integer(), ({ zone, hour }, seed) => {
+    await fc.assert(
+      fc.property(week, fc.integer(), async ({ zone, hour }, seed) => {
         const oracle = new SlowOracle(zone, hour * HOUR, hour * HOUR + 7 * DAY);
-        agrees(oracle, fc.sample(expressionAbout(new Date((hour + 84) * HOUR)), { numRuns: 10, seed }));
+        agrees(oracle, await fc.sample(expressionAbout(new Date((hour + 84) * HOUR)), { numRuns: 10, seed }));
       }),
       { numRuns: 12, seed: SEED },
     );
   });
 
-  it('from any starting instant, and always returns a later time', () => {
+  it('from any starting instant, and always returns a later time', async () => {
     const oracle = new SlowOracle(
       'America/New_York',
       Date.parse('2026-10-31T00:00Z'),
@@ -89,7 +95,7 @@ describe('next() of a cron rule agrees with the slow oracle', () => {
     const anywhere = fc.integer({ min: 1, max: 3 * DAY - 1 });
     // The repeated hour has the traps: what is next there was shown before.
     const nearChange = fc.integer({ min: 29 * HOUR, max: 31 * HOUR });
-    fc.assert(
+    await fc.assert(
       fc.property(expressionAbout(about), fc.oneof(anywhere, nearChange), (expression, passed) => {
         const after = oracle.from + passed;
         const next = ruleOf(expression, oracle.zone).next(new Date(after), EPOCH)?.getTime() ?? Infinity;
@@ -105,7 +111,10 @@ describe('next() of a cron rule agrees with the slow oracle', () => {
     for (const [zone, change] of changes.slice(0, 8)) {
       const at = Date.parse(change);
       const oracle = new SlowOracle(zone, at - 1.5 * DAY, at + 1.5 * DAY);
-      for (const expression of fc.sample(expressionAbout(new Date(at)), { numRuns: 15, seed: SEED + 1 })) {
+      for (const expression of await fc.sample(expressionAbout(new Date(at)), {
+        numRuns: 15,
+        seed: SEED + 1,
+      })) {
         const due = oracle.occurrences(expression);
         if (due.length === 0) continue;
         const rule = parseRule(expression, zone, { hashSeed: 'test' });
