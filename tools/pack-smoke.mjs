@@ -127,7 +127,7 @@ function peers() {
 async function peerVersions() {
   const versions = {
     '@nats-io/transport-node': ['3.0.0', '3.5.0'],
-    '@nestjs-cls/transactional': ['2.7.0', '3.3.0'],
+    '@nestjs-cls/transactional': ['2.7.0', '4.0.4'],
     '@nestjs/schedule': ['5.0.1', '12.0.4'],
     amqplib: ['0.10.9', '2.4.6'],
     'class-transformer': ['0.4.1', '0.5.1'],
@@ -149,10 +149,10 @@ async function peerVersions() {
     );
   }
   const accepted = [];
-  for (const mongodb of ['6.0.0', '7.0.0', '8.0.0'])
+  for (const mongodb of ['6.0.0', '7.0.0', '8.0.0', '9.0.0'])
     if ((await peerConflicts(join(data, `driver-${mongodb}`), manifest, { mongodb })).length === 0)
       accepted.push(mongodb);
-  checks.equal('npm accepts only the tested major versions of mongodb', accepted.join(), '6.0.0,7.0.0');
+  checks.equal('npm accepts only the tested major versions of mongodb', accepted.join(), '6.0.0,7.0.0,8.0.0');
 }
 
 async function loads() {
@@ -171,6 +171,12 @@ async function loads() {
     await node('without-cls-plugin.cjs'),
     'context INVALID_OPTION',
   );
+  for (const way of ['import', 'require'])
+    checks.equal(
+      `cls: finds the guard, the proxy providers and the transaction host of an app that uses ${way}`,
+      await node('cls.cjs', way),
+      'Ada Ada client',
+    );
   checks.equal(
     'require: every entry, the same classes',
     await node('require.cjs'),

@@ -6,18 +6,20 @@
  * @module nestjs-ratchet/cls
  */
 import type { InjectionToken } from '@nestjs/common';
-import { CLS_ID, ClsGuard, ClsInterceptor, ClsServiceManager } from 'nestjs-cls';
+import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
 import {
   contextEnhancers,
   type JobContextOptions,
   lastCapture,
   optionalTransactions,
+  providerObservers,
 } from '../jobs/definition/job-hooks.js';
 import type { DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
 import { jobStorage } from '../jobs/current-job.js';
 import { at, hasMethods } from '../support/input/shapes.js';
+import { appCls, noteAppCopies } from './app-copies.js';
 import { resolveEachProxy, resolveProxies } from './proxy-providers.js';
 import { adoptTransaction, hostFinder, isSuspended } from './transaction-host.js';
 
@@ -70,7 +72,7 @@ export function fromCls<Saved = SavedValues>(
   fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
   const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
   const findHost = hostFinder(transactionHost);
-  for (const enhancer of [ClsGuard, ClsInterceptor]) contextEnhancers.set(enhancer, () => cls.has(JOB_ID));
+  providerObservers.add(connectToApp);
   let hasSeenTenant = false;
   const capture = (): unknown => {
     if (!cls.isActive()) return undefined;
@@ -103,6 +105,14 @@ export function fromCls<Saved = SavedValues>(
   const transaction = () => findHost?.()?.tx as DefaultAmbient | undefined;
   optionalTransactions.set(transaction, () => isSuspended(findHost?.()));
   return findHost ? { context, transaction } : { context };
+}
+
+/** Finds the app's copy of nestjs-cls, and makes handlers skip its guard and its interceptor, which would replace the restored values. */
+function connectToApp(classes: readonly { readonly name: string }[]): void {
+  noteAppCopies(classes);
+  const { ClsGuard, ClsInterceptor } = appCls;
+  const cls = ClsServiceManager.getClsService<Record<symbol, unknown>>();
+  for (const enhancer of [ClsGuard, ClsInterceptor]) contextEnhancers.set(enhancer, () => cls.has(JOB_ID));
 }
 
 /** Like `cls.set`, but copies the objects along the path, because other stores share them. */

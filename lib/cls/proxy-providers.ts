@@ -3,14 +3,14 @@
  * unresolved provider answers every read with `undefined`, so a job that uses a failed provider must get its error
  * instead. A job that never uses that provider must still run.
  */
-import { ClsServiceManager } from 'nestjs-cls';
+import { appCls } from './app-copies.js';
 
 /** The description of the symbol under which nestjs-cls keeps the promise of each provider in the current store. */
 const PROMISES_KEY = 'CLS_PROVIDER_PROMISES_MAP';
 
 /** Resolves the given providers, or all providers. Rejects as soon as one of them fails. */
 export function resolveProxies(tokens?: unknown[]): Promise<void> {
-  const cls = ClsServiceManager.getClsService();
+  const cls = appCls.ClsServiceManager.getClsService();
   // Older versions of nestjs-cls have this method under another name.
   const older = cls as unknown as {
     proxy?: unknown;
@@ -25,7 +25,7 @@ export function resolveEachProxy(tokens?: unknown[]): Promise<void> {
 }
 
 async function replaceFailedProviders(firstError: unknown, tokens?: unknown[]): Promise<void> {
-  const store = ClsServiceManager.getClsService<Record<symbol, unknown>>().get();
+  const store = appCls.ClsServiceManager.getClsService<Record<symbol, unknown>>().get();
   const key = Object.getOwnPropertySymbols(store).find(({ description }) => description === PROMISES_KEY);
   // Without the promises, Ratchet cannot tell which provider has failed, and the job might read `undefined` from it.
   if (!key) throw firstError;

@@ -5,7 +5,8 @@ import { requireMember } from '../errors/private-member.js';
 import { showValue } from '../errors/wording.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import { requirePlugin } from './require-plugin.cjs';
+import { appHostClass } from './app-copies.js';
+import { requirePlugin } from './require-packages.cjs';
 
 type Host = { readonly tx: unknown; setTxInstance?(transaction: unknown): void };
 
@@ -22,10 +23,11 @@ export function hostFinder(option: Host | string | false | undefined): (() => Ho
       ? undefined
       : refuse('needs the package @nestjs-cls/transactional. Install it.');
   return () => {
+    const TransactionHost = appHostClass ?? plugin.TransactionHost;
     // The package may be installed although the app registers no plugin.
-    if (option === undefined && plugin.TransactionHost._instanceMap?.size === 0) return undefined;
+    if (option === undefined && TransactionHost._instanceMap?.size === 0) return undefined;
     try {
-      return plugin.TransactionHost.getInstance(option);
+      return TransactionHost.getInstance(option);
     } catch {
       return refuse(
         (option === undefined

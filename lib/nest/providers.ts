@@ -55,7 +55,7 @@ import { ReasonStore } from '../store/operations/reason-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import { type Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
-import { guardModuleGraph } from './boot-checks.js';
+import { guardModuleGraph, notifyProviderObservers } from './boot-checks.js';
 import {
   factoryProvider,
   NODE_ID,
@@ -89,6 +89,7 @@ export function engineProviders(ports: Replacements, core: unknown): Provider[] 
       [RATCHET_OPTIONS, ModulesContainer, InstanceRoute, EngineEvents],
       (raw: RatchetOptions, modules, { name }, { logger }) => {
         guardModuleGraph(modules, core);
+        notifyProviderObservers(modules);
         const options = namingInstance(name, () => resolveOptions(raw, Boolean(ports.store), name));
         logger.silence(options.silenceWarnings);
         return options;

@@ -18,7 +18,7 @@ import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-ident
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { guardModuleGraph } from '../nest/boot-checks.js';
+import { guardModuleGraph, notifyProviderObservers } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
 import type { RatchetSettings } from '../nest/options.js';
 import {
@@ -240,6 +240,7 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
       [ModulesContainer, Clock, EngineEvents],
       (modules, clock, { logger }) => {
         guardModuleGraph(modules, RatchetTestingModule);
+        notifyProviderObservers(modules);
         const resolved = resolveTestingOptions(options, clock);
         logger.silence(resolved.silenceWarnings);
         return resolved;

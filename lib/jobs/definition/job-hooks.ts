@@ -65,6 +65,9 @@ export const optionalTransactions = new WeakMap<object, () => boolean>();
 /** Guards and interceptors that would replace the restored context. A handler skips such a class while its function returns true. */
 export const contextEnhancers = new Map<unknown, () => boolean>();
 
+/** Functions that are called with the classes of all providers whenever an app boots, before any enqueue or job. */
+export const providerObservers = new Set<(classes: readonly { readonly name: string }[]) => void>();
+
 /** The context of the job, as `context.run` receives it. */
 export type HookContext = JobContext & {
   /** The transaction of a transactional handler or step. `undefined` if there is none. */

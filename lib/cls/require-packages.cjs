@@ -6,3 +6,6 @@ exports.requirePlugin = () => {
     if (error.code !== 'MODULE_NOT_FOUND') throw error;
   }
 };
+
+/** Loads the copy of nestjs-cls that a CommonJS app uses, for app-copies.ts. */
+exports.requireCls = () => require('nestjs-cls');
