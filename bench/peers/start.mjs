@@ -1,6 +1,6 @@
 /**
  * `npm run bench:peers`: installs the peers and the packed Ratchet in this folder, each only if it has changed since
- * the last time, and hands over to run.mjs on the one Node that all of them support.
+ * the last time, and hands over to run.mjs.
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -85,10 +85,9 @@ if (typeof baseline === 'string') {
   execFileSync('tar', ['-xzf', tarball, '-C', folder, '--strip-components=1']);
 }
 
-const runner = spawn(
-  join(HERE, 'node_modules/node/bin/node'),
-  [join(HERE, 'run.mjs'), ...process.argv.slice(2)],
-  { stdio: 'inherit', env: { ...process.env, TMPDIR: scratch } },
-);
+const runner = spawn(process.execPath, [join(HERE, 'run.mjs'), ...process.argv.slice(2)], {
+  stdio: 'inherit',
+  env: { ...process.env, TMPDIR: scratch },
+});
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => runner.kill(signal));
 runner.on('exit', (code) => (process.exitCode = code ?? 1));
