@@ -41,7 +41,7 @@ jobs:
           - brokers
     # .ci/run installs PostgreSQL 15, PgBouncer, the brokers and Chromium from Debian 12, so it runs in that image.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # The tests kill processes, which an init process must reap. Chromium and PostgreSQL need shared memory.
       options: --init --shm-size=1g
     steps:
@@ -52,7 +52,7 @@ jobs:
           persist-credentials: false
       # The checkout belongs to the runner's user, but the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # .ci/run installs MongoDB and Node 24 from conda-forge, because Debian has no packages of them.
+      # .ci/run installs MongoDB from conda-forge, because Debian has no package of it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -68,21 +68,18 @@ jobs:
     steps:
       - run: test '${{ needs.part.result }}' = success
 
-  each-node:
-    name: Tests on Node ${{ matrix.node }}
+  # The parts run as root in a container. This job runs the README's commands as an ordinary user.
+  ordinary-user:
+    name: Tests as an ordinary user
     runs-on: ubuntu-latest
     timeout-minutes: 45
-    strategy:
-      fail-fast: false
-      matrix:
-        node: [20, 22, 24]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: ${{ matrix.node }}
+          node-version: 26
           cache: npm
       - run: npm ci
       - run: npm test

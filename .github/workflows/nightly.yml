@@ -19,7 +19,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
           cache: npm
       - run: npm ci
       # The first seed is made of the year and the day of the year, so each night has its own seeds.
@@ -36,7 +36,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - run: npm ci
       # The tests start the server that this package contains. The suffix "beta" belongs to the package, not to the server.
@@ -53,8 +53,7 @@ jobs:
         # Together, these parts load every peer dependency.
         part: [quick, postgres, mongodb, brokers]
     container:
-      # The newest peers may no longer run on the oldest Node that Ratchet supports.
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --init --shm-size=1g
     steps:
       - uses: actions/checkout@v4
