@@ -9,7 +9,7 @@ import { hasMethods } from '../support/input/shapes.js';
 import { type HostClass, requireCls } from './require-packages.cjs';
 
 /** The app's copy of nestjs-cls. */
-export let appCls = importedCls;
+export let appCls: ReturnType<typeof requireCls> = importedCls;
 
 /** The app's class `TransactionHost`. Undefined until an app with the plugin has booted. */
 export let appHostClass: HostClass | undefined;

@@ -12,7 +12,6 @@ import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { StarvingAnswer, StarvingStream } from '../store/upkeep/upkeep.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
-import { groupBy } from '../support/collections/group-by.js';
 
 /** How long the list of live nodes is cached before it is read again. */
 const CHECK_EVERY_MS = 30_000;
@@ -92,7 +91,7 @@ export class LaneWatch implements OnApplicationBootstrap {
   }
 
   #checkHandlers(handlers: readonly RegisteredHandler[]): void {
-    for (const [lane, own] of groupBy(handlers, ({ definition }) => definition.lane)) {
+    for (const [lane, own] of Map.groupBy(handlers, ({ definition }) => definition.lane)) {
       const names = new Set(own.map(({ owner }) => owner));
       this.#checkLane(
         lane,

@@ -5,7 +5,6 @@
 import { command } from '../store/findings/fixes.js';
 import { quoted } from '../store/findings/words.js';
 import type { JobsFacts, NodeFacts, SampledJobs, WaitingJobs } from '../store/operations/reason-store.js';
-import { groupBy } from '../support/collections/group-by.js';
 import { listItem } from '../support/input/list-text.js';
 import type { FindingDraft } from './explanation.js';
 import { slotsOf, sum } from './nodes.js';
@@ -70,7 +69,7 @@ export function* heldBacklogFindings(
   const held = sample.filter(
     ({ lane, state }) => state === 'paused' || (state === 'limited' && lateLanes.has(lane)),
   );
-  for (const jobs of groupBy(held, ({ lane, state }) => `${state} ${lane}`).values()) {
+  for (const jobs of Map.groupBy(held, ({ lane, state }) => `${state} ${lane}`).values()) {
     const found = describe(jobs);
     if (!found) continue;
     const { sentence, data } = found;
@@ -108,7 +107,7 @@ function describe(jobs: readonly SampledJobs[]) {
 /** Returns the names or tenants that have a notable part of the jobs, largest first. */
 function sharesOf(jobs: readonly SampledJobs[], field: 'name' | 'tenant'): [key: string, percent: number][] {
   const total = totalOf(jobs);
-  return [...groupBy(jobs, (one) => one[field] ?? '')]
+  return [...Map.groupBy(jobs, (one) => one[field] ?? '')]
     .map(([key, some]): [string, number] => [key, Math.round((100 * totalOf(some)) / total)])
     .filter(([key, percent]) => key !== '' && percent >= MIN_PERCENT)
     .sort(([, one], [, other]) => other - one);

@@ -11,7 +11,6 @@ import {
   type WaitingJobs,
 } from '../store/operations/reason-store.js';
 import type { BacklogView } from '../store/operations/statistics-store.js';
-import { groupBy } from '../support/collections/group-by.js';
 import { describeFlood, heldBacklogFindings } from './backlog-findings.js';
 import { cycleFindings } from './cycle-reasons.js';
 import { mainInstanceOf } from './entry-reasons.js';
@@ -92,7 +91,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
 
 /** Yields one finding for each step, because after a rollback other jobs are held than before it. */
 function* heldFindings({ heldJobs = [] }: JobsFacts): Iterable<FindingDraft> {
-  for (const jobs of groupBy(heldJobs, ({ name, error }) => `${name}\n${heldStepIn(error)}`).values()) {
+  for (const jobs of Map.groupBy(heldJobs, ({ name, error }) => `${name}\n${heldStepIn(error)}`).values()) {
     const { id: exampleId = 'ID', name = '', error = '', undoing } = jobs[0] ?? {};
     const step = heldStepIn(error);
     yield {
@@ -108,7 +107,7 @@ function* heldFindings({ heldJobs = [] }: JobsFacts): Iterable<FindingDraft> {
 }
 
 function* undoFindings({ owedUndos = [] }: JobsFacts): Iterable<FindingDraft> {
-  for (const [name, jobs] of groupBy(owedUndos, (job) => job.name)) {
+  for (const [name, jobs] of Map.groupBy(owedUndos, (job) => job.name)) {
     const exampleId = jobs[0]?.id ?? 'ID';
     yield {
       code: 'undo_owed',

@@ -6,7 +6,6 @@ import { counted } from '../errors/wording.js';
 import { SIGNAL_RETENTION_MS } from '../jobs/definition/steps.js';
 import { command } from '../store/findings/fixes.js';
 import type { Examination, JobsFacts } from '../store/operations/reason-store.js';
-import { groupBy } from '../support/collections/group-by.js';
 import type { FindingDraft } from './explanation.js';
 
 /** Every job keeps signals a little longer. Only a job that has outlived an ordinary dead letter is worth a finding. */
@@ -49,7 +48,7 @@ export async function keptFindings(
       data: { need, count, exampleId },
     };
   };
-  const findings = [...groupBy(jobs, ({ need }) => need)].map(([need, kept]) =>
+  const findings = [...Map.groupBy(jobs, ({ need }) => need)].map(([need, kept]) =>
     finding(need, kept.length, kept[0]?.id),
   );
   if (signals > 0 && oldestJob && oldestJob.createdAt < ago(OLD_JOB_MS))

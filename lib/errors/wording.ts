@@ -64,7 +64,7 @@ export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): st
   // Cut before cleaning, because some messages have many megabytes. Every character takes at least one byte, so the
   // first `maxBytes` characters are enough.
   const short = text.length > maxBytes ? text.slice(0, maxBytes) : text;
-  const clean = short.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD');
+  const clean = short.replaceAll('\0', '').toWellFormed();
   if (
     short.length === text.length &&
     (clean.length * 3 <= maxBytes || Buffer.byteLength(clean) <= maxBytes)

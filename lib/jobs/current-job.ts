@@ -7,10 +7,7 @@ import type { StepsAwareContext } from './handler-registry.js';
 import type { JobContext } from './definition/job-definition.js';
 import type { CallRecorder } from './replayable-call.js';
 
-/**
- * Holds the job and the step that the current code runs in. Both share one `AsyncLocalStorage`, because up to Node 22
- * each active instance slows down every promise in the process.
- */
+/** Holds the job and the step that the current code runs in. */
 export const jobStorage = new AsyncLocalStorage<{
   readonly job: JobContext;
   readonly step: unknown;

@@ -16,13 +16,13 @@ import { jobStorage } from './current-job.js';
  * - `rolledBack`: That work is refused. This is also the state after a commit whose result is unknown.
  */
 export class OwnTransaction {
+  readonly #end = Promise.withResolvers<boolean>();
   /** Resolves when the transaction has ended. The value is true only if the commit is certain. */
-  readonly committed: Promise<boolean>;
+  readonly committed: Promise<boolean> = this.#end.promise;
   /** True if a signal has joined, which no job can receive before the commit. */
   hasSignal = false;
   /** True if the app's transaction manager hands the transaction to the app's services. */
   isAdopted = false;
-  #resolve!: (isCommitted: boolean) => void;
   #state: 'open' | 'closed' | 'reported' | 'committed' | 'rolledBack' = 'open';
   #scope: AsyncResource | undefined;
   readonly #suspensionChecks: (() => boolean)[] = [];
@@ -36,9 +36,7 @@ export class OwnTransaction {
     readonly instance: object,
     readonly jobName: string,
     private readonly signal: AbortSignal,
-  ) {
-    this.committed = new Promise((resolve) => (this.#resolve = resolve));
-  }
+  ) {}
 
   /** Returns the transaction of the handler or step that has started the calling code, even if it has ended. */
   static current(): OwnTransaction | undefined {
@@ -136,6 +134,6 @@ export class OwnTransaction {
     if (this.#state === 'committed' || this.#state === 'rolledBack') return;
     this.#state = isCommitted ? 'committed' : 'rolledBack';
     this.#heldIds.clear();
-    this.#resolve(isCommitted);
+    this.#end.resolve(isCommitted);
   }
 }

@@ -3,7 +3,6 @@
  * They are updated for every job, so an update must be cheap. Each series holds plain numbers, and callers keep a
  * reference to it instead of hashing labels each time.
  */
-import { groupBy } from '../support/collections/group-by.js';
 
 export interface InstrumentSpec {
   /** The name in OpenTelemetry's style, with dots and without a suffix. */
@@ -148,7 +147,7 @@ export const INSTANCE_LABEL = 'ratchet_instance';
 
 /** Groups the instruments of several instances by metric, because an exporter accepts each metric only once. */
 export function groupByMetric<T extends Instrument>(instruments: readonly T[]): [T, ...T[]][] {
-  return [...groupBy(instruments, ({ spec }) => spec.name).values()] as [T, ...T[]][];
+  return [...Map.groupBy(instruments, ({ spec }) => spec.name).values()] as [T, ...T[]][];
 }
 
 /** The metrics that an exporter (Prometheus or OpenTelemetry) receives. */

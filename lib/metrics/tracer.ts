@@ -69,8 +69,7 @@ export class SpanTracer implements JobTracer {
   }
 
   enqueueNow<Answer>(job: TracedJob, submit: () => Promise<Answer>): Promise<Answer> {
-    let settle!: (answer: Promise<Answer>) => void;
-    const result = new Promise<Answer>((resolve) => (settle = resolve));
+    const { promise: result, resolve: settle } = Promise.withResolvers<Answer>();
     this.#guarded(() => this.#send([job], this.parts.api.context.active(), result));
     settle(submit());
     return result;

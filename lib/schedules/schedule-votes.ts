@@ -7,7 +7,6 @@ import type { AnnotatedSchedule } from '../jobs/definition/recurrence.js';
 import { nodesNamed } from '../store/findings/words.js';
 import type { NodeView } from '../store/nodes/membership.js';
 import type { NodeFacts } from '../store/operations/reason-store.js';
-import { groupBy } from '../support/collections/group-by.js';
 
 export type ScheduleSettings = NonNullable<NodeView['scheduleSettings']>[number];
 type Timing = Pick<ScheduleSettings, 'expression' | 'timeZone' | 'enabled'>;
@@ -53,7 +52,7 @@ export function votesOf(
   const votes = nodes.flatMap(({ id: node, scheduleSettings = [] }) =>
     scheduleSettings.map((settings) => ({ id: settings.id, node, settings })),
   );
-  return groupBy(votes, ({ id }) => id);
+  return Map.groupBy(votes, ({ id }) => id);
 }
 
 /**
@@ -80,7 +79,7 @@ export function describeDisagreement(
     new Set(some.map(({ settings }) => describeTiming(settings)));
   const deciding = decidingVotes(votes);
   if (timingsOf(votes).size < 2) return undefined;
-  const sides = [...groupBy(votes, ({ settings }) => describeTiming(settings))].map(
+  const sides = [...Map.groupBy(votes, ({ settings }) => describeTiming(settings))].map(
     ([timing, same]) => `${timing} on ${nodesNamed(same.map(({ node }) => node))}`,
   );
   const holding = stored ?? (timingsOf(deciding).size > 1 ? undefined : deciding[0]?.settings);

@@ -278,9 +278,7 @@ export interface Deferred<T = void> {
 }
 
 export function deferred<T = void>(): Deferred<T> {
-  let resolve!: (value: T) => void;
-  const promise = new Promise<T>((done) => (resolve = done));
-  return { promise, resolve };
+  return Promise.withResolvers<T>();
 }
 
 /** Holds whoever comes to that point, until `goOn` is called. */

@@ -22,7 +22,7 @@ export interface TcpProxy {
   close(): Promise<void>;
 }
 
-/** A reset of a socket that is ending leaves its handle open, and Node 20 then spins at exit. */
+/** A reset of a socket that is ending leaves its handle open. */
 export function reset(socket: Socket): void {
   if (socket.writableEnded) socket.destroy();
   else socket.resetAndDestroy();

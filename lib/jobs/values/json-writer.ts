@@ -296,7 +296,7 @@ export class JsonWriter {
       this.#report('collection', value);
       this.#array([...value]);
     } else if (types.isBoxedPrimitive(value)) this.#value(this.#guarded(() => value.valueOf()));
-    else if (types.isNativeError(value)) {
+    else if (Error.isError(value)) {
       this.#report('error', value);
       const { name, message } = describeError(value);
       this.#object({ name, message });
@@ -338,7 +338,7 @@ export class JsonWriter {
   }
 
   #isPlain(value: object): boolean {
-    if (!isObjectLiteral(value) || types.isNativeError(value) || types.isArgumentsObject(value)) return false;
+    if (!isObjectLiteral(value) || Error.isError(value) || types.isArgumentsObject(value)) return false;
     if (!this.#toJsonOf(value)) return true;
     if (this.mode === 'strict')
       this.#rejectOrReplace('has a toJSON method, which would change the value when it is stored.', 'null');
@@ -352,7 +352,7 @@ export class JsonWriter {
       this.#rejectOrReplace(`contains ${fault}, which databases cannot store.`, '');
     }
     this.#report(change, text);
-    return JSON.stringify(text.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD'));
+    return JSON.stringify(text.replaceAll('\0', '').toWellFormed());
   }
 
   #read(from: object, key: string | number): unknown {
@@ -466,7 +466,7 @@ const FIXES: Readonly<Record<string, string>> = {
 };
 
 function kindOf(value: object): string {
-  if (types.isNativeError(value)) return 'Error';
+  if (Error.isError(value)) return 'Error';
   if (types.isDate(value)) return 'Date';
   const tag = Object.prototype.toString.call(value).slice(8, -1);
   if (NO_JSON_FORM.has(tag)) return tag;

@@ -7,7 +7,7 @@ import { types } from 'node:util';
 
 export function deepCopy<Value>(value: Value): Value;
 export function deepCopy(value: unknown): unknown {
-  if (typeof value !== 'object' || value === null || types.isNativeError(value)) return value;
+  if (typeof value !== 'object' || value === null || Error.isError(value)) return value;
   if (Array.isArray(value)) return value.map((item: unknown) => deepCopy(item));
   if (types.isDate(value)) return new Date(value.getTime());
   if (types.isSet(value)) return new Set(deepCopy([...value]));

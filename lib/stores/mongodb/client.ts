@@ -64,7 +64,7 @@ async function createClient(url: string, nodeId: string): Promise<MongoClient> {
   const { MongoClient } = await import('mongodb').catch((cause: unknown) => {
     throw invalid(
       'url',
-      'needs the package mongodb. Run "npm install mongodb@7", or pass the option client.',
+      'needs the package mongodb. Run "npm install mongodb", or pass the option client.',
       cause,
     );
   });

@@ -321,7 +321,7 @@ function textWithoutPrefix(maxLength: number, prefix: string, purpose: string): 
 
 /** True if every store can save the string unchanged. Databases reject NUL characters and unpaired surrogates. */
 export function isStorableText(value: string): boolean {
-  return !value.includes('\0') && !/\p{Cs}/u.test(value);
+  return !value.includes('\0') && value.isWellFormed();
 }
 
 /**

@@ -223,7 +223,7 @@ export function inOwnContext<T>(work: () => T): T {
 
 /**
  * Runs `work` in a copy of the current async context. Call the app's code through this function if other calls share
- * the context. Up to Node 22, `enterWith` changes the current async resource itself, so the store would stay there.
+ * the context. Otherwise a store that the app sets with `enterWith` would stay active for the rest of the caller.
  */
 export function isolated<T>(work: () => T): T {
   return new AsyncResource('Ratchet').runInAsyncScope(work);

@@ -172,8 +172,8 @@ export class DrainSignals {
   #toResend: Signal | undefined;
 
   constructor(private readonly on: NodeJS.Process = process) {
-    let hurry: () => void = () => {};
-    this.hurried = new Promise((resolve) => (hurry = resolve));
+    const { promise, resolve: hurry }: PromiseWithResolvers<void> = Promise.withResolvers();
+    this.hurried = promise;
     // oxlint-disable-next-line eslint-js/no-restricted-syntax -- a node shuts down only once
     this.#listener = (signal) => {
       if (!othersListen(on, signal)) this.#toResend = signal;

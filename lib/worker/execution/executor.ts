@@ -83,14 +83,11 @@ export class Executor {
     standIn?: RegisteredHandler,
     bufferedMs = 0,
   ): RunningExecution {
-    let decide: (settlement: Settlement) => void;
-    let end: (late: LateOutcome | undefined) => void;
-    const decided: ExecutionListener['decided'] = (_, settlement) => decide(settlement);
+    const { promise: settlement, resolve: decide } = Promise.withResolvers<Settlement>();
+    const { promise: ended, resolve: end } = Promise.withResolvers<LateOutcome | undefined>();
+    const decided: ExecutionListener['decided'] = (_, decision) => decide(decision);
     const listener: ExecutionListener = { progressed, decided, ended: (_, late) => end(late) };
-    const execution = Object.assign(this.prepare(job, listener, bufferedMs, standIn), {
-      settlement: new Promise<Settlement>((resolve) => (decide = resolve)),
-      ended: new Promise<LateOutcome | undefined>((resolve) => (end = resolve)),
-    });
+    const execution = Object.assign(this.prepare(job, listener, bufferedMs, standIn), { settlement, ended });
     execution.run();
     return execution;
   }

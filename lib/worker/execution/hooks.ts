@@ -5,7 +5,7 @@
  */
 import { withoutRecording } from '../../jobs/current-job.js';
 import { AsyncResource } from 'node:async_hooks';
-import { isDeepStrictEqual, types } from 'node:util';
+import { isDeepStrictEqual } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorText, propertyOf } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
@@ -199,6 +199,6 @@ function withTransaction(ctx: JobContext, transaction: unknown): JobContext {
 
 /** Returns an error as it is. Any other thrown value, such as a string, becomes the `cause` of a new error. */
 function asError(thrown: unknown): Error {
-  const isError = types.isNativeError(thrown) || typeof propertyOf(thrown, 'stack') === 'string';
+  const isError = Error.isError(thrown) || typeof propertyOf(thrown, 'stack') === 'string';
   return isError ? (thrown as Error) : new Error(describeError(thrown).message, { cause: thrown });
 }

@@ -9,7 +9,6 @@ import { listWithCounts } from '../../errors/wording.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { describeStopped } from '../../store/findings/words.js';
-import { groupBy } from '../../support/collections/group-by.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import { logAbout } from './outcome.js';
 
@@ -95,8 +94,8 @@ export class HungHandlerWatch {
   stoppedNames(): string[] {
     const slots = this.#limit?.slots;
     if (!slots) return [];
-    return [...groupBy(this.#jobsInSlots(0), ({ name }) => name)].flatMap(([name, jobs]) => {
-      const lanes = [...groupBy(jobs, ({ lane }) => lane)];
+    return [...Map.groupBy(this.#jobsInSlots(0), ({ name }) => name)].flatMap(([name, jobs]) => {
+      const lanes = [...Map.groupBy(jobs, ({ lane }) => lane)];
       const holdsHalfOfLane = lanes.some(([lane, { length }]) => 2 * length >= slots.maxOf(lane));
       return holdsHalfOfLane || 2 * jobs.length >= slots.capacity ? name : [];
     });
@@ -116,7 +115,7 @@ export class HungHandlerWatch {
   report(agoMs = FIRST_WARNING_MS): HungHandlers[] {
     const nowMs = this.clock.monotonicMs();
     const stoppedNames = this.stoppedNames();
-    return [...groupBy(this.#abortedFor(agoMs), ({ job }) => job.lane)].map(([lane, all]) => {
+    return [...Map.groupBy(this.#abortedFor(agoMs), ({ job }) => job.lane)].map(([lane, all]) => {
       const oldest = all.reduce((one, other) => (other.abortedMs < one.abortedMs ? other : one));
       const handlers = [...new Set(all.map(({ job }) => job.name))];
       const stopped = handlers.filter((name) => stoppedNames.includes(name));

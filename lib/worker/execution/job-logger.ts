@@ -2,7 +2,7 @@
  * Implements `ctx.logger`: a Nest logger whose context names the job and the execution. `ExecutionContext` creates it.
  * For a job with `keepLogs`, each line is also passed to `LogKeeper`. Logging must never fail the job.
  */
-import { inspect, types } from 'node:util';
+import { inspect } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
@@ -89,7 +89,7 @@ export class JobLogger extends Logger {
 function textOf(value: unknown): string {
   if (typeof value === 'string') return value;
   try {
-    return types.isNativeError(value)
+    return Error.isError(value)
       ? errorText(value)
       : inspect(value, { depth: 4, breakLength: Infinity, compact: true });
   } catch {

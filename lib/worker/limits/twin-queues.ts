@@ -9,7 +9,6 @@ import { type JobPermits, lacksPermits, queueRuleOf, shownKey, tenantKey } from 
 import type { LimitStore, QueuedEntry } from '../../store/limits/limit-store.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { byPosition } from '../../store/rules/admission.js';
-import { groupBy } from '../../support/collections/group-by.js';
 
 /**
  * A job is released at most this often behind the same job. A queue whose concurrency was raised at run time keeps no
@@ -35,7 +34,7 @@ export class TwinQueues {
     const entries = await this.store
       .queueFronts(cases.flatMap(({ own, twin }) => [own, twin]))
       .catch(() => []);
-    const byQueue = groupBy(entries, ({ queue }) => queue);
+    const byQueue = Map.groupBy(entries, ({ queue }) => queue);
     if (this.#released.size > MAX_REMEMBERED_JOBS) this.#released.clear();
     for (const { job, own, twin, others, rule } of cases) {
       const inOwn = byQueue.get(`${own.limit}\t${own.key}`) ?? [];

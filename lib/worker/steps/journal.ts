@@ -8,7 +8,6 @@
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { MAX_OUTAGE_MS } from '../../jobs/rules/outage.js';
-import { groupBy } from '../../support/collections/group-by.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import type {
@@ -383,7 +382,7 @@ function namesOfWrite({
  * once.
  */
 function mergedByJob(all: readonly JobWrite[]): StepWrite[] {
-  return [...groupBy(all, ({ id }) => id).values()].map((jobWrites) => {
+  return [...Map.groupBy(all, ({ id }) => id).values()].map((jobWrites) => {
     const { id, claimSeq, write: first } = jobWrites[0] as JobWrite;
     if (jobWrites.length === 1) return { id, claimSeq, ...first };
     const writes = jobWrites.map(({ write }) => write);

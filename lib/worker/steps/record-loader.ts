@@ -224,7 +224,7 @@ export class RecordLoader {
 
 /**
  * Returns the room for long-lived values. V8 reports only the limit of both generations together. `--max-old-space-size`
- * does not shrink the young generation, which on Node 24 can then be the larger part of that limit.
+ * does not shrink the young generation, which can then be the larger part of that limit.
  */
 function usableHeapBytes(): number {
   const limit = getHeapStatistics().heap_size_limit;

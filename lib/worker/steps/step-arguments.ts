@@ -3,7 +3,6 @@
  * `ctx.waitForSignal`. `JobSteps` and the job context call these functions, which throw `INVALID_STEP` for an
  * invalid argument.
  */
-import { types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
 import { cleanText } from '../../errors/wording.js';
 import {
@@ -86,7 +85,7 @@ const readReason = accept.when(
 
 /** Also accepts a caught error or no reason, because rejecting the call would send the job to the dead letter. */
 export function readCancelReason(reason: unknown = 'No reason was given.'): string {
-  const text = types.isNativeError(reason) ? reason.message : reason;
+  const text = Error.isError(reason) ? reason.message : reason;
   return cleanText(readStepInput('ctx.cancel', 'reason', text, readReason), MAX_REASON_BYTES);
 }
 

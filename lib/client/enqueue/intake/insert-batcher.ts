@@ -285,8 +285,7 @@ export class KeyedInsertQueue {
     leave(lockedAtMs?: number): void;
   } {
     const reached = Promise.all(keys.flatMap((key) => this.#tails.get(key) ?? []));
-    let done: (lockedAtMs: number | undefined) => void = () => undefined;
-    const finished = new Promise<number | undefined>((resolve) => (done = resolve));
+    const { promise: finished, resolve: done } = Promise.withResolvers<number | undefined>();
     for (const key of keys) this.#tails.set(key, finished);
     const leave = (lockedAtMs?: number): void => {
       for (const key of keys) if (this.#tails.get(key) === finished) this.#tails.delete(key);

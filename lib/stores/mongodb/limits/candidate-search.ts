@@ -21,7 +21,6 @@ import {
 } from '../../../store/rules/admission.js';
 import { isSuspect } from '../../../store/rules/claims.js';
 import { LimitSearch, POLL_MS, RECHECK_MS, servesWork } from '../../../store/rules/limit-search.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import { onlyFilter, prioritiesOf, runnableBy } from '../queue/heads.js';
@@ -112,10 +111,10 @@ export class CandidateSearch extends LimitSearch {
         break;
       }
       const hints = await readAll<QueueHint>(hintsOf(this.database), cursors.map(nextPageOf));
-      const pages = groupBy(hints, ({ group }) => group);
+      const pages = Map.groupBy(hints, ({ group }) => group);
       for (const cursor of cursors) cursor.page = pages.get(cursor.page[0]?.group ?? '') ?? [];
     }
-    const streams = [...groupBy(found.sort(compareHints), ({ stream }) => stream).values()];
+    const streams = [...Map.groupBy(found.sort(compareHints), ({ stream }) => stream).values()];
     return await this.#readJobs(streams.flatMap((hints) => hints.slice(0, this.max)).sort(compareHints));
   }
 
@@ -152,7 +151,7 @@ export class CandidateSearch extends LimitSearch {
         this.#checkAgainIn(POLL_MS);
       }
     }
-    for (const same of groupBy(blocked, ({ quota }) => quota.id).values())
+    for (const same of Map.groupBy(blocked, ({ quota }) => quota.id).values())
       for (const { hint, quota } of same) this.#park(hint, quota, same.length >= CROWD);
     if (page.length < cursor.size || cursor.foundCount >= wanted || this.#request.only) return false;
     // Most gates have one queue. If there is a second, it is the first of its group in the next search.
@@ -217,7 +216,7 @@ export class CandidateSearch extends LimitSearch {
       if (isDeep) deep.push(firstJobsOf(hint._id, count + 1, this.#filterOf(hint, head, strict)));
       return { hint, quotas, count, jobs: isDeep ? undefined : [head] };
     });
-    const read = groupBy(await readAll<QueuedJob>(database.jobs, deep), ({ keyQueue }) => keyQueue);
+    const read = Map.groupBy(await readAll<QueuedJob>(database.jobs, deep), ({ keyQueue }) => keyQueue);
     return queues.flatMap(({ hint, quotas, count, jobs = read.get(hint._id) ?? [] }) => {
       if (jobs.length === 0 && hint.isOvertaking) this.#noteWrongHint(hint);
       const startable = jobs.slice(0, count).filter((job) => this.#mayStart(job));

@@ -4,7 +4,6 @@
  */
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
 import { defined } from '../../../support/collections/defined.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { duplicatesOf, ownValue } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
@@ -25,8 +24,8 @@ export type SeatedJob = QueuedJob & { readonly seats: readonly Seat[]; readonly 
  * early, so several jobs of one queue keep their own updates, and with them their order.
  */
 export function groupClaims(jobs: readonly SeatedJob[]): SeatedJob[][] {
-  const queues = groupBy(jobs, ({ keyQueue }) => keyQueue);
-  const groups = groupBy(jobs.entries(), ([index, job]) =>
+  const queues = Map.groupBy(jobs, ({ keyQueue }) => keyQueue);
+  const groups = Map.groupBy(jobs.entries(), ([index, job]) =>
     isOrdered(job) && queues.get(job.keyQueue)?.length === 1
       ? `${Math.floor(index / JOBS_PER_UPDATE)} ${!job.begunAt}`
       : job._id,

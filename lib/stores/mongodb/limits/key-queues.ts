@@ -7,7 +7,6 @@
 import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/rules/features.js';
 import { byPosition } from '../../../store/rules/admission.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { duplicatesOf, ONE_BATCH, ownValue, readAll, tolerate, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
@@ -136,9 +135,11 @@ export async function markStale(
 ): Promise<void> {
   if (queues.size === 0) return;
   const fieldsOf = (id: string) => ({ isStale: true as const, revision, served: queues.get(id) });
-  const operations = [...groupBy(queues.keys(), (id) => queues.get(id)?.id ?? '').values()].map((ids) => ({
-    updateMany: { filter: { _id: { $in: ids } }, update: { $set: fieldsOf(ids[0] ?? '') } },
-  }));
+  const operations = [...Map.groupBy(queues.keys(), (id) => queues.get(id)?.id ?? '').values()].map(
+    (ids) => ({
+      updateMany: { filter: { _id: { $in: ids } }, update: { $set: fieldsOf(ids[0] ?? '') } },
+    }),
+  );
   if ((await hintsOf(database).bulkWrite(operations)).matchedCount === queues.size) return;
   // A hint that exists by now was either marked above, or has been created since. Both are enough.
   const missing = await withoutHint(database, [...queues.keys()]);
@@ -299,7 +300,7 @@ async function writeListings(
 ): Promise<void> {
   const operations: AnyBulkWriteOperation<QueueHint>[] = [];
   const empty = [...revisions.keys()].filter((id) => !listings.has(id));
-  for (const [revision, ids] of groupBy(empty, (id) => revisions.get(id) ?? ''))
+  for (const [revision, ids] of Map.groupBy(empty, (id) => revisions.get(id) ?? ''))
     operations.push({ deleteMany: { filter: { _id: { $in: ids }, revision, isStale: true }, hint: '_id_' } });
   const listed = [...revisions.keys()].filter((id) => listings.has(id));
   for (let start = 0; start < listed.length; start += HINTS_PER_UPDATE) {
@@ -327,7 +328,7 @@ export interface Move {
 
 /** Parks queues or makes them ready. A hint that has changed since it was read is left alone. */
 export async function moveHints(database: Database, moves: Iterable<Move>): Promise<void> {
-  const alike = groupBy(moves, ({ hint, gate, atMs }) =>
+  const alike = Map.groupBy(moves, ({ hint, gate, atMs }) =>
     JSON.stringify([hint.group, hint.revision, hint.isStale, gate, atMs]),
   );
   const operations = [...alike.values()].map((same): AnyBulkWriteOperation<QueueHint> => {

@@ -9,7 +9,6 @@ import {
   type LimitNumbers,
   type NumbersOverride,
 } from '../../../store/limits/limit-store.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { newId } from '../../../support/randomness.js';
 import { fewAtATime, ONE_BATCH, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
@@ -58,9 +57,12 @@ export async function applyOverrides(database: Database, limit = 0): Promise<voi
   const pending = await pendingOf(database)
     .find(PENDING_OVERRIDES, { ...ONE_BATCH, sort: { _id: 1 }, limit })
     .toArray();
-  await fewAtATime([...groupBy(pending, ({ override }) => prefixOf(override)).values()], async (ofTarget) => {
-    for (const one of ofTarget) await apply(database, one);
-  });
+  await fewAtATime(
+    [...Map.groupBy(pending, ({ override }) => prefixOf(override)).values()],
+    async (ofTarget) => {
+      for (const one of ofTarget) await apply(database, one);
+    },
+  );
 }
 
 /** Returns the fields that set these numbers. A number that is left out stays unchanged. */

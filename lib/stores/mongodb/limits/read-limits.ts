@@ -10,7 +10,6 @@ import { byPosition } from '../../../store/rules/admission.js';
 import { countedKeysOf, jobCounter, rankLimitKeys, type WhichKeys } from '../../../store/rules/limit-keys.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND } from '../../../store/jobs/waiting-for.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
@@ -57,7 +56,7 @@ export async function readWaitingFor(
       queueIds.map((id) => firstJobsOf(id, MAX_BEHIND, waiting)),
     ),
   ]);
-  const queues = groupBy(fronts, ({ keyQueue }) => keyQueue);
+  const queues = Map.groupBy(fronts, ({ keyQueue }) => keyQueue);
   const reasons = new Map<string, WaitingForLimit | undefined>();
   for (const { _id, keyQueue, keyQueueMs: atMs = 0, limits } of jobs) {
     if (keyQueue === undefined || !limits) continue;
@@ -94,7 +93,7 @@ export async function readStartable(
   ]);
   const declaredOf = (name: string) => states.declared(name) ?? own.find((limit) => limit.name === name);
   const free = new Map<string, number>();
-  const ready = [...groupBy(groups, ({ keyQueue }) => keyQueue)].flatMap(([keyQueue, ofQueue]) => {
+  const ready = [...Map.groupBy(groups, ({ keyQueue }) => keyQueue)].flatMap(([keyQueue, ofQueue]) => {
     const head = heads.get(keyQueue);
     const first = ofQueue[0]?.limits.turns[0];
     if (!head || !first) return ofQueue;

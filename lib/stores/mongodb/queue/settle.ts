@@ -6,7 +6,6 @@ import type { AnyBulkWriteOperation, Filter } from 'mongodb';
 import type { ExchangeAnswer, ExchangeRequest, Settlement } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { afterOutcome } from '../../../store/rules/outcomes.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { tolerate, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
@@ -151,7 +150,7 @@ async function writeSuccesses(
     return { updateMany: { filter: filterOf(group), update, hint: '_id_' } };
   };
   const { locked } = await writeInParts(successes, async (part) => {
-    const groups = [...groupBy(part, valuesOf).values()];
+    const groups = [...Map.groupBy(part, valuesOf).values()];
     const options = { ordered: false, maxTimeMS: LOCK_WAIT_MS + part.length };
     const result = await tolerate(CODE.timeLimit, jobs.bulkWrite(groups.map(operationOf), options));
     counts.matchedCount += result?.matchedCount ?? Infinity;

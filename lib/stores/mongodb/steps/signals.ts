@@ -7,7 +7,6 @@ import { showValue } from '../../../errors/wording.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { OPERATOR, type NewSignal, type Woken } from '../../../store/steps/step-store.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
@@ -183,7 +182,7 @@ function readWakes(database: Database): Promise<StoredWake[]> {
 function wokenBy(wakes: readonly PendingWake[]): Document {
   const topics = { 'branches.topic': { $in: wakes.map(({ topic }) => topic) } };
   if (wakes.every(({ tenant }) => tenant === undefined)) return topics;
-  const $or = [...groupBy(wakes, ({ topic }) => topic)].map(([topic, own]) => {
+  const $or = [...Map.groupBy(wakes, ({ topic }) => topic)].map(([topic, own]) => {
     const tenants = own.map(({ tenant }) => tenant);
     return tenants.includes(undefined) ? { topic } : { topic, tenant: { $in: [null, ...tenants] } };
   });

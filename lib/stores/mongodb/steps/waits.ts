@@ -14,7 +14,6 @@ import {
   type WaitCheck,
   type WaitEndings,
 } from '../../../store/steps/step-store.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { fewAtATime, findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
@@ -64,7 +63,7 @@ export async function checkWaits(
   const requests = checks.flatMap(({ id, signalsAhead }): SignalRequest[] => {
     const job = jobs.get(id);
     if (!job || signalsAhead === undefined) return [];
-    return [...groupBy(job.branches ?? [], sourceOf)].flatMap(([source, branches]) => {
+    return [...Map.groupBy(job.branches ?? [], sourceOf)].flatMap(([source, branches]) => {
       const [{ topic = '', sinceMs = 0, tenant, perTenant }] = branches as [StoredBranch];
       if (source === undefined) return [];
       return {
@@ -151,7 +150,7 @@ async function findSignalsInOrder(
   requests: readonly SignalRequest[],
 ): ReturnType<typeof findSignals> {
   const startedMs = database.now.getTime();
-  const readApart = [...groupBy(requests, ({ job }) => job).values()]
+  const readApart = [...Map.groupBy(requests, ({ job }) => job).values()]
     .filter(
       (own) =>
         own.length > 1 &&
@@ -189,7 +188,7 @@ async function findSignals(
     if (signals) add(request, signals);
     else requests.push(request);
   });
-  const byScope = groupBy(requests, ({ tenant = '', perTenant }) => `${perTenant} ${tenant}`);
+  const byScope = Map.groupBy(requests, ({ tenant = '', perTenant }) => `${perTenant} ${tenant}`);
   await fewAtATime([...byScope.values()], (group) => findShared(database, cursors, group, add));
   return found;
 }
@@ -207,8 +206,8 @@ async function findShared(
   const limit = SHARED_SIGNALS + 2 * topics.length;
   const shared = await listSignals(database, scope, topics, sinceMs, limit);
   const cutAt = shared[limit - 1]?.topic;
-  const byTopic = groupBy(await withOriginals(database, scope, shared), ({ topic }) => topic);
-  const listedByTopic = groupBy(shared, ({ topic }) => topic);
+  const byTopic = Map.groupBy(await withOriginals(database, scope, shared), ({ topic }) => topic);
+  const listedByTopic = Map.groupBy(shared, ({ topic }) => topic);
   const takenByJob = new Map<JobDocument, Set<string>>();
   for (const request of requests) {
     const { job, topic, sinceMs: fromMs, count } = request;

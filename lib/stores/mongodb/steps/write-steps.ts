@@ -10,7 +10,6 @@ import { isHeld } from '../../../store/rules/job-state.js';
 import { compareBranches } from '../../../store/rules/waits.js';
 import type { StepWrite, Unserved, WaitBranch } from '../../../store/steps/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { fewAtATime, findByIds, ownValue, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
@@ -127,28 +126,30 @@ async function append(database: Database, writes: readonly LogWrite[]): Promise<
   if (blind.length === 0) return others;
   const kindOf = ({ claimSeq, undo, advances, waits = [] }: LogWrite): string =>
     `${claimSeq} ${undo} ${advances} ${waits.length > 0}`;
-  const operations = [...groupBy(blind, kindOf).values()].map((group): AnyBulkWriteOperation<JobDocument> => {
-    const [first] = group as [LogWrite];
-    const ids = group.map(({ id }) => id);
-    const own = (valueOf: (write: LogWrite) => unknown): Document => ownValue(ids, group.map(valueOf));
-    const opens = !!first.waits?.length;
-    const branches = new Map(opens ? group.map((write) => [write, branchesAfter([], write, now)]) : []);
-    const fields = {
-      ...fieldsOf(first, own, token, now),
-      ...(opens && {
-        branches: own((write) => branches.get(write)),
-        stepEdit: token,
-        firstTimer: { $ifNull: [own((write) => firstTimerOf(branches.get(write))), '$$REMOVE'] },
-      }),
-    };
-    const filter = {
-      ...fenceOf(first),
-      _id: { $in: ids },
-      stepLogBytes: { $not: { $gte: MAX_LOG_BYTES } },
-      ...(opens && { branches: { $exists: false } }),
-    };
-    return { updateMany: { filter, update: [{ $set: fields }], hint: '_id_' } };
-  });
+  const operations = [...Map.groupBy(blind, kindOf).values()].map(
+    (group): AnyBulkWriteOperation<JobDocument> => {
+      const [first] = group as [LogWrite];
+      const ids = group.map(({ id }) => id);
+      const own = (valueOf: (write: LogWrite) => unknown): Document => ownValue(ids, group.map(valueOf));
+      const opens = !!first.waits?.length;
+      const branches = new Map(opens ? group.map((write) => [write, branchesAfter([], write, now)]) : []);
+      const fields = {
+        ...fieldsOf(first, own, token, now),
+        ...(opens && {
+          branches: own((write) => branches.get(write)),
+          stepEdit: token,
+          firstTimer: { $ifNull: [own((write) => firstTimerOf(branches.get(write))), '$$REMOVE'] },
+        }),
+      };
+      const filter = {
+        ...fenceOf(first),
+        _id: { $in: ids },
+        stepLogBytes: { $not: { $gte: MAX_LOG_BYTES } },
+        ...(opens && { branches: { $exists: false } }),
+      };
+      return { updateMany: { filter, update: [{ $set: fields }], hint: '_id_' } };
+    },
+  );
   const matchedCount = await countMatches(database, operations, blind.length);
   return matchedCount === blind.length ? others : [...others, ...blind.map((write) => ({ write, token }))];
 }
@@ -282,7 +283,7 @@ function branchesAfter(
   now: Date,
 ): StoredBranch[] {
   const removed = new Set(unawait);
-  const byStep = groupBy(
+  const byStep = Map.groupBy(
     known.filter(({ step }) => !removed.has(step)),
     ({ step }) => step,
   );

@@ -9,7 +9,6 @@ import {
   MAX_WAITING_OCCURRENCES,
 } from '../../../store/schedules/schedule-store.js';
 import { inHalves, mayBeOneRow } from '../../../store/faults/store-fault.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
@@ -141,8 +140,11 @@ function firingRow({ id, revision, nextAt, advanceTo, runs, missed }: Firing): o
 
 /** Returns one outcome for each of `firings`, in the same order. */
 function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOutcome[] {
-  const jobs = groupBy(rows.filter(({ tag }) => tag === 'job').map(decodeFiredJob), (job) => job.scheduleId);
-  const others = groupBy(
+  const jobs = Map.groupBy(
+    rows.filter(({ tag }) => tag === 'job').map(decodeFiredJob),
+    (job) => job.scheduleId,
+  );
+  const others = Map.groupBy(
     rows.filter(({ tag }) => tag !== 'job'),
     ({ id }) => id,
   );

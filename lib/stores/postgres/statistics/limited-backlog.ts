@@ -10,7 +10,6 @@ import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
-import { groupBy } from '../../../support/collections/group-by.js';
 import {
   blockerOf,
   breakerScopeOf,
@@ -238,7 +237,7 @@ function estimateStartable(
   const sampleWeight =
     facts.lastLine === null ? 1 : 2 ** 32 / (Number.parseInt(facts.lastLine.slice(0, 8), 16) + 1);
   const weightOf = ({ isSampled }: KeyQueueFront): number => (isSampled ? sampleWeight : 1);
-  const frontsByStream = groupBy(facts.fronts, streamOf);
+  const frontsByStream = Map.groupBy(facts.fronts, streamOf);
 
   const ready = streams.flatMap((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
@@ -253,7 +252,7 @@ function estimateStartable(
         count: (front.ready + (front.isCut && !front.isStrict ? unreadPerQueue : 0)) * weightOf(front),
       }));
   });
-  const startable = groupBy(startableJobs(ready, freePermits(facts, weightOf)), streamOf);
+  const startable = Map.groupBy(startableJobs(ready, freePermits(facts, weightOf)), streamOf);
 
   return streams.map((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];

@@ -150,8 +150,7 @@ class DataSourceTransaction implements StartedTransaction {
   #ending: Promise<void> | undefined;
   /** The reason why the transaction was ended while its handler was still running. */
   #reason: Error | undefined;
-  readonly #whenEnding: Promise<void>;
-  #notifyEnding!: () => void;
+  readonly #whenEnding: PromiseWithResolvers<void> = Promise.withResolvers();
 
   constructor(
     private readonly runner: Runner,
@@ -161,7 +160,6 @@ class DataSourceTransaction implements StartedTransaction {
     private readonly logger: EngineLogger,
   ) {
     this.handle = this.manager = runner.manager;
-    this.#whenEnding = new Promise((resolve) => (this.#notifyEnding = resolve));
     this.#own = {
       connect: runner.connect.bind(runner),
       startTransaction: runner.startTransaction.bind(runner),
@@ -202,7 +200,7 @@ class DataSourceTransaction implements StartedTransaction {
 
   async close(): Promise<void> {
     if (this.#is('open')) this.#state = 'closed';
-    await Promise.race([this.#waitForStatements(), this.#whenEnding]);
+    await Promise.race([this.#waitForStatements(), this.#whenEnding.promise]);
     if (this.#ending) throw this.#reason ?? ratchetError('TRANSACTION_CUT_OFF', this.owner);
     const { isReleased, isTransactionActive, transactionDepth } = this.runner;
     // The handler cannot release the runner, so a released runner means that TypeORM has lost the connection.
@@ -235,7 +233,7 @@ class DataSourceTransaction implements StartedTransaction {
     if (!this.#ending) {
       this.#reason = reason;
       this.#ending = this.#end();
-      this.#notifyEnding();
+      this.#whenEnding.resolve();
     }
     return this.#ending;
   }
@@ -245,7 +243,7 @@ class DataSourceTransaction implements StartedTransaction {
     // Destroying the socket makes the pending statement fail. The code that waits for that statement then ends the
     // transaction.
     destroySocket(await this.#client());
-    await this.#whenEnding;
+    await this.#whenEnding.promise;
     await this.#ending;
   }
 
@@ -337,10 +335,10 @@ class DataSourceTransaction implements StartedTransaction {
    */
   async #commit(): Promise<void> {
     // A subscriber may not have awaited its calls.
-    await Promise.race([this.#job?.close(), this.#whenEnding]);
+    await Promise.race([this.#job?.close(), this.#whenEnding.promise]);
     if (!this.#is('closed')) return this.#refuse('COMMIT');
     this.#state = 'settling';
-    await Promise.race([this.#waitForStatements(), this.#whenEnding]);
+    await Promise.race([this.#waitForStatements(), this.#whenEnding.promise]);
     if (!(await this.#last())) {
       this.#state = 'refused';
       throw ratchetError('TRANSACTION_OVER', this.owner, 'COMMIT');

@@ -134,8 +134,7 @@ interface Loan {
  * @throws StoreError if the client does not begin a transaction in time.
  */
 async function borrow(source: HandlerTransactionSource, isolation: string | undefined): Promise<Loan> {
-  let decide!: Loan['decide'];
-  const decision = new Promise<boolean>((resolve) => (decide = resolve));
+  const { promise: decision, resolve: decide } = Promise.withResolvers<boolean>();
   let ended!: Loan['ended'];
   let isLost = false;
   const lent = new Promise((resolve, reject) => {

@@ -155,11 +155,11 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
       call.afterCommit(() => void (wasCalledAfterRollback = true));
       return scene.jobs.insert([scene.node.job()], transaction);
     });
-    let onCommit = (): void => undefined;
-    const counted = new Promise<void>((resolve) => (onCommit = resolve)).then(() => scene.jobs.count({}));
+    const commit: PromiseWithResolvers<void> = Promise.withResolvers();
+    const counted = commit.promise.then(() => scene.jobs.count({}));
     await joined(scene, 'commit', async (transaction, call) => {
       const job = scene.node.job();
-      call.afterCommit(onCommit);
+      call.afterCommit(commit.resolve);
       await scene.jobs.insert([job], transaction);
       await call.follow?.(job.id);
       expect(call.end.isOver).toBe(false);
