@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { TransactionHost } from '@nestjs-cls/transactional';
+import { ClsPluginTransactional, NoOpTransactionalAdapter, TransactionHost } from '@nestjs-cls/transactional';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { ObjectId } from 'mongodb';
 import { ClsModule, ClsServiceManager } from 'nestjs-cls';
@@ -124,10 +124,14 @@ describe('the first use of tenants', () => {
     expect(await tester.enqueued()).toMatchObject([{ tags: ['a:1'] }, { tags: ['b:1'] }]);
   });
 
-  it('asks for the connectionName if the plugin has only named connections', () => {
-    Reflect.construct(TransactionHost, [{ connectionName: 'billing' }]);
+  it('asks for the connectionName if the plugin has only named connections', async () => {
+    const adapter = new NoOpTransactionalAdapter({ tx: {}, disableWarning: true });
+    const plugins = [new ClsPluginTransactional({ adapter, connectionName: 'billing' })];
+    const options = fromCls();
     try {
-      expect(fromCls().transaction).toThrow(/transactionHost.*is required/s);
+      const imports = [ClsModule.forRoot({ plugins }), RatchetTestingModule.forRoot(options)];
+      app = await Test.createTestingModule({ imports }).compile();
+      expect(options.transaction).toThrow(/transactionHost.*is required/s);
     } finally {
       forgetHosts();
     }
