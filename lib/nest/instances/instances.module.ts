@@ -8,7 +8,7 @@ import { AppBoot } from '../../worker/node/app-boot.js';
 import { factoryProvider } from '../ports.js';
 import { StreamEnds } from '../stream-ends.js';
 import { refuseDependencyCycle } from './dependency-cycle.js';
-import { InstanceDirectory } from './instance-directory.js';
+import { INSTANCE_IDENTITY, InstanceDirectory } from './instance-directory.js';
 import { RatchetInstances } from './ratchet-instances.js';
 
 /**
@@ -28,8 +28,12 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
     @Inject(ModulesContainer) modules: ModulesContainer,
     @Inject(InstanceDirectory) private readonly directory: InstanceDirectory,
   ) {
-    for (const module of modules.values())
-      if (module.metatype === RatchetInstancesModule) module.distance = -1;
+    for (const module of modules.values()) {
+      const isThisModule = module.metatype === RatchetInstancesModule;
+      if (isThisModule) module.distance = -1;
+      if (isThisModule || (module.providers.has(INSTANCE_IDENTITY) && !module.isGlobal))
+        orderByDistance(module);
+    }
   }
 
   onApplicationBootstrap(): void {
@@ -45,6 +49,15 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
   #boots(): AppBoot[] {
     return this.directory.entries.map((entry) => entry.get(AppBoot));
   }
+}
+
+/**
+ * Keeps a module's hooks at the position that its distance gives them. Nest 12.9 treats every module from which a global
+ * module injects like a global one, and sets its `hooksPriority` later. Jobs would then start before the app's bootstrap
+ * hooks have ended, and an instance could close after its database.
+ */
+function orderByDistance(module: object): void {
+  Object.defineProperty(module, 'hooksPriority', { configurable: true, get: () => 0, set: () => {} });
 }
 
 /** Waits for the providers of all instances, so that the app can use `RatchetInstances` in a constructor. */

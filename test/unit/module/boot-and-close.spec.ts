@@ -1,8 +1,8 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { Global, Module, type Provider } from '@nestjs/common';
 import { JobScheduler, RatchetRuntime } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { useVirtualTime } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { OtherProcess } from '../../behaviour/worker/other-process.js';
@@ -72,6 +72,26 @@ describe('the shutdown of an app', () => {
     const { app } = await apps.boot({ work: () => {} });
     await app.close();
     expect(apps.lines(/Released the unfinished jobs|Aborted the handlers/)).toEqual([]);
+  });
+
+  it('closes Ratchet before a global database module, also if an earlier global module injects the scheduler', async () => {
+    const closed: string[] = [];
+    @Global()
+    @Module({ providers: [hook('onModuleInit', async () => {})] })
+    class Mailer {}
+    @Global()
+    @Module({})
+    class Database {
+      onApplicationShutdown = () => closed.push('database');
+    }
+    const { app } = await apps.boot({ work: () => {} }, {}, { imports: [Mailer, Database] });
+    const connection = connectionOf(app);
+    const close = connection.close.bind(connection);
+    jest
+      .spyOn(connection, 'close')
+      .mockImplementation((...given) => (closed.push('ratchet'), close(...given)));
+    await app.close();
+    expect(closed).toEqual(['ratchet', 'database']);
   });
 
   it('uses the shorter timeout of a drain that is requested after the shutdown has begun', async () => {
