@@ -191,11 +191,17 @@ async function toolsOfNest11(folder, env) {
 }
 
 async function toolsOfNest12(folder, env) {
-  const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--testTimeout=20000', '--reporter=json'];
+  const vitest = [
+    'node_modules/vitest/vitest.mjs',
+    'run',
+    '--testTimeout=20000',
+    '--reporter=dot',
+    '--no-color',
+  ];
   checks.equal(
     'nest12: vitest, with fake timers and one copy of the package',
     await node(folder, vitest, env),
-    /^\{.*"success":true/,
+    /^(?!failed:)[^]*Tests +\d+ passed \(/,
   );
 
   checks.equal('packages external: bundles', await node(folder, ['bundle.js', 'external', folder]), '');

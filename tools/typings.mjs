@@ -2,6 +2,9 @@
 import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
+/** The character after the name tells an import from the words `from "…"` in the type of a message. */
+const IMPORT = /(?:\sfrom|\bimport\(|^import)\s*['"]([^'"]+)['"](?:[;,)]| with \{)/gm;
+
 /** Returns the declaration files that `entry` needs, and the packages that those files import. */
 export async function typingsOf(entry) {
   const seen = new Set();
@@ -11,7 +14,7 @@ export async function typingsOf(entry) {
     seen.add(file);
     // An import that is allowed to fail is not needed: test/fixtures/clients compiles without it.
     const text = (await readFile(file, 'utf8')).replaceAll(/@ts-ignore.*\n.*/g, '');
-    for (const [, name] of text.matchAll(/(?:\sfrom|\bimport\(|^import)\s*['"]([^'"]+)['"]/gm)) {
+    for (const [, name] of text.matchAll(IMPORT)) {
       if (name.startsWith('.')) await visit(join(dirname(file), name.replace(/\.js$/, '.d.ts')));
       else if (!name.startsWith('node:'))
         modules.add(
