@@ -5,12 +5,14 @@ import { NestFactory } from '@nestjs/core';
 import { propagation, trace } from '@opentelemetry/api';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
 import { BatchSpanProcessor } from '@opentelemetry/sdk-trace';
-import { registerTracing } from '../../support/tracing.ts';
 
 const [connection, nodeId, options, library] = process.argv.slice(2);
 const { defineJob, Job, OnJobFailure, RatchetModule } = await import(library);
 const { RatchetMetricsModule } = await import(new URL('metrics/index.js', library));
-const exporter = new OTLPTraceExporter(JSON.parse(options));
+// This script runs as a copy in another folder, so the test passes the helper's URL.
+const { url, helper } = JSON.parse(options);
+const { registerTracing } = await import(helper);
+const exporter = new OTLPTraceExporter({ url });
 registerTracing({ spanProcessors: [new BatchSpanProcessor({ exporter, scheduledDelayMillis: 10 })] });
 
 const Look = defineJob('look');

@@ -109,7 +109,7 @@ beforeAll(async () => {
     url,
     sideUrl: url,
     nodeId: 'traced',
-    options,
+    options: { ...options, helper: new URL('../../support/tracing.ts', import.meta.url).href },
     script: '../postgres/metrics/traced-worker.mjs',
   });
   dataSource = await new DataSource({ type: 'postgres', url }).initialize();
