@@ -216,7 +216,7 @@ describe("a caller's transaction", () => {
     it('enqueues with one statement before any other write, if the client reports open transactions', async () => {
       await rolledBack((tx) => later(tx, 0));
       const count = await client.transaction((tx) => statementsOf(() => later(tx, 1)));
-      expect(count).toBe(/Prisma|Kysely|postgres\.js|executor|8\.11/.test(name) ? 2 : 1);
+      expect(count).toBe(/Prisma|Kysely|MikroORM|postgres\.js|executor|8\.11/.test(name) ? 2 : 1);
       expect(await waiting()).toEqual([1]);
     });
 
@@ -440,7 +440,7 @@ describe("a caller's transaction", () => {
         await stale.transaction((tx) => stale.query(tx, 'set default_transaction_read_only = on'));
         const enqueue = () => stale.transaction((tx) => later(tx, 1));
         await expect(enqueue()).rejects.toThrow('25006');
-        if (/Prisma|Kysely|postgres\.js|executor/.test(name)) {
+        if (/Prisma|Kysely|MikroORM|postgres\.js|executor/.test(name)) {
           // The line is throttled for each kind of client.
           if (!/\$extends/.test(name))
             expect(logs.map(({ line }) => line).join()).toContain('maxLifetimeSeconds');

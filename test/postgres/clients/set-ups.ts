@@ -162,12 +162,10 @@ export const SOURCES = [
     };
   }),
   setUp<MikroManager>('MikroORM', async (clientUrl) => {
-    const driverOptions = { log: { warn: () => undefined } };
     const orm = await MikroORM.init({
       clientUrl,
       entities: [Note],
       pool: { min: 0, max: POOL_SIZE },
-      driverOptions,
     });
     return {
       root: orm.em,
