@@ -121,8 +121,8 @@ const VALID_FILE = join(import.meta.dirname, 'must-still-pass.ts');
 function compile(strict: boolean, earlier?: ts.Program): ts.Program {
   const options: ts.CompilerOptions = {
     strict,
-    target: ts.ScriptTarget.ES2023,
-    lib: ['lib.es2023.d.ts'],
+    target: ts.ScriptTarget.ES2025,
+    lib: ['lib.es2025.d.ts', 'lib.esnext.error.d.ts'],
     module: ts.ModuleKind.NodeNext,
     experimentalDecorators: true,
     types: ['node'],
