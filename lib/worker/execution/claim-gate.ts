@@ -30,7 +30,7 @@ import { rankOf } from '../../jobs/definition/priority.js';
 import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { type PayloadDecoder, PinsNotStored } from '../../store/jobs/payload-decoder.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import type { Refusal } from '../basics/refusal.js';

@@ -122,7 +122,7 @@ function compile(strict: boolean, earlier?: ts.Program): ts.Program {
   const options: ts.CompilerOptions = {
     strict,
     target: ts.ScriptTarget.ES2025,
-    lib: ['lib.es2025.d.ts', 'lib.esnext.error.d.ts'],
+    lib: ['lib.es2025.d.ts', 'lib.esnext.collection.d.ts', 'lib.esnext.error.d.ts'],
     module: ts.ModuleKind.NodeNext,
     experimentalDecorators: true,
     types: ['node'],
