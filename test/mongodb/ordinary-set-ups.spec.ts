@@ -195,8 +195,12 @@ describe('a value that cannot be stored', () => {
   it("is left out of a handler's result if it is a cursor, which refers to its client", async () => {
     const work = () => ({ count: 1, orders: database().db.collection('orders').find() });
     const { scheduler } = await apps.boot({ work: [Work, work] });
-    const result = JSON.stringify(await (await scheduler.enqueue(Work, 0)).result());
-    expect(result.slice(0, 100)).toBe('{"count":1,"orders":"[cursor]"}');
+    const job = await scheduler.enqueue(Work, 0);
+    const result = (await job.result()) as { orders: unknown };
+    expect(() => result.orders).toThrow('VALUE_NOT_STORED');
+    expect(JSON.stringify((await scheduler.get(job.id))?.result).slice(0, 100)).toBe(
+      '{"count":1,"orders":"[cursor]"}',
+    );
   });
 
   it('is not stored if it is a client, which holds the password, and is run if it is a query', async () => {
@@ -215,8 +219,10 @@ describe('a value that cannot be stored', () => {
     ];
     const work = (isStep: number, ctx: JobContext) => (isStep ? ctx.step('read', values) : values());
     const { scheduler } = await apps.boot({ work: [Work, work] });
-    const result = await (await scheduler.enqueue(Work, 0)).result();
-    expect(result).toEqual([[], [], ...Array<string>(5).fill('[client]')]);
+    const job = await scheduler.enqueue(Work, 0);
+    const result = (await job.result()) as { name: unknown }[];
+    expect(() => result[2]?.name).toThrow('VALUE_NOT_STORED');
+    expect((await scheduler.get(job.id))?.result).toEqual([[], [], ...Array<string>(5).fill('[client]')]);
     await expect((await scheduler.enqueue(Work, 1)).result()).rejects.toThrow(
       /result\[2] is .*Return only data/,
     );

@@ -96,12 +96,18 @@ export type ChunkResults<Result> = unknown extends Result
   : // oxlint-disable-next-line typescript/no-invalid-void-type -- a definition can declare the result void
     [Result] extends [void]
     ? unknown
-    : readonly (
-        | Result
-        | undefined
-        | PromiseLike<Result | undefined>
-        | PromiseSettledResult<Result | undefined>
-      )[];
+    : readonly ItemResult<Result>[];
+
+/**
+ * One entry of that array. The name keeps the compiler's messages short.
+ *
+ * @inline
+ */
+type ItemResult<Result> =
+  | Result
+  | undefined
+  | PromiseLike<Result | undefined>
+  | PromiseSettledResult<Result | undefined>;
 
 /** The decorator that `@Job(definition, { chunk })` returns. It compiles only on a method that takes the items. */
 export type ChunkDecorator<Payload, Result> = <
