@@ -28,9 +28,8 @@ describe('the recipe for tenants', () => {
   it("runs a handler as the tenant of the enqueue, and commits a service's writes with the job", async () => {
     const files = writeSnippets(snippetsOf('docs/jobs/context.md', 'ts'), 'recipes');
     const path = files.find(({ fileName }) => fileName === 'jobs.module.ts')?.path ?? 'missing';
-    const { JobsModule, ACCOUNT } = (await import(pathToFileURL(path).href)) as {
+    const { JobsModule } = (await import(pathToFileURL(path).href)) as {
       JobsModule: DynamicModule;
-      ACCOUNT: symbol;
     };
     const database = await createMigratedDatabase();
     await database.query('create table note (tenant text)');
@@ -39,7 +38,7 @@ describe('the recipe for tenants', () => {
       imports: [
         TypeOrmModule.forRoot({ type: 'postgres', url: database.url }),
         ClsModule.forRoot({ global: true, plugins: [new ClsPluginTransactional({ adapter })] }),
-        ClsModule.forFeatureAsync({ provide: ACCOUNT, useFactory: () => ({}) }),
+        ClsModule.forFeatureAsync({ provide: 'account', useFactory: () => ({}) }),
         JobsModule,
       ],
       providers: [NoteJobs],

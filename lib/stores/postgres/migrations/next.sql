@@ -79,7 +79,7 @@ drop function if exists "ratchet".reserve_failure_job(), "ratchet".keep_due_time
 -- <changed functions and views>
 
 create trigger features_checked before insert on "ratchet".node for each row execute function "ratchet".check_node_features();
-create trigger values_changed before update of payload, extras on "ratchet".schedule
+create or replace trigger values_changed before update of payload, extras on "ratchet".schedule
   for each row when (new.key_orders is not null) execute function "ratchet".forget_key_orders();
-create trigger values_changed before update of payload, extras on "ratchet".occurrence
+create or replace trigger values_changed before update of payload, extras on "ratchet".occurrence
   for each row when (new.key_orders is not null) execute function "ratchet".forget_key_orders();

@@ -580,9 +580,9 @@ select $schema$.carry_grants();
 drop function $schema$.carry_grants();
 
 create trigger features_checked before insert on $schema$.node for each row execute function $schema$.check_node_features();
-create trigger values_changed before update of payload, extras on $schema$.schedule
+create or replace trigger values_changed before update of payload, extras on $schema$.schedule
   for each row when (new.key_orders is not null) execute function $schema$.forget_key_orders();
-create trigger values_changed before update of payload, extras on $schema$.occurrence
+create or replace trigger values_changed before update of payload, extras on $schema$.occurrence
   for each row when (new.key_orders is not null) execute function $schema$.forget_key_orders();
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
