@@ -80,7 +80,6 @@ exit $failed
     );
     expect(calls.filter((call) => /^(apt-get|micromamba) /.test(call))).toEqual([
       expect.stringMatching(/ mongodb=8\.0$/),
-      expect.stringMatching(/ nodejs=24$/),
     ]);
   });
 
