@@ -69,7 +69,7 @@ export const JOB_RULES: Rules = {
         const hasFailed = call?.end === 'threw' || call?.abort?.cause === 'timeout';
         const isRight = {
           succeeded: call?.end === 'returned' && call.abort?.cause !== 'timeout',
-          retried: hasFailed || !facts.isVirtual,
+          retried: hasFailed || (!call && mayHaveTimedOutEarly(facts, job, execution)) || !facts.isVirtual,
           snoozed:
             call?.end === 'snoozed' ||
             (hasFailed && job.maxRetries > 0 && mayBeTrial(facts, job, call)) ||
@@ -126,6 +126,17 @@ function mayHaveLackedAnswer(facts: Facts, job: Job, { endedMs, node = '' }: Rec
   const asks =
     isEncrypted === true || job.definition.debounce !== undefined || has(job.definition, 'generatesDefault');
   return asks && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
+}
+
+/** The time limit begins before the handler. After a slow load of the steps, it can end while the context is restored. */
+function mayHaveTimedOutEarly(
+  facts: Facts,
+  { definition }: Job,
+  { endedMs, node = '' }: RecordedExecution,
+): boolean {
+  const { timeoutMs, restoreMs, parts } = definition;
+  if (!timeoutMs || !restoreMs || !parts) return false;
+  return !facts.isCalm(endedMs - timeoutMs, endedMs, node.split('.')[0]);
 }
 
 /** A job is postponed if the database fails its `ctx.enqueue`, but not twice in a row. */

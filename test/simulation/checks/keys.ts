@@ -217,7 +217,7 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       // A redrive by id runs an old payload on purpose. Another rule checks a redrive by filter.
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'redrive').length > 0) continue;
       // A resumed job does not give way to a job that has failed or was canceled.
-      const wasResumed = !olderJob!.definition.parts && facts.requestsOn(olderJob!, 'pause').length > 0;
+      const wasResumed = facts.requestsOn(olderJob!, 'pause').length > 0;
       if (
         wasResumed &&
         newerJob!.endings.some(

@@ -1,4 +1,5 @@
 /** Checks that jobs make progress. A job that stays in one state for a while needs one of the reasons in `excuses.ts`. */
+import { has } from '../cluster/habits.js';
 import { MAX_POLL_MS } from '../cluster/cluster.js';
 import { type Disturbance, overlaps, type Span } from '../history.js';
 import { type NodePlan } from '../workload/workload.js';
@@ -194,6 +195,11 @@ function isReady(facts: Facts, { job, seen, fromMs, samples }: Stay): boolean {
   if (seen.isUndoing || !part) return false;
   if (part.kind === 'batch')
     return childrenOf(facts, job, part.name).every(({ id }) => samples.every(({ jobs }) => !jobs.has(id)));
+  // A wait that has lost its race stays open, although the handler has gone on.
+  const isPassed = job.calls.some(({ marks }) =>
+    marks.some((mark) => mark.kind === 'passed' && mark.part === part.name && mark.atMs <= fromMs),
+  );
+  if (isPassed && has(job.definition, 'racesWaits')) return false;
   const received = job.calls
     .flatMap(({ marks }) => marks)
     .flatMap(({ value, atMs }) => (atMs <= fromMs ? ((value as { id?: string } | null)?.id ?? []) : []));
@@ -255,7 +261,7 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
   // An undo with nothing to compensate calls no handler. Its claim and its load each take a round trip.
   const emptyUndos = facts
     .executionsOf(job)
-    .filter((each) => each.outcome === 'undone' && each.node?.split('.')[0] === node)
+    .filter((each) => ['undone', 'failed'].includes(each.outcome) && each.node?.split('.')[0] === node)
     .filter(({ claimSeq }) => !job.calls.some((call) => call.claimSeq === claimSeq))
     .map(({ endedMs }) => ({ fromMs: endedMs - 10 * facts.workload.settings.latencyMs, toMs: endedMs }));
   return [...expiries, ...undoWaits, ...emptyUndos];

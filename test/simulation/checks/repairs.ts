@@ -36,6 +36,8 @@ export const REPAIR_RULES: Rules = {
           earlier.toMs < call.fromMs &&
           earlier.process === call.process &&
           earlier.misfit === call.misfit &&
+          // An undo is stuck in another way than an ordinary replay.
+          earlier.end === call.end &&
           name === job.name,
       );
       if (isKnown && call.toMs - call.fromMs > REACTION_MS && facts.isCalm(call.fromMs, call.toMs))
