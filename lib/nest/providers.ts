@@ -337,11 +337,7 @@ function enqueueProviders(): Provider[] {
           buckets: store.buckets,
           store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
           keyFilter: mayHaveTenants(options)
-            ? new KeyFilter(
-                store.jobs,
-                () => rest.maker.origins.of('businessKey')?.tenant,
-                rest.maker.context?.tenant,
-              )
+            ? new KeyFilter(store.jobs, () => rest.maker.origins.callerTenant(), rest.maker.context?.tenant)
             : undefined,
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),

@@ -61,6 +61,21 @@ export class JobOrigins {
     return this.inherit(this.#withTenant(context, this.options.asTenant), parent);
   }
 
+  /**
+   * Returns the tenant for which the caller acts, or undefined outside a tenant's context. Unlike `of`, this method does not
+   * encode the context, so it also suits calls that store nothing.
+   *
+   * @throws `INVALID_TENANT` if the tenant's field has an invalid value, and whatever `capture` throws.
+   */
+  callerTenant(): string | undefined {
+    const { context, asTenant } = this.options;
+    if (context?.tenant === undefined) return undefined;
+    const value = asTenant ?? tenantField(context.capture(), context.tenant);
+    return value === undefined
+      ? undefined
+      : requireTenant(`The field ${context.tenant} of context.capture()`, value);
+  }
+
   /** Adds what a child inherits. The parent's context and tenant each apply only if the caller has none. */
   inherit(captured: JobOrigin | undefined, parent: JobExtras | undefined): JobOrigin | undefined {
     if (!parent || areOtherTenants(captured?.tenant, parent.tenant)) return captured;
