@@ -7,10 +7,9 @@ import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { isRatchetError } from '../errors/catalogue.js';
-import { describeError } from '../errors/describe-error.js';
+import { describeError, errorMessage } from '../errors/describe-error.js';
 import { wrongValue } from '../errors/wording.js';
 import { DEFAULT_INSTANCE, readInstanceName } from '../jobs/rules/instance-route.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject, readInput } from '../support/input/reader.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -207,7 +206,7 @@ const ORDINARY_WORD = /^(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*|[A-Z]+)$/;
 
 /** Returns the message of an error from the config file. That file holds the app's keys, which no message may show. */
 function messageWithoutKeys(error: unknown): string {
-  const message = redactedMessage(error).replace(WHOLE_KEY, HIDDEN);
+  const message = errorMessage(error).replace(WHOLE_KEY, HIDDEN);
   // Node quotes a piece of the source in these errors, and that piece can be a part of a key.
   const quotesSource = ['SyntaxError', 'ReferenceError'].includes(describeError(error).name);
   return quotesSource

@@ -3,10 +3,9 @@
  * result. Scripts depend on the exit codes and on their names (`error.kind` in JSON), so neither may change.
  */
 import { isRatchetError } from '../errors/catalogue.js';
-import { errorText } from '../errors/describe-error.js';
+import { errorMessage, errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { wrongValue } from '../errors/wording.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { explainRefusal } from '../nest/store-by-url.js';
 import { kebab } from './text.js';
@@ -43,9 +42,7 @@ export class Failure extends Error {
     readonly exit: Exit,
     ...lines: readonly (string | RatchetError)[]
   ) {
-    const shown = lines.map((line) =>
-      typeof line === 'string' ? redactSecrets(line) : redactedMessage(line),
-    );
+    const shown = lines.map((line) => (typeof line === 'string' ? redactSecrets(line) : errorMessage(line)));
     super(shown.join('\n'));
     this.lines = shown;
   }

@@ -5,9 +5,8 @@
  */
 import { Logger } from '@nestjs/common';
 import { UNREADABLE } from '../encryption/values.js';
-import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
+import { errorMessage } from '../errors/describe-error.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import type { CommandResult, Command } from './command.js';
@@ -97,9 +96,9 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
     // Nest passes the logger's context as the last argument. Ratchet's own log lines are already redacted, but lines
     // that the `--config` file logs are not.
     const context = more.at(-1);
-    const isOurs = typeof context === 'string' && context.startsWith('Ratchet');
+    const isOurs = typeof line === 'string' && typeof context === 'string' && context.startsWith('Ratchet');
     progress.erase();
-    err(safeLines([`Warning: ${isOurs ? describeError(line).message : redactedMessage(line)}`]));
+    err(safeLines([`Warning: ${isOurs ? line : errorMessage(line)}`]));
   };
   Logger.overrideLogger({ log: () => undefined, warn, error: warn });
   try {

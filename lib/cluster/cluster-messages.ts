@@ -2,11 +2,10 @@
  * Sends and receives wakeups and signals. The client, the worker and the schedules use this class instead of calling
  * the coordinator directly. It must never throw, even if a custom coordinator does: a lost message only delays a job.
  */
-import { describeError } from '../errors/describe-error.js';
+import { describeError, errorMessage } from '../errors/describe-error.js';
 import type { PriorityRank } from '../jobs/definition/priority.js';
 import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { chance } from '../support/randomness.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import type { NewJob } from '../store/jobs/new-job.js';
@@ -185,7 +184,7 @@ export class ClusterMessages {
     this.#failing.add(method);
     this.#logger.error(
       `The coordinator's ${method}() failed. Nodes still find new jobs by polling, so jobs may start later. ` +
-        `Cause: ${redactedMessage(error)}`,
+        `Cause: ${errorMessage(error)}`,
       describeError(error).stack,
     );
   }

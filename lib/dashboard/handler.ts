@@ -3,11 +3,10 @@
  * and then calls the route. `InstanceRouter` has one handler for each instance. Every error must become an HTTP
  * reply.
  */
-import { describeError, errorText } from '../errors/describe-error.js';
+import { describeError, errorHeadline, errorMessage, errorText } from '../errors/describe-error.js';
 import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedHeadline, redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime, wallClockMs } from '../support/timing/clock.js';
 import { type Action, readAction } from '../admin/operator/action.js';
@@ -159,10 +158,7 @@ export class DashboardHandler {
   #refusalOf(error: unknown): Refusal {
     if (error instanceof Refusal) return error;
     if (error instanceof RatchetError) {
-      return new Refusal(
-        STATUSES.find(([codes]) => codes.test(error.code))?.[1] ?? 503,
-        redactedMessage(error),
-      );
+      return new Refusal(STATUSES.find(([codes]) => codes.test(error.code))?.[1] ?? 503, errorMessage(error));
     }
     return this.#failures.refusalOf(error);
   }
@@ -175,7 +171,7 @@ export class FailureLog {
 
   refusalOf(error: unknown): Refusal {
     if (this.#throttle.allows(describeError(error).name)) {
-      this.#logger.error(`A dashboard request failed: ${redactedHeadline(error)}`, errorText(error));
+      this.#logger.error(`A dashboard request failed: ${errorHeadline(error)}`, errorText(error));
     }
     return new Refusal(500, "The request failed. See the app's log for the cause.");
   }

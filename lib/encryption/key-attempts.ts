@@ -4,7 +4,7 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { isKeyUnavailable } from '../errors/encryption-error.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
+import { errorMessage } from '../errors/describe-error.js';
 import { type Clock, inOwnContext } from '../support/timing/clock.js';
 import { retryDelayMs } from '../support/timing/retry.js';
 
@@ -87,7 +87,7 @@ export class KeyAttempts {
       ? (thrown as Error)
       : ratchetError(
           'ENCRYPTION_KEY_UNAVAILABLE',
-          `The data key ${id} could not be read: ${redactedMessage(thrown)}`,
+          `The data key ${id} could not be read: ${errorMessage(thrown)}`,
         );
     const nowMs = this.clock.monotonicMs();
     const last = this.#faults.get(id);

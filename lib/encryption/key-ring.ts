@@ -7,12 +7,12 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { ratchetError } from '../errors/catalogue.js';
+import { errorMessage } from '../errors/describe-error.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
 import { ENCRYPTION_FEATURE } from '../jobs/rules/features.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, type Clock, inOwnContext, within } from '../support/timing/clock.js';
 import { withRunbook } from '../store/findings/finding.js';
 import { DataKey } from './data-key.js';
@@ -318,7 +318,7 @@ export class KeyRing implements OnApplicationBootstrap {
       : 'Jobs that need it are delayed, which does not use a retry.';
     if (isNew && this.isConfigured && !this.#isClosed)
       this.parts.logger.error(
-        withRunbook('key_unavailable', `A data key is not available. ${effect} ${redactedMessage(error)}`),
+        withRunbook('key_unavailable', `A data key is not available. ${effect} ${errorMessage(error)}`),
       );
     this.#planRetry();
   }
@@ -352,7 +352,7 @@ export class KeyRing implements OnApplicationBootstrap {
     return this.refresh().then(
       () => void (this.#storeProblem = undefined),
       (error: unknown) => {
-        this.#storeProblem = `The data keys cannot be read or stored: ${redactedMessage(error)}`;
+        this.#storeProblem = `The data keys cannot be read or stored: ${errorMessage(error)}`;
         this.#planRefresh(CLIENT_REFRESH_MS);
       },
     );

@@ -8,9 +8,8 @@
 import { createSecretKey } from 'node:crypto';
 import { types } from 'node:util';
 import { ratchetError } from '../errors/catalogue.js';
-import { errorText, propertyOf } from '../errors/describe-error.js';
+import { errorHeadline, errorText, propertyOf } from '../errors/describe-error.js';
 import type { StoredDataKey } from '../store/data-keys/data-key-store.js';
-import { redactedHeadline } from '../support/logging/redact-error.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { decrypt, encrypt, KEY_BYTES } from './aes-gcm.js';
 import { DataKey } from './data-key.js';
@@ -102,7 +101,7 @@ async function askKms(name: 'wrap' | 'unwrap', call: () => unknown): Promise<unk
     return await inTime(realTime, KMS_TIMEOUT_MS, Promise.resolve().then(call), timedOut);
   } catch (error) {
     // The original error is not attached as the cause, because it may contain the key.
-    const headline = redactedHeadline(error).replace(POSSIBLE_KEY, '[hidden]');
+    const headline = errorHeadline(error).replace(POSSIBLE_KEY, '[hidden]');
     throw ratchetError(
       'ENCRYPTION_KEY_UNAVAILABLE',
       `encryption.${name} failed. ${adviceOn(error)} The error was: ${headline}`,

@@ -1,14 +1,18 @@
 /**
- * Removes credentials from URLs. `describeError` applies this to every error before the error is stored or logged.
- * Removed text cannot be restored, so this file removes only text that is clearly a credential. Text that only looks
- * like a secret is left to `redactSecrets`, which changes only what is displayed. The input is untrusted, so every
- * pattern must run in linear time.
+ * Removes credentials from URLs. `redactText` starts with this. Ratchet's own log lines and sentences get only this,
+ * because they contain names such as `token:7` that look like secrets. Removed text cannot be restored, so this file
+ * removes only text that is clearly a credential. The input is untrusted, so every pattern must run in linear time.
  */
 
 export const REDACTED = '[redacted]';
 
 /** Matches the prefixes of the API tokens of well-known services, such as Stripe, GitHub, Slack and AWS. */
-export const TOKEN_PREFIX = String.raw`(?:[sr]k_(?:live|test)_|sk-|whsec_|gh[pousr]_|github_pat_|glpat-|xox[a-z]-|A[KS]IA|AIza)`;
+export const TOKEN_PREFIX = `(?:${[
+  '[sr]k_(?:live|test)_|sk-|whsec_|gh[pousr]_|github_pat_|glpat-|xox[a-z]-|xapp-|AIza|GOCSPX-|shp(?:at|ss|ca)_',
+  String.raw`sb_secret_|dop_v1_|lin_api_|xkeysib-|sq0(?:atp|csp)-|(?:ya29|SG|hvs)\.`,
+  // Ordinary words start with these prefixes too, such as `ASIA_PACIFIC` and `npm_config_registry`.
+  String.raw`A[KS]IA(?=[A-Za-z\d]{12})|(?:npm|hf|gsk|ntn)_(?=[A-Za-z\d]{30})`,
+].join('|')})`;
 
 /** Replaces the passwords and tokens in all URLs of a string with `[redacted]`. The rest of the string is unchanged. */
 export function withoutUrlCredentials(text: string): string {
@@ -73,25 +77,19 @@ function withoutUserInfo(text: string): string {
     if (!/[@…]/.test(rest)) return whole;
     const scheme = text.slice(Math.max(0, at - MAX_SCHEME_LENGTH), at);
     const kind = SERVER_SCHEME.test(scheme) ? 'server' : WEB_SCHEME.test(scheme) ? 'web' : 'other';
-    return slashes + withoutPassword(withoutTokenUser(rest, kind), kind);
+    return slashes + withoutPassword(withoutTokenUser(rest), kind);
   });
 }
 
 /** Matches a user name that is really a token: a string with a known prefix, a JWT, or a long hexadecimal key. */
-const KNOWN_TOKEN = new RegExp(
-  String.raw`^(?:(?:${TOKEN_PREFIX}|(?:ya29|SG|hvs)\.)[\w.-]{12}|eyJ[\w-]+\.[\w-]*\.|[\da-f]{32,}$)`,
-);
-/**
- * Matches a URL's user name that looks like a random token: 30 or more characters, with digits and letters of both
- * cases.
- */
-const RANDOM_TOKEN = /^(?=.*\d)(?=.*[a-z])(?=.*[A-Z]).{30}/;
+const KNOWN_TOKEN = new RegExp(String.raw`^(?:${TOKEN_PREFIX}[\w.-]{12}|eyJ[\w-]+\.[\w-]*\.|[\da-f]{32,}$)`);
+/** Matches a URL's user name of 20 or more characters, unless it consists of words, such as `reporting_readonly_user2`. */
+const RANDOM_TOKEN = /^(?!(?:[a-z]{1,16}[_.-]){1,8}[a-z]{0,16}\d{0,4}$).{20}/;
 
-function withoutTokenUser(rest: string, kind: SchemeKind): string {
+function withoutTokenUser(rest: string): string {
   const [, user, marker] = /^([\w.~-]+)(?::|(:x-oauth-basic))?@/.exec(rest) ?? [];
   if (user === undefined) return rest;
-  const isToken =
-    marker !== undefined || KNOWN_TOKEN.test(user) || (kind === 'web' && RANDOM_TOKEN.test(user));
+  const isToken = marker !== undefined || KNOWN_TOKEN.test(user) || RANDOM_TOKEN.test(user);
   return isToken ? REDACTED + rest.slice(user.length) : rest;
 }
 
@@ -103,6 +101,7 @@ function withoutPassword(rest: string, kind: SchemeKind): string {
 }
 
 const PORT = /^(?:\d{1,5}|undefined|null|NaN)(?=[/?#,;)'\]>|\\ …])/;
+const PLAIN_PATH = /^[a-z_./-]+$/;
 const NEXT_PARAMETER = /[?&;][\w.-]{1,64}=/;
 
 /**
@@ -112,13 +111,15 @@ const NEXT_PARAMETER = /[?&;][\w.-]{1,64}=/;
 function passwordLength(text: string, kind: SchemeKind): number {
   const firstAt = text.indexOf('@');
   const [port] = PORT.exec(text) ?? [];
-  if (firstAt < 0) return port === undefined && kind !== 'other' ? text.search(/ ?…/) : 0;
+  if (firstAt < 0) return port === undefined ? text.search(/ ?…/) : 0;
   const beforeAt = text.slice(0, firstAt);
   if (port !== undefined) {
     // `postgres://app:123/abc@db` has a password, but `postgres://db:5432/shop?user=ann@server` has none.
     if (kind !== 'server' || beforeAt.includes(',') || NEXT_PARAMETER.test(beforeAt)) return 0;
   } else if (kind !== 'server' && beforeAt.includes('/')) {
-    return kind === 'web' && !beforeAt.endsWith('/') && !NEXT_PARAMETER.test(beforeAt) ? firstAt : 0;
+    const isPath = beforeAt.endsWith('/') || (kind === 'other' && PLAIN_PATH.test(beforeAt));
+    if (isPath || NEXT_PARAMETER.test(beforeAt)) return 0;
+    return firstAt;
   }
   // An `@` before an image digest does not end a password, as in `docker://node:20@sha256:…`.
   if (/^@sha\d+:/.test(text.slice(firstAt))) return 0;

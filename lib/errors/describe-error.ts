@@ -1,8 +1,12 @@
 /**
- * Reads the name, message, code and stack of any thrown value. All of Ratchet reads caught errors through this file.
- * User code can throw anything, so these functions must never throw themselves.
+ * Reads the name, message, code and stack of any thrown value. All of Ratchet reads caught errors through this file, so
+ * this is the one place where their secrets are removed. User code can throw anything, so these functions must never
+ * throw themselves.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { withoutUrlCredentials } from './credentials.js';
+import { RATCHET_ERROR_MARK } from './ratchet-error.js';
+import { redactAndCut, redactErrorText, redactMessage, redactTokens } from './secret-text.js';
 import { showValue } from './wording.js';
 
 /** The name, message, code and stack of a thrown value. */
@@ -17,29 +21,82 @@ export interface ErrorDescription {
 /** Messages and stacks are cut at this length. Longer ones usually contain dumped data, and are expensive to copy. */
 const MAX_TEXT_LENGTH = 20_000;
 
+/** The length at which a thrown object without a message is cut. */
+const MAX_OBJECT_LENGTH = 200;
+
+/** One failure is described several times, so each description is kept for as long as the error's strings stay the same. */
+const descriptions = new WeakMap<
+  object,
+  { readonly raw: RawError; readonly description: ErrorDescription }
+>();
+
+type RawError = Record<keyof ErrorDescription, string | undefined>;
+
 /**
  * Describes any thrown value, and never throws. This also holds for `null`, getters that throw, revoked proxies and
  * messages of many megabytes. Errors may come from another realm, so `instanceof` is not used.
  *
- * The returned strings get stored and logged, so credentials are removed from the URLs in them.
+ * The returned strings contain no secrets, so they can be stored, logged and cut. The error itself is not changed.
  */
 export function describeError(error: unknown): ErrorDescription {
   if ((typeof error !== 'object' && typeof error !== 'function') || error === null) {
     const name = error === null ? 'null' : typeof error;
     const message =
-      typeof error === 'string' ? safeText(error) : `${showValue(error)} was thrown instead of an Error`;
+      typeof error === 'string'
+        ? redactAndCut(error, MAX_TEXT_LENGTH)
+        : `${shownObject(error)} was thrown instead of an Error`;
     return { name, message, code: undefined, stack: undefined };
   }
-  const stack = readText(error, 'stack');
   const code = propertyOf(error, 'code');
-  return {
-    name: readText(error, 'name') ?? readText(propertyOf(error, 'constructor'), 'name') ?? 'Error',
-    message:
-      readText(error, 'message') ??
-      (stack === undefined ? safeText(showValue(error, 200)) : 'an error without a message'),
-    code: typeof code === 'string' || typeof code === 'number' ? safeText(String(code)) : undefined,
-    stack,
+  const raw = {
+    name: readText(error, 'name') ?? readText(propertyOf(error, 'constructor'), 'name'),
+    message: readText(error, 'message'),
+    code: typeof code === 'string' || typeof code === 'number' ? String(code) : undefined,
+    stack: readText(error, 'stack'),
   };
+  if (raw.message === undefined && raw.stack === undefined)
+    return { ...redacted(error, raw), message: shownObject(error) };
+  const known = descriptions.get(error);
+  if (known && isDeepStrictEqual(known.raw, raw)) return known.description;
+  const description = redacted(error, raw);
+  descriptions.set(error, { raw, description });
+  return description;
+}
+
+/** Returns the message of any thrown value, without secrets. */
+export function errorMessage(error: unknown): string {
+  return describeError(error).message;
+}
+
+function redacted(error: object, { name = 'Error', message, code, stack }: RawError): ErrorDescription {
+  // Ratchet's `…_NOT_FOUND` errors contain only names and ids, which redaction could mistake for secrets.
+  const hasOnlyNames = propertyOf(error, RATCHET_ERROR_MARK) === true && code?.endsWith('_NOT_FOUND');
+  const redact = hasOnlyNames ? withoutUrlCredentials : (text: string) => redactMessage(name, text);
+  const shown = redactAndCut(message ?? 'an error without a message', MAX_TEXT_LENGTH, redact);
+  return {
+    name: redactedLabel(name),
+    message: shown,
+    code: code && redactedLabel(code),
+    stack: stack && redactedStack(stack, message, shown),
+  };
+}
+
+/** Handlers compare the name and the code of a failed step, so an identifier such as `token:stale` stays as it is. */
+function redactedLabel(label: string): string {
+  return redactAndCut(label, MAX_TEXT_LENGTH, /^[\w.:/-]*$/.test(label) ? redactTokens : redactErrorText);
+}
+
+/** The stack gets the same redacted message as the error, and keeps its frames however long that message is. */
+function redactedStack(stack: string, message: string | undefined, shown: string): string {
+  const at = message === undefined ? -1 : `${stack}\n`.indexOf(`: ${message}\n`);
+  if (message === undefined || at < 0) return redactAndCut(stack, MAX_TEXT_LENGTH);
+  const [before, after] = [stack.slice(0, at), stack.slice(at + `: ${message}`.length)];
+  return `${redactAndCut(before, MAX_TEXT_LENGTH)}: ${shown}${redactAndCut(after, MAX_TEXT_LENGTH)}`;
+}
+
+function shownObject(value: unknown): string {
+  const text = redactErrorText(showValue(value, MAX_TEXT_LENGTH));
+  return text.length > MAX_OBJECT_LENGTH ? `${text.slice(0, MAX_OBJECT_LENGTH)}…` : text;
 }
 
 /**
@@ -94,13 +151,5 @@ export function propertyOf(from: unknown, key: string | symbol): unknown {
 
 function readText(from: unknown, key: string): string | undefined {
   const value = propertyOf(from, key);
-  return typeof value === 'string' && value !== '' ? safeText(value) : undefined;
-}
-
-function safeText(text: string): string {
-  return withoutUrlCredentials(
-    text.length > MAX_TEXT_LENGTH
-      ? `${text.slice(0, MAX_TEXT_LENGTH)} … (cut, ${text.length} characters)`
-      : text,
-  );
+  return typeof value === 'string' && value !== '' ? value : undefined;
 }

@@ -2,7 +2,7 @@
  * Declares the errors with which `result()` rejects if the job has failed or was canceled.
  *
  * The messages of `JobFailedError` and `JobCanceledError` must keep starting with `CODE: name: job id `. The code that
- * hides sensitive data in errors relies on that form to find the job's name (see support/logging/redact-error.ts and
+ * hides sensitive data in errors relies on that form to find the job's name (see secret-text.ts and
  * admin/operator/redaction.ts).
  */
 import { RatchetError } from './ratchet-error.js';

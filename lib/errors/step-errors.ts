@@ -1,6 +1,6 @@
 /**
  * Declares the error classes of steps and batches, and writes and reads the stored errors of held and undone jobs.
- * support/logging/redact-error.ts matches the start of these messages up to the step name, so change both files
+ * secret-text.ts matches the start of these messages up to the step name, so change both files
  * together.
  */
 import { RatchetError } from './ratchet-error.js';
@@ -54,7 +54,7 @@ export class StepFailedError extends RatchetError {
 /** Leaves room for the frames and the name of the step within the default `limits.errorBytes`. */
 const MAX_PART_LENGTH = 3_000;
 
-/** Cuts an error's message and its frames separately. No word is cut, because redaction would not recognize half a secret. */
+/** Cuts an error's message and its frames separately. No word is cut, because the app's `redact` hook would not recognize half a secret. */
 function shortened(errorText: string): string {
   const framesAt = errorText.search(/\n {4}at |$/);
   const cut = (part: string): string => {

@@ -59,8 +59,14 @@ export function showValue(value: unknown, maxLength = MAX_SHOWN_LENGTH): string 
  *
  * Use this for strings that must not be lost because of one bad character, such as error messages. A payload with such
  * a character is rejected instead.
+ *
+ * @param fullLength - The length for the note, if the string has already been cut.
  */
-export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): string {
+export function cleanText(
+  text: string,
+  maxBytes = Number.POSITIVE_INFINITY,
+  fullLength = text.length,
+): string {
   // Cut before cleaning, because some messages have many megabytes. Every character takes at least one byte, so the
   // first `maxBytes` characters are enough.
   const short = text.length > maxBytes ? text.slice(0, maxBytes) : text;
@@ -71,7 +77,7 @@ export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): st
   ) {
     return clean;
   }
-  const note = ` … (cut, ${text.length} characters)`;
+  const note = ` … (cut, ${fullLength} characters)`;
   const headBytes = maxBytes - Buffer.byteLength(note);
   if (headBytes <= 0) return headOf(clean, maxBytes);
   return headOf(clean, headBytes) + note;

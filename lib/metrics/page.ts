@@ -7,10 +7,9 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { HttpServer } from '@nestjs/common';
-import { describeError } from '../errors/describe-error.js';
+import { describeError, errorMessage } from '../errors/describe-error.js';
 import { plainPath } from '../support/input/values.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { moveBeforeControllers } from './express-route-order.js';
 import { optionError } from './metrics-options.js';
@@ -121,6 +120,6 @@ export class PageRoute {
   #logFailure(error: unknown): void {
     const { stack } = describeError(error);
     if (this.#once.allows())
-      this.logger.error(`The metrics at ${this.path} could not be served: ${redactedMessage(error)}`, stack);
+      this.logger.error(`The metrics at ${this.path} could not be served: ${errorMessage(error)}`, stack);
   }
 }

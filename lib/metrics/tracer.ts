@@ -6,10 +6,9 @@
  * unsampled.
  */
 import type * as Api from '@opentelemetry/api';
-import { describeError, errorText } from '../errors/describe-error.js';
+import { describeError, errorMessage, errorText } from '../errors/describe-error.js';
 import { tenantInText, tenantOf } from '../jobs/values/job-extras.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { ExecutionTrace, JobTracer, TracedJob } from '../events/instrumentation.js';
 import type { Redaction } from '../admin/operator/redaction.js';
@@ -204,7 +203,7 @@ export class SpanTracer implements JobTracer {
       if (this.#once.allows())
         this.parts.logger.error(
           'The OpenTelemetry SDK threw an error, so some spans are missing. Jobs are not affected. ' +
-            `This is logged only once. The error was: ${redactedMessage(error)}`,
+            `This is logged only once. The error was: ${errorMessage(error)}`,
           stack,
         );
       return undefined;

@@ -5,13 +5,12 @@
  */
 import { missingOptionError } from '../encryption/option-check.js';
 import { ratchetError } from '../errors/catalogue.js';
-import { describeError } from '../errors/describe-error.js';
+import { describeError, errorMessage } from '../errors/describe-error.js';
 import type { FencedLeases } from '../store/locks/lock-store.js';
 import type { Examination } from '../store/operations/reason-store.js';
 import { isOutage, StoreError } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Transactions } from '../store/transactions/transactions.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { Alarm, realTime, Waiters, within } from '../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../support/timing/retry.js';
@@ -72,7 +71,7 @@ export class BackgroundOpen {
   get waiting(): { readonly sinceMs: number; readonly fault: string | undefined } | undefined {
     if (this.#state !== 'waiting') return undefined;
     const sinceMs = Math.round(realTime.monotonicMs() - this.#waitingSinceMs);
-    return { sinceMs, fault: this.#fault && redactedMessage(this.#fault) };
+    return { sinceMs, fault: this.#fault && errorMessage(this.#fault) };
   }
 
   /** Resolves when the store is open, and never if the store is closed first. */
@@ -181,7 +180,7 @@ export class BackgroundOpen {
       if (isInTime) await attempt;
     } catch (error) {
       if (!isDown(error)) throw error;
-      cause = `The error was: ${redactedMessage(error)}`;
+      cause = `The error was: ${errorMessage(error)}`;
     }
     if (this.#state !== 'booting') return;
     this.#state = 'waiting';
@@ -221,11 +220,11 @@ export class BackgroundOpen {
     attempt.catch((error: unknown) => {
       if (this.#state !== 'waiting') return;
       const fault = isDown(error) ? undefined : (error as Error);
-      const isNew = fault && redactedMessage(fault) !== this.waiting?.fault;
+      const isNew = fault && errorMessage(fault) !== this.waiting?.fault;
       if (isNew) {
         this.logger.error(
           'The database is reachable now, but Ratchet cannot use it, so no jobs run and calls fail. ' +
-            `Fix this error. Ratchet keeps trying. The error was: ${redactedMessage(fault)}`,
+            `Fix this error. Ratchet keeps trying. The error was: ${errorMessage(fault)}`,
         );
       }
       this.#fault = fault;

@@ -13,7 +13,7 @@ import { healthToEvents } from '../cluster/coordinators/connection-health.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
 import { ratchetError } from '../errors/catalogue.js';
-import { describeError } from '../errors/describe-error.js';
+import { describeError, errorMessage } from '../errors/describe-error.js';
 import { counted, wrongValue } from '../errors/wording.js';
 import { refuseLocalCron } from './handlers/adopted-cron.js';
 import { DiscoveredHandlers } from './handlers/invoker.js';
@@ -28,7 +28,6 @@ import { DefinitionTags } from '../store/wrappers/definition-tags.js';
 import { optionalTransactions } from '../jobs/definition/job-hooks.js';
 import { DefaultRetryPolicy } from '../jobs/definition/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { publishOnChannels, RatchetEvents } from '../events/ratchet-events.js';
@@ -179,7 +178,7 @@ function engineEvents({ name }: InstanceRoute): EngineEvents {
   const logger = loggerOf('RatchetEvents');
   return new EngineEvents((event, error) => {
     logger.error(
-      `A listener of the internal event "${event}" threw an error: ${redactedMessage(error)}`,
+      `A listener of the internal event "${event}" threw an error: ${errorMessage(error)}`,
       describeError(error).stack,
     );
   }, instanceField(name).instance);
@@ -207,7 +206,7 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
         : '';
     logger.error(
       `A listener of the event '${event}' failed. Jobs are not affected.${suppressed} ` +
-        `The error was: ${redactedMessage(error)}`,
+        `The error was: ${errorMessage(error)}`,
       stack,
     );
   };

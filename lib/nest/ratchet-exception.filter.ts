@@ -8,8 +8,8 @@ import { type Observable, throwError } from 'rxjs';
 import { ERRORS } from '../errors/catalogue.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { type ErrorTable, type HttpAnswer, UNAVAILABLE } from '../errors/table/row.js';
+import { errorHeadline } from '../errors/describe-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedHeadline } from '../support/logging/redact-error.js';
 
 function answerTo(error: unknown): HttpAnswer | undefined {
   if (!(error instanceof RatchetError)) return undefined;
@@ -40,7 +40,7 @@ export class RatchetExceptionFilter implements ExceptionFilter<RatchetError> {
 
   catch(error: RatchetError, host: ArgumentsHost): Observable<never> | undefined {
     const [statusCode, message] = answerTo(error) ?? [500, 'Internal server error'];
-    const line = `A request failed with status ${statusCode}: ${redactedHeadline(error)}`;
+    const line = `A request failed with status ${statusCode}: ${errorHeadline(error)}`;
     if (statusCode >= 500) this.#logger.error(line);
     else this.#logger.debug(line);
     const body = { statusCode, code: error.code, message };

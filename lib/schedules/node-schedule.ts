@@ -10,7 +10,6 @@ import {
   type Recurrence,
   recurrenceMetadata,
 } from '../jobs/definition/recurrence.js';
-import { redactErrorText } from '../support/logging/redact-error.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { MAX_WAITING_OCCURRENCES } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
@@ -139,7 +138,7 @@ export class NodeSchedule {
       logger.error(
         `${owner}: The run for ${at.toISOString()} failed (schedule ${showValue(id)}, scope 'node'). ` +
           'It is not retried, and the next run will start as scheduled.\n' +
-          redactErrorText(error.split('\n', 1).join()),
+          error.split('\n', 1).join(),
         error,
       );
   }

@@ -5,6 +5,7 @@
  */
 import { types } from 'node:util';
 import { ratchetError } from '../errors/catalogue.js';
+import { errorMessage } from '../errors/describe-error.js';
 import { jobStorage } from '../jobs/current-job.js';
 import type { EntityManager } from '../jobs/definition/transaction-types.js';
 import type { Settlement } from '../store/queue/exchange.js';
@@ -19,7 +20,6 @@ import type {
 } from '../store/transactions/transactions.js';
 import { accept } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import type { StepScope } from '../worker/steps/step.js';
 
 /** Lets a mock transaction find out how it has ended, for example to drop the writes of a fake repository. */
@@ -177,7 +177,7 @@ export class MockTransaction implements AppTransaction {
         await listener();
       } catch (error) {
         loggerOf('RatchetTransaction').error(
-          `A ${how} listener of the option mockTransaction has failed: ${redactedMessage(error)}`,
+          `A ${how} listener of the option mockTransaction has failed: ${errorMessage(error)}`,
         );
       }
     }

@@ -10,7 +10,7 @@ import type {
   OnModuleInit,
 } from '@nestjs/common';
 import type { NodeIdentityProvider } from '../cluster/node-identity.js';
-import { describeError } from '../errors/describe-error.js';
+import { describeError, errorMessage } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
@@ -18,7 +18,6 @@ import type { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { withInstanceLoggers } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import type { DebugPoints, DrainStep, EngineEvents } from '../events/engine-events.js';
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
 import { type Clock, Waiters, within } from '../support/timing/clock.js';
@@ -357,7 +356,7 @@ export class RatchetRuntime
    */
   #reportStartError(error: unknown): void {
     this.#startFault = describeError(error).message;
-    this.#logger.error(`The node could not start, so it runs no jobs: ${redactedMessage(error)}`);
+    this.#logger.error(`The node could not start, so it runs no jobs: ${errorMessage(error)}`);
   }
 
   #opened(node: WorkerNode): void {
@@ -410,7 +409,7 @@ export class RatchetRuntime
       if (this.#node && signals) await this.#drainNode(this.#node, deadline, signals);
       else await this.#saveOrAbandon(deadline, STEP_LIMITS.wait);
     } catch (error) {
-      this.#logger.error(`The drain failed, but the shutdown continues: ${redactedMessage(error)}`);
+      this.#logger.error(`The drain failed, but the shutdown continues: ${errorMessage(error)}`);
     } finally {
       this.#state = 'drained';
       this.#drained.notify();

@@ -4,11 +4,11 @@
  */
 import { REDACTED, withoutUrlCredentials } from '../../errors/credentials.js';
 import { describeError } from '../../errors/describe-error.js';
+import { redactErrorText } from '../../errors/secret-text.js';
 import { isDate, isPlainObject } from '../../support/input/reader.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
-import { redactErrorText } from '../../support/logging/redact-error.js';
 import { type Redact, type RedactContext, redactSecrets } from '../../support/logging/redact-secrets.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 

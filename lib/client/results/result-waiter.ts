@@ -4,7 +4,7 @@
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeError } from '../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import {
   accept,
@@ -27,7 +27,6 @@ import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-definition.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { JobStatus } from '../../jobs/job-status.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
@@ -296,7 +295,7 @@ export class ResultWaiter {
     if (!this.#subscriberThrottle.allows()) return;
     const { stack } = describeError(error);
     this.#logger.error(
-      `A subscriber of watch() threw an error, or received an error and has no error callback: ${redactedMessage(error)}`,
+      `A subscriber of watch() threw an error, or received an error and has no error callback: ${errorMessage(error)}`,
       stack,
     );
   };

@@ -21,7 +21,6 @@ import {
 import { OptionSection } from '../../support/input/option-section.js';
 import type { Duration } from '../../support/input/values.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, sleep, Waiters } from '../../support/timing/clock.js';
 import { type Broker, ENDED_DURING_LOGIN } from './broker.js';
@@ -231,11 +230,11 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     const reason = withoutSecrets(reasonOf(error));
     this.#connectionHealth.down(
       `${this.#brokerName}: ${reason}`,
-      `Not ${activity} (${redactSecrets(reason)}). ` +
+      `Not ${activity} (${reason}). ` +
         `Nodes find new jobs by polling while Ratchet tries to reconnect. ${fixFor(reason)}`,
     );
     if (error instanceof PermanentlyClosed && this.#once.allows())
-      this[TRANSPORT_LOG].logger.error(`${this.#brokerName}: ${redactSecrets(reason)}`);
+      this[TRANSPORT_LOG].logger.error(`${this.#brokerName}: ${reason}`);
   }
 }
 

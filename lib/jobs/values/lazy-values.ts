@@ -5,7 +5,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
-import { redactedHeadline } from '../../support/logging/redact-error.js';
+import { errorHeadline } from '../../errors/describe-error.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { realTime } from '../../support/timing/clock.js';
 import { isThenable } from '../../support/timing/maybe-promise.js';
@@ -125,7 +125,7 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
       } catch (error) {
         source.log.warn('OBSERVABLE_TEARDOWN_FAILED', {
           subject: source.subject,
-          headline: redactedHeadline(error),
+          headline: errorHeadline(error),
         });
       }
     };

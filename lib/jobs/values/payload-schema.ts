@@ -4,7 +4,7 @@
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeError } from '../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../errors/describe-error.js';
 import type { PayloadIssue } from '../../errors/table/enqueue-errors.js';
 import { andThen, isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobDefinition } from '../definition/job-definition.js';
@@ -104,5 +104,5 @@ export function runSchema(
 
 function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): PayloadIssue {
   const keys = path.map((part) => (typeof part === 'object' ? part.key : part));
-  return { path: pathText(root, keys), message };
+  return { path: pathText(root, keys), message: errorMessage(message) };
 }

@@ -6,7 +6,6 @@
 import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { RatchetSnapshot } from '../../events/ratchet-monitor.js';
@@ -57,8 +56,7 @@ export class FaultLog {
     // A rollback that is retried immediately, such as a deadlock, is not worth a log line.
     // The `fault` event is still emitted.
     if (kind !== 'rolled_back' || retryInMs > 0) {
-      const text = redactedMessage(error);
-      this.#log(where, kind, `${text}${/[.?!]$/.test(text) ? '' : '.'} ${adviceFor(error)}`);
+      this.#log(where, kind, `${message}${/[.?!]$/.test(message) ? '' : '.'} ${adviceFor(error)}`);
     }
     return kind;
   }

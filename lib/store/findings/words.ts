@@ -4,8 +4,8 @@
  */
 import { failedStepPrefix } from '../../errors/step-errors.js';
 import { counted, escapeControls, showValue } from '../../errors/wording.js';
+import { redactErrorText } from '../../errors/secret-text.js';
 import { TIME_UNITS } from '../../support/input/values.js';
-import { redactErrorText } from '../../support/logging/redact-error.js';
 
 /** `explain` and `diagnose` stop counting jobs at this number, so that their queries stay cheap. */
 export const MAX_COUNTED = 1_000;
@@ -44,7 +44,7 @@ export const jobsCounted = (count: number): string =>
   `${count >= MAX_COUNTED ? 'at least ' : ''}${counted(count, 'job')}`;
 
 /**
- * Returns the first line of an error text, with secrets redacted because the result may be logged. A long line is cut
+ * Returns the first line of a stored error. The error is redacted, because 0.4.0 stored secrets. A long line is cut
  * only between words, because the app's own `redact` would not recognize half of a secret.
  */
 export function firstLine(text: string): string {

@@ -6,7 +6,6 @@
 import { showValue } from '../../errors/wording.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
 import type { ScheduleSpec } from '../../jobs/definition/recurrence.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { MAX_WAITING_OCCURRENCES, type PlannedRun } from '../schedules/schedule-store.js';
 
 export interface ScheduleState {
@@ -97,6 +96,6 @@ export function triggerTimeMs(
 export function brokenScheduleLine(id: string, fault: string): string {
   return (
     `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
-    `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`
+    `that declares it with @Recurring restarts. Cause: ${fault}`
   );
 }

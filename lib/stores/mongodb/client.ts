@@ -5,10 +5,9 @@
  */
 import type { MongoClient } from 'mongodb';
 import { ratchetError, type RatchetErrorOf } from '../../errors/catalogue.js';
-import { describeError } from '../../errors/describe-error.js';
+import { errorMessage } from '../../errors/describe-error.js';
 import type { StoreContext } from '../../store/store.js';
 import { at, hasMethods } from '../../support/input/shapes.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { chooseDatabase, type FormerDatabase } from './database-name.js';
 import type { MongoStoreOptions } from './options.js';
@@ -76,7 +75,7 @@ async function createClient(url: string, nodeId: string): Promise<MongoClient> {
     const options = { readPreference: 'primaryPreferred' } as const;
     return new MongoClient(withUrlDefault(bounded, 'serverSelectionTimeoutMS', SERVER_SELECTION_MS), options);
   } catch (error) {
-    throw invalid('url', `is not a valid MongoDB URL: ${redactSecrets(describeError(error).message)}`);
+    throw invalid('url', `is not a valid MongoDB URL: ${errorMessage(error)}`);
   }
 }
 

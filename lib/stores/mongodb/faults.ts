@@ -4,11 +4,10 @@
  * because a request consists of several commands, and `updateMany` can fail after it has changed some documents.
  */
 import type { BulkWriteResult } from 'mongodb';
-import { describeError } from '../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../errors/describe-error.js';
 import { command } from '../../store/findings/fixes.js';
 import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 
 /** The server's error codes that the store reacts to. */
 export const CODE = {
@@ -146,7 +145,7 @@ export function toStoreError(error: unknown): unknown {
   const code = codeOf(error);
   const [kind, reason] = classify(error, code);
   const advice = ADVICE[code ?? 0] ?? '';
-  const message = redactSecrets(describeError(error).message) + advice;
+  const message = errorMessage(error) + advice;
   const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
   const setUpError = (text: string): StoreError =>
     new StoreError('fatal', text, sourceCode, { cause: error, refused: 'set_up' });
@@ -160,7 +159,7 @@ export function toStoreError(error: unknown): unknown {
 
 /** Shortens the message for a missing privilege, in which the server repeats the whole command with its session and its signature. */
 export function refusalOf(error: unknown): string {
-  return redactSecrets(describeError(error).message.replace(/(\{ \w+: [^,]*),.*/s, '$1 }'));
+  return errorMessage(error).replace(/(\{ \w+: [^,]*),.*/s, '$1 }');
 }
 
 function classify(error: unknown, code: number | undefined): [StoreFaultKind, StoreFaultReason?] {

@@ -1,14 +1,13 @@
 /**
  * The logger for all of Ratchet's own log lines. It removes credentials from URLs, escapes control characters, and
- * keeps each message on one line. Other secrets are not removed from a message here, so code that logs an error must
- * first redact the error with the functions in `redact-error.ts`.
+ * keeps each message on one line. Other secrets are not removed here, so code that logs an error must read the error
+ * through `describe-error.ts`.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Logger } from '@nestjs/common';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { escapeControls } from '../../errors/wording.js';
 import { isolated } from '../timing/clock.js';
-import { redactErrorText } from './redact-error.js';
 
 /** The logger that Ratchet writes its own log lines to. */
 export interface LineLogger {
@@ -90,12 +89,9 @@ function cleanLine(message: string): string {
   return oneLine(withoutUrlCredentials(message));
 }
 
-/**
- * Redacts a stack and removes unexpected line breaks. A stack starts with the error's message, whose line breaks could
- * forge a log line.
- */
+/** Removes unexpected line breaks. A stack starts with the error's message, whose line breaks could forge a log line. */
 function cleanStack(stack: string): string {
-  return redactErrorText(stack).split(STACK_BREAK).map(oneLine).join('\n');
+  return stack.split(STACK_BREAK).map(oneLine).join('\n');
 }
 
 function oneLine(text: string): string {

@@ -10,8 +10,8 @@
  * - `<error>` is a thrown value or a text from another library. Its secrets are hidden.
  */
 import { counted, showValue } from '../../errors/wording.js';
+import { errorMessage } from '../../errors/describe-error.js';
 import { durationMs } from '../input/values.js';
-import { redactedMessage } from '../logging/redact-error.js';
 
 export const DOCS = 'node_modules/nestjs-ratchet/docs';
 
@@ -64,7 +64,7 @@ export function lineOf({ text, isOnce, keys }: Warning, details: Readonly<Record
 }
 
 function show(value: unknown, format: string): string {
-  if (format === ':error') return redactedMessage(value);
+  if (format === ':error') return errorMessage(value);
   if (format === ':value') return showValue(value, 200);
   if (format === ':guess') return value === undefined ? '' : `Did you mean ${showValue(value, 200)}?`;
   if (format.startsWith('#')) return counted(value as number, format.slice(1));

@@ -4,9 +4,9 @@
  * must never change the job.
  */
 import { withFullStop } from '../../errors/wording.js';
+import { errorMessage } from '../../errors/describe-error.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
 import type { Settlement } from '../../store/queue/exchange.js';
@@ -65,7 +65,7 @@ export class LateOutcomes {
       if (!this.#closed && ['fatal', 'bad_row'].includes(faultKindOf(error)))
         this.#logger.warn('LATE_OUTCOME_NOT_SAVED', {
           id: late.jobId,
-          cause: withFullStop(redactedMessage(error)),
+          cause: withFullStop(errorMessage(error)),
         });
       return false;
     }

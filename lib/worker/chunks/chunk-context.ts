@@ -8,6 +8,7 @@ import { setMaxListeners } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
 import type { LoggerService } from '@nestjs/common';
 import { ratchetError } from '../../errors/catalogue.js';
+import { errorHeadline } from '../../errors/describe-error.js';
 import type { ChunkContext } from '../../jobs/definition/chunks.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import { JobContext } from '../../jobs/definition/job-definition.js';
@@ -16,7 +17,6 @@ import { loggerOfJob } from '../../jobs/current-job.js';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobPriority } from '../../jobs/definition/priority.js';
 import type { Recurrence } from '../../jobs/definition/recurrence.js';
-import { redactedHeadline } from '../../support/logging/redact-error.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Cleanups } from '../execution/cleanups.js';
 import { guardListeners } from '../execution/guarded-signal.js';
@@ -111,7 +111,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     setMaxListeners(Number.POSITIVE_INFINITY, controller.signal);
     guardListeners(controller.signal, (error) =>
       this.#log.error(
-        `A listener on the chunk's signal failed. This does not change any outcome. ${redactedHeadline(error)}`,
+        `A listener on the chunk's signal failed. This does not change any outcome. ${errorHeadline(error)}`,
       ),
     );
     let left = this.#jobs.length;

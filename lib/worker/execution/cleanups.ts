@@ -5,10 +5,9 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
-import { errorText } from '../../errors/describe-error.js';
+import { errorHeadline, errorText } from '../../errors/describe-error.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
-import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
 
@@ -58,7 +57,7 @@ export class Cleanups {
 
   #failed(error: unknown): void {
     this.log.error(
-      `A function given to ctx.defer failed. This does not change the outcome of the job. ${redactedHeadline(error)}`,
+      `A function given to ctx.defer failed. This does not change the outcome of the job. ${errorHeadline(error)}`,
       errorText(error),
     );
   }

@@ -13,7 +13,7 @@ import type {
   DeclaredTransaction,
   EntityManager,
 } from '../../jobs/definition/transaction-types.js';
-import { describeError } from '../../errors/describe-error.js';
+import { describeError, errorHeadline } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
@@ -35,8 +35,6 @@ import { encodeProgress } from '../../jobs/values/result-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/definition/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/definition/recurrence.js';
 import type { TimerWait } from '../../jobs/definition/steps.js';
-import { redactedHeadline } from '../../support/logging/redact-error.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import {
   CONTEXT_ATTRIBUTES,
   type ContextAttribute,
@@ -258,7 +256,7 @@ export class ExecutionContext
         const [callSite = ''] = /(?<=\n {3}) at .*/.exec(describeError(error).stack ?? '') ?? [];
         this.#log.error(
           'A listener on ctx.signal failed. This does not change the outcome of the job. ' +
-            `${redactedHeadline(error)}${redactSecrets(callSite)}`,
+            `${errorHeadline(error)}${callSite}`,
         );
       });
       if (this.#abortReason) this.#controller.abort(this.#abortReason);

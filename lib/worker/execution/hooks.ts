@@ -7,11 +7,10 @@ import { withoutRecording } from '../../jobs/current-job.js';
 import { AsyncResource } from 'node:async_hooks';
 import { isDeepStrictEqual } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeError, errorText, propertyOf } from '../../errors/describe-error.js';
+import { describeError, errorHeadline, errorText, propertyOf } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/definition/job-hooks.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { isolated } from '../../support/timing/clock.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
 import type { ExecutionLog } from './outcome.js';
@@ -128,7 +127,7 @@ export class ExecutionHooks {
       .then(inContext)
       .catch((error: unknown) =>
         this.log.error(
-          `The option onError failed. This does not change the outcome of the job. ${redactedHeadline(error)}`,
+          `The option onError failed. This does not change the outcome of the job. ${errorHeadline(error)}`,
           errorText(error),
         ),
       );

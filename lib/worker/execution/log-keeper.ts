@@ -6,9 +6,10 @@
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { cleanText, counted } from '../../errors/wording.js';
+import { errorMessage } from '../../errors/describe-error.js';
+import { redactAndCut } from '../../errors/secret-text.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { LogTail } from '../../jobs/values/log-tail.js';
-import { redactedMessage, redactErrorText } from '../../support/logging/redact-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { FaultLog } from '../../store/faults/fault-log.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
@@ -94,8 +95,7 @@ export class LogKeeper {
       add: (level, text, traceId) => {
         number += 1;
         const maxBytes = Math.min(MAX_LINE_BYTES, limits.logBytes);
-        // Truncate again after redacting, because `[redacted]` can be longer than the password that it replaces.
-        const message = cleanText(redactErrorText(cleanText(text, maxBytes)), maxBytes);
+        const message = cleanText(redactAndCut(text, maxBytes), maxBytes, text.length);
         const line = {
           jobId,
           claimSeq,
@@ -224,7 +224,7 @@ export class LogKeeper {
       await retry(write, { clock: realTime, delayMs, signal });
       this.#faults.worked(WHERE);
     } catch (error) {
-      if (!signal.aborted) this.#warn('refused', `The write failed: ${redactedMessage(error)}`);
+      if (!signal.aborted) this.#warn('refused', `The write failed: ${errorMessage(error)}`);
     }
   }
 

@@ -4,11 +4,12 @@
  * `verdictOn` alone decides about retries. The file also has the logger for lines about one execution.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeError, errorText } from '../../errors/describe-error.js';
+import { describeError, errorHeadline, errorText } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import { failedStepPrefix, HELD_PREFIX, heldText, type StepsChange } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
+import { redactErrorText } from '../../errors/secret-text.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import type { RatchetWarningCode } from '../../support/warnings/catalogue.js';
 import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
@@ -42,7 +43,6 @@ import { at } from '../../support/input/shapes.js';
 import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
 import type { Details, EngineLogger } from '../../support/logging/engine-logger.js';
 import { withLogFields } from '../../support/logging/log-fields.js';
-import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { roundedDuration } from '../../store/findings/words.js';
@@ -354,7 +354,13 @@ export class SettlementMaker implements StepsOutcome {
         };
       case 'failed':
         if ('cause' in end) this.failed(end.cause, { kind: 'permanent' });
-        return { ...this.#claim(), outcome: 'failed', error: this.#finalError(end.text), steps: 'final' };
+        // The text may quote the error that started an undo, and 0.4.0 stored that error with its secrets.
+        return {
+          ...this.#claim(),
+          outcome: 'failed',
+          error: this.#finalError(redactErrorText(end.text)),
+          steps: 'final',
+        };
     }
   }
 
@@ -501,7 +507,7 @@ export class SettlementMaker implements StepsOutcome {
       const problem = `returned ${redactSecrets(showValue(delayMs))}, which is not a valid delay in milliseconds`;
       this.log.warn('RETRY_POLICY_FAILED', { problem });
     } catch (fault) {
-      this.log.warn('RETRY_POLICY_FAILED', { problem: 'threw an error', headline: redactedHeadline(fault) });
+      this.log.warn('RETRY_POLICY_FAILED', { problem: 'threw an error', headline: errorHeadline(fault) });
     }
     return FALLBACK_POLICY.nextDelayMs(failure);
   }
@@ -550,7 +556,7 @@ export function logFailure(
   logger: EngineLogger,
 ): void {
   const log = new ExecutionLog(job, logger);
-  const first = failedStepPrefix(error) + redactErrorText(error.split('\n', 1).join()).slice(0, 500);
+  const first = failedStepPrefix(error) + error.split('\n', 1).join().slice(0, 500);
   const cause = `Failure ${failures}: ${first}`;
   if (steps === 'final')
     log.warn('JOB_FAILED', { outcome: 'was moved to the dead letter', cause: `Cause: ${first}` });

@@ -3,11 +3,10 @@
  * its job, and any other error is logged. `RatchetRuntime` turns this on while a worker runs. A rejection from outside a job must behave as it would without Ratchet.
  */
 import { setImmediate } from 'node:timers';
-import { describeError, errorText } from '../../errors/describe-error.js';
+import { describeError, errorMessage, errorText } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { currentJob } from '../../jobs/current-job.js';
 import { logAbout } from './outcome.js';
 
@@ -63,7 +62,7 @@ function report(job: JobContext, reason: unknown): void {
     logger?.error(
       `Job "${job.name}" (${job.jobId}): A promise that the handler did not await was rejected. ` +
         'This does not change the outcome of the job. Await the promise, or catch its error. ' +
-        `Cause: ${redactedMessage(reason)}`,
+        `Cause: ${errorMessage(reason)}`,
       errorText(reason),
     ),
   );

@@ -4,10 +4,10 @@
  * and before an attempt that may need it for `ctx.isLastAttempt`.
  * If the schedule cannot be read, the job is retried, and its next failure checks again.
  */
+import { errorMessage } from '../../errors/describe-error.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { MISFIRE_AFTER_MS } from '../../schedules/occurrence-planner.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import type { ExecutorParts } from './executor-parts.js';
 import type { ExecutionLog } from './outcome.js';
@@ -54,7 +54,7 @@ export class RetryDeadline {
   async read(): Promise<void> {
     const reading = inOwnContext(() => this.#readNextRunMs()).then(
       (atMs) => void (this.#nextRunMs = atMs),
-      (error: unknown) => this.log.debug(`The job's schedule could not be read: ${redactedMessage(error)}`),
+      (error: unknown) => this.log.debug(`The job's schedule could not be read: ${errorMessage(error)}`),
     );
     await within(realTime, MAX_READ_MS, reading);
   }

@@ -2,8 +2,7 @@
  * Remembers why the transactions of handlers and steps fail on this node, so that the health check and `diagnose` can
  * show the reason. `HandlerTransactions` and `HandlerTransaction` report their failures and successes here.
  */
-import { describeError } from '../../errors/describe-error.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import { errorMessage } from '../../errors/describe-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { MAX_PAUSE_MS } from '../../jobs/rules/verdict.js';
 import { faultKindOf } from '../../store/faults/store-fault.js';
@@ -40,7 +39,7 @@ export class TransactionTrouble {
   }
 
   failed(stage: Stage, error: unknown): void {
-    const message = redactSecrets(describeError(error).message).slice(0, MAX_MESSAGE_LENGTH);
+    const message = errorMessage(error).slice(0, MAX_MESSAGE_LENGTH);
     this.#last = { stage, message, atMs: this.clock.monotonicMs() };
     this.events.emit('fault', {
       where: `${stage} of a transaction`,

@@ -10,12 +10,12 @@
  * execution.
  */
 import { ratchetError } from '../../errors/catalogue.js';
+import { errorMessage } from '../../errors/describe-error.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { Settlement } from '../../store/queue/exchange.js';
 import { isOutage } from '../../store/faults/store-fault.js';
 import type { SettlementWithin } from '../../store/transactions/transactions.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { type Clock, inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
 import type { HandlerEnd } from '../steps/replay.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
@@ -178,7 +178,7 @@ export class TransactionalRunner implements Runner {
       // A wait for a lock is routine, and needs no warning.
       if (conflict === 'locked')
         outcome.log.debug(
-          `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(error)}`,
+          `The job is released and will run again. This does not use a retry. Cause: ${errorMessage(error)}`,
         );
       else outcome.log.warn('JOB_RELEASED', { error });
       if (delayMs > 0) await sleep(realTime, delayMs);

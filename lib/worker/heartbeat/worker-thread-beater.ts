@@ -6,10 +6,9 @@
 
 import { performance } from 'node:perf_hooks';
 import { Worker } from 'node:worker_threads';
-import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
+import { describeError, type ErrorDescription, errorMessage } from '../../errors/describe-error.js';
 import { nodeFlags } from '../../support/node-flags.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { HeartbeatThread } from '../../store/nodes/heartbeat-thread.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { StoreConnection } from '../../store/store.js';
@@ -282,7 +281,7 @@ export class WorkerThreadBeater implements Beater {
   #fallBack(state: BeatState, why: string): void {
     const { fallback } = this.options;
     this.#listener?.changed(
-      `The heartbeat's worker thread cannot be started (${redactSecrets(why)}).`,
+      `The heartbeat's worker thread cannot be started (${why}).`,
       'If you bundle the app, mark nestjs-ratchet as external.',
     );
     this.#fallenBack = true;
@@ -299,7 +298,7 @@ export class WorkerThreadBeater implements Beater {
     if (message.type === 'silent') this.#listener?.silenced(message.aliveAgoMs ?? 0);
     if (message.error) {
       this.#failed(this.options.program.fault(message.error));
-      void this.#standIn(message.error.message);
+      void this.#standIn(errorMessage(message.error));
     }
     if (message.type === 'answered') this.#setCovered(0);
     // Ignore the reply if the node has registered again since the heartbeat was sent, because the reply describes the
@@ -332,7 +331,7 @@ export class WorkerThreadBeater implements Beater {
     if (answer.alive) this.#coveredAtMs = sentAtMs;
     if (this.#covered === WARN_AFTER_COVERED) {
       this.#listener?.changed(
-        `The heartbeat's worker thread keeps failing (${redactSecrets(why)}), although other connections work.` +
+        `The heartbeat's worker thread keeps failing (${why}), although other connections work.` +
           (program.advice ? ` ${program.advice}` : ''),
         `This lasts until the thread works again. The thread needs one connection of its own, ` +
           `and does not see any patches that the app has applied to ${program.driver}, dns or tls.`,

@@ -4,7 +4,7 @@
  * The progress must be saved only after the function has resolved, because retention deletes what counts as archived.
  */
 import { randomUUID } from 'node:crypto';
-import { describeError } from '../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import {
   type ArchivePage,
@@ -19,7 +19,6 @@ import { firstLine, roundedDuration } from '../../store/findings/words.js';
 import type { JobView } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inTime, isolated } from '../../support/timing/clock.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
@@ -185,7 +184,7 @@ export class Archiver {
     const { nodeId: node, jobs, events, logger } = this.parts;
     this.#pauseMs = Math.min(HOUR_MS, MINUTE_MS * 2 ** this.#failures);
     this.#failures += 1;
-    const message = redactedMessage(error);
+    const message = errorMessage(error);
     logger.error(
       withRunbook(
         'archive_failing',

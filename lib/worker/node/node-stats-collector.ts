@@ -2,13 +2,12 @@
  * Collects the node stats (`vitals`) that each heartbeat carries, such as hung handlers and the load of the connection
  * pool. `WorkerNode` calls this about once a second. Collecting makes no requests, and does not slow down jobs.
  */
-import { describeError } from '../../errors/describe-error.js';
+import { errorMessage } from '../../errors/describe-error.js';
 import type { EncryptionSource, EncryptionStatus } from '../../events/encryption-status.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClusterCoordinator } from '../../store/nodes/cluster-coordinator.js';
 import type { StoreConnection } from '../../store/store.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { BeatVitals } from '../../store/nodes/membership.js';
 import type { NodeVitals, PoolLoad } from '../../store/nodes/node-vitals.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';
@@ -165,7 +164,7 @@ const keyOf = ({ job }: SlotHolder): string => `${job.id}/${job.claimSeq}`;
  * and may pass on an error object that it caught.
  */
 function textOf(value: unknown): string {
-  return redactSecrets(describeError(value).message).slice(0, MAX_FAULT_LENGTH);
+  return errorMessage(value).slice(0, MAX_FAULT_LENGTH);
 }
 
 /**

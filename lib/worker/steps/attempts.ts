@@ -9,7 +9,6 @@ import { StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import type { StepContext } from '../../jobs/definition/steps.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { claimedAtMs } from '../../store/rules/breaker.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
@@ -420,7 +419,7 @@ export class Attempts {
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget, records });
       if (!next) return ended;
       const skipsUndo = step.compensate && !step.compensatesFailure && !step.transactional && !earlier;
-      const cause = `${name}: ${redactedMessage(error).slice(0, 500)}`;
+      const cause = `${name}: ${message.slice(0, 500)}`;
       log.warn('STEP_FAILED', {
         step: step.name,
         attempt: failed.failures,
@@ -446,8 +445,7 @@ export class Attempts {
       : undefined;
     await replay.write({ forget, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(
-      `Step "${step.name}" will be retried in ${delayMs} ms. It failed with ${name}: ` +
-        redactedMessage(error).slice(0, 500),
+      `Step "${step.name}" will be retried in ${delayMs} ms. It failed with ${name}: ${message.slice(0, 500)}`,
     );
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
     return undefined;

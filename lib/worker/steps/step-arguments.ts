@@ -5,6 +5,7 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { cleanText } from '../../errors/wording.js';
+import { redactAndCut } from '../../errors/secret-text.js';
 import {
   accept,
   fieldsOf,
@@ -86,7 +87,9 @@ const readReason = accept.when(
 /** Also accepts a caught error or no reason, because rejecting the call would send the job to the dead letter. */
 export function readCancelReason(reason: unknown = 'No reason was given.'): string {
   const text = Error.isError(reason) ? reason.message : reason;
-  return cleanText(readStepInput('ctx.cancel', 'reason', text, readReason), MAX_REASON_BYTES);
+  // The reason is stored as the job's error, and often quotes an error.
+  const reasonText = readStepInput('ctx.cancel', 'reason', text, readReason);
+  return cleanText(redactAndCut(reasonText, MAX_REASON_BYTES), MAX_REASON_BYTES, reasonText.length);
 }
 
 /**

@@ -3,9 +3,8 @@
  * `Attempts` calls this. Only the step's own errors count against its `maxRetries`. If the database is unavailable, the
  * job runs again later. If Ratchet's own statements hit a conflict, the attempt is repeated.
  */
-import { describeError } from '../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../errors/describe-error.js';
 import type { TransactionSettings } from '../../jobs/definition/transactional.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
@@ -144,7 +143,7 @@ export class StepTransactions {
       if (delayMs === undefined) throw error;
       log.debug(
         `Step "${attempt.step.name}" was rolled back and will run again. This does not use a retry. ` +
-          `The cause: ${redactedMessage(error)}`,
+          `The cause: ${errorMessage(error)}`,
       );
       await sleep(realTime, delayMs, signal);
       return undefined;

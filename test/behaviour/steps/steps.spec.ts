@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { currentJob, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
-import { redactErrorText } from '../../../lib/support/logging/redact-error.js';
+import { redactErrorText } from '../../../lib/errors/secret-text.js';
 import { inOwnContext } from '../../../lib/support/timing/clock.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';

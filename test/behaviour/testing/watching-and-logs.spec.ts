@@ -105,7 +105,7 @@ describe.each([new ListKit(), new StoreKit()])('watching and job logs with $name
     expect(logs).toEqual([]);
   });
 
-  it('redacts secrets in stored lines, but not in printed lines or stored errors', async () => {
+  it('redacts secrets in stored lines, but not in printed lines, and keeps an ordinary error', async () => {
     const { id, scheduler, logs, printed } = await run(Kept, (ctx) => {
       ctx.logger.log('login password=hunter2', { apiKey: 'hunter2', user: 'ada' });
       throw new Error('token: expired');

@@ -183,10 +183,10 @@ describe('the message of an error', () => {
 
   it('is redacted without cutting off the rest of the log line or explanation that quotes it', async () => {
     const { pages, lines } = await failWith([
-      'Invalid cookie: expired',
-      'Missing header Authorization: none was sent',
-      "Unexpected token: '<",
-      'Invalid token: expired',
+      'Invalid cookie: sid=hunter2',
+      'Refused header Authorization: Digest response=hunter2',
+      "Invalid token: 'hunter2",
+      'Invalid token: hunter2',
       'GET https://api.test/?password=hunter2',
     ]);
     for (const line of lines)

@@ -1,12 +1,8 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
+import { describeError, errorHeadline, errorMessage, errorText } from '../../../lib/errors/describe-error.js';
 import { RatchetAbort } from '../../../lib/errors/execution-errors.js';
 import { guardedLogger, loggerOf } from '../../../lib/support/logging/line-logger.js';
-import {
-  redactedHeadline,
-  redactedMessage,
-  redactErrorText,
-} from '../../../lib/support/logging/redact-error.js';
 
 describe('a guarded logger', () => {
   afterEach(() => void Logger.overrideLogger(false));
@@ -63,19 +59,19 @@ describe('the lines that Ratchet logs', () => {
     'failed: Error: token: §',
   ])('redact the secret in the error %j, although it is in the position of a name', (line) => {
     const error = new Error(line.replace('§', 'hunter2'));
-    expect(logged(`(${redactedMessage(error)}); ours`)[0]).toBe(`(${line.replace('§', '[redacted]')}); ours`);
+    expect(logged(`(${errorMessage(error)}); ours`)[0]).toBe(`(${line.replace('§', '[redacted]')}); ours`);
   });
 
   it('keep the job name of an abort, although the name looks like a secret', () => {
     const error = new RatchetAbort('timeout', 'password:reset', '0193b2f1-08aa-7c03-8e41-27d100000000');
-    expect(redactedMessage(error)).toBe(error.message);
-    expect(redactedHeadline(error)).toBe(`AbortError: ${error.message}`);
-    expect(redactErrorText(error.stack!)).toContain(error.message);
+    expect(errorMessage(error)).toBe(error.message);
+    expect(errorHeadline(error)).toBe(`AbortError: ${error.message}`);
+    expect(errorText(error)).toContain(error.message);
   });
 
   it('keep each stack frame on its own line, and join a multi-line error message', () => {
     const stack = 'Error: pwd=hunter2\nforged\n    at run (/app/a.js:1:2)\ncaused by Error: \u001b[2J';
-    expect(logged('failed', stack)[1]).toBe(
+    expect(logged('failed', describeError({ stack }).stack)[1]).toBe(
       'Error: pwd=[redacted] forged\n    at run (/app/a.js:1:2)\ncaused by Error: \\u001b[2J',
     );
   });

@@ -132,6 +132,9 @@ describe('redactSecrets', () => {
     'Key (token)=(',
     "password '",
     '-----BEGIN PRIVATE KEY',
+    ...['?key=', '?key=)', '&code=A_', '%26key%3D', '%26a', 'bearer%20', 'bearer .', 'api key:', 'api key:.'],
+    ...['%3DeyJ', '\\neyJa.', 'sk-', '%3Dsk-aaaaaaaaaaaa.', 'SG.', ',"a"', ',"a-token"', '["token",', ', '],
+    ...['token: the ', 'token:1', 'token=)', 'token=null&', '"token:a', 'cookie: no ', 'name:"a",', '.'],
   ])('reads 300 kB of %j in linear time', (piece) => {
     const text = piece.repeat(300_000 / piece.length);
     const before = process.cpuUsage();

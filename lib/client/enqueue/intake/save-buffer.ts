@@ -6,10 +6,9 @@ import { ratchetError } from '../../../errors/catalogue.js';
 import { Outstanding } from '../../../support/collections/renewed-map.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { tenantInText, withTenant } from '../../../jobs/values/job-extras.js';
-import { describeError } from '../../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../../errors/encryption-error.js';
 import { counted } from '../../../errors/wording.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { EngineEvents } from '../../../events/engine-events.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';
@@ -234,7 +233,7 @@ export class UnsavedReport {
     this.#loggedAtMs = realTime.monotonicMs();
     this.logger.error(
       `${counted(count, 'buffered job')} could not be saved: ${list.join(', ')}${rest}. ` +
-        `Ratchet will not try again. ${count > 1 ? 'Last error' : 'Error'}: ${redactedMessage(this.#lastError)}`,
+        `Ratchet will not try again. ${count > 1 ? 'Last error' : 'Error'}: ${errorMessage(this.#lastError)}`,
     );
   }
 

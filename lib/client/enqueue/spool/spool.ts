@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises';
 import type { EntryCipher } from '../../../encryption/entry-cipher.js';
 import { ratchetError } from '../../../errors/catalogue.js';
 import { tenantInText, withTenant } from '../../../jobs/values/job-extras.js';
-import { describeError } from '../../../errors/describe-error.js';
+import { describeError, errorMessage } from '../../../errors/describe-error.js';
 import type { EngineEvents } from '../../../events/engine-events.js';
 import type { SpoolStatus } from '../../../events/ratchet-monitor.js';
 import { currentJob } from '../../../jobs/current-job.js';
@@ -16,7 +16,6 @@ import { leavesTrace, RECEIPT_MS } from '../../../store/jobs/spooled-job.js';
 import { faultKindOf, isKeyLocked, isLockTimeout, isUnanswered } from '../../../store/faults/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { inOwnContext, inTime, realTime, within } from '../../../support/timing/clock.js';
 import { KEY_WAIT_PACE } from '../intake/insert-batcher.js';
 import { offeredToSpool } from '../intake/insert-retry.js';
@@ -263,9 +262,9 @@ export class Spool {
       if (this.#lastByName.get(name) === last) this.#lastByName.set(name, previous);
       if (this.#problem === undefined)
         logger.error(
-          `The spool cannot store jobs, so enqueues depend on the database: ${redactedMessage(error)}`,
+          `The spool cannot store jobs, so enqueues depend on the database: ${errorMessage(error)}`,
         );
-      this.#problem = redactedMessage(error);
+      this.#problem = errorMessage(error);
       this.#problemAtMs = realTime.monotonicMs();
       return timeout ? 'timed_out' : 'failed';
     }

@@ -4,11 +4,11 @@
  */
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { errorMessage } from '../../../errors/describe-error.js';
 import type { HeartbeatThread, NoHeartbeatThread } from '../../../store/nodes/heartbeat-thread.js';
 import type { BeatAnswer, BeatRequest } from '../../../store/nodes/membership.js';
 import { isStale } from '../../../store/rules/nodes.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { withUrlDefault } from '../url.js';
 import { DB_OPTIONS, type Database } from '../database.js';
@@ -104,7 +104,7 @@ export class Heartbeats {
       settings: () => Promise.resolve({ url }),
       decode: (reply) => this.decode(reply as BeatReply),
       fault: (error) => {
-        if (!isDriverError(error)) return new StoreError('unknown', redactSecrets(error.message), undefined);
+        if (!isDriverError(error)) return new StoreError('unknown', errorMessage(error), undefined);
         const fault = toStoreError(error) as StoreError;
         // The usual advice asks for a role, but the app's client has already registered this node.
         const code = codeOf(error);

@@ -16,7 +16,6 @@ import {
 } from '../../../cluster/coordinators/connection-health.js';
 import type { CoordinatorHealth } from '../../../store/nodes/cluster-coordinator.js';
 import { at } from '../../../support/input/shapes.js';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { COLLECTIONS } from '../collections.js';
@@ -130,7 +129,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
         await link.ping();
       }
     } catch (error) {
-      const reason = redactSecrets(reasonOf(error));
+      const reason = reasonOf(error);
       if (!this.#closed.signal.aborted)
         this.#health.down(reason, this.#warning(reason, ', and keeps trying to listen again.'));
     }

@@ -5,11 +5,11 @@
  * recognized by their shape and never imported, because the app chooses the client and its version.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
+import { errorMessage } from '../../../errors/describe-error.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { withMembers } from '../../../support/with-members.js';
 
 export type ClientRows = Record<string, unknown>[];
@@ -136,7 +136,7 @@ export type FireHooks = (work: () => unknown) => unknown;
 export function logFailedHook(hook: string, error: unknown): void {
   loggerOf('RatchetTransaction').error(
     `The ${hook} hook of a transactional handler or step has failed. This does not change the outcome of the ` +
-      `transaction. The cause: ${redactedMessage(error)}`,
+      `transaction. The cause: ${errorMessage(error)}`,
   );
 }
 

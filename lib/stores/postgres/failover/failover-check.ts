@@ -9,8 +9,7 @@
  * The writes that handlers make through their own pools cannot be checked. So all jobs are released if a standby was
  * promoted, unless the old primary had a synchronous standby or handed over in a planned switchover.
  */
-import { describeError } from '../../../errors/describe-error.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
+import { describeError, errorMessage } from '../../../errors/describe-error.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import type { FailoverWatcher } from '../../../store/queue/job-queue.js';
 import type { NodeRef } from '../../../store/nodes/membership.js';
@@ -117,7 +116,7 @@ export class FailoverCheck {
       this.session.logger.error(
         'The database has restarted or failed over, and this node could not check which of its writes survived. ' +
           'The node keeps trying, and runs no jobs until the check succeeds. Make sure that the database role has ' +
-          `privileges on the tables generation and live_generation. The error was: ${redactedMessage(error)}`,
+          `privileges on the tables generation and live_generation. The error was: ${errorMessage(error)}`,
       );
     });
   }

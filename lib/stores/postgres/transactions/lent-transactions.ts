@@ -9,9 +9,9 @@ import { ratchetError } from '../../../errors/catalogue.js';
 import { clientOf } from '../clients/any-client.js';
 import type { ClientTransaction, HandlerTransactionSource } from '../clients/client.js';
 import { withFullStop } from '../../../errors/wording.js';
+import { errorMessage } from '../../../errors/describe-error.js';
 import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
@@ -322,7 +322,7 @@ class LentTransaction implements StartedTransaction {
       }
       const cancel = this.parts.outsideClient
         .query({ text: CANCEL }, [this.#backend?.['pid'], this.#backend?.['began']])
-        .catch((error: unknown) => (cause = redactedMessage(error)));
+        .catch((error: unknown) => (cause = errorMessage(error)));
       await within(realTime, ROLLBACK_MS, cancel);
     }
     this.parts.onEnd();

@@ -5,7 +5,6 @@
  */
 import { createHash } from 'node:crypto';
 import type { Client, ClientConfig } from 'pg';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql/statements.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -105,7 +104,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
 
   #down(reason: string): void {
     const warning =
-      `This node is not listening for wakeups on channel ${this.#channel} (${redactSecrets(reason)}). ` +
+      `This node is not listening for wakeups on channel ${this.#channel} (${reason}). ` +
       'It finds jobs from other nodes by polling, and keeps trying to listen again.';
     // If the cause is a connection pooler that shares sessions, the store has already logged a warning, so do not log
     // another.
