@@ -71,6 +71,7 @@ import { storeProviders } from './store-providers.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Transactions } from '../store/transactions/transactions.js';
 import { StreamEnds } from './stream-ends.js';
+import { tenantChoiceProvider } from './tenant-choice-check.js';
 import { workerProviders } from './worker-providers.js';
 import { instanceField, InstanceRoute } from '../jobs/rules/instance-route.js';
 import { InstanceDirectory } from './instances/instance-directory.js';
@@ -100,6 +101,7 @@ export function engineProviders(ports: Replacements, core: unknown): Provider[] 
     ...encryptionProviders(),
     ...eventProviders(),
     handlersProvider(),
+    tenantChoiceProvider(),
     ...enqueueProviders(),
     ...spoolProviders(),
     // Statistics use real time instead of the replaceable clock, because the database uses real time too.

@@ -123,7 +123,10 @@ export class JobOverrides {
     // A new limit comes last, because the first limit keeps the order of the jobs.
     const isNew = hasNumbers(this.byJob.get(name)) && !limits.some((limit) => limit.name === name);
     const all = isNew
-      ? [...limits, { name, perTenant, concurrency: undefined, rateLimit: undefined }]
+      ? [
+          ...limits,
+          { name, perTenant: perTenant === true || undefined, concurrency: undefined, rateLimit: undefined },
+        ]
       : limits;
     const merged = all.map((limit) => {
       // Other jobs can share the limit that has a job's name, and all of them must get the same numbers.

@@ -45,7 +45,7 @@ export function defineFeatures(ratchet, database, release) {
     Workflow: define('workflow', { encrypted: true }),
   };
   const Approved = ratchet.defineSignal('saas.approved', { instance: INSTANCE, perTenant });
-  const Opened = ratchet.defineSignal('saas.opened', { instance: INSTANCE });
+  const Opened = ratchet.defineSignal('saas.opened', { instance: INSTANCE, perTenant: false });
 
   const storage = new AsyncLocalStorage();
   const as = (tenantId, work) => storage.run({ tenantId, plan: 'gold', requestId: 'r1' }, work);

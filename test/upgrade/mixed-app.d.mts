@@ -3,10 +3,11 @@ import { type Type } from '@nestjs/common';
 import type * as Ratchet from 'nestjs-ratchet';
 import { type AppDatabase } from './app-database.mjs';
 
-/** What the job `Caller` does on its node: an enqueue, or a `perTenant` signal. */
+/** What the job `Caller` does on its node: an enqueue, a `perTenant` signal, or a signal that only today's code keeps apart. */
 export type Call =
   | { readonly job: 'Echo' | 'Scoped'; readonly options: Ratchet.EnqueueOptions<never> }
-  | { readonly signal: string; readonly key: string };
+  | { readonly signal: string; readonly key: string }
+  | { readonly delivery: string; readonly key: string };
 
 /** The fields of the handle that an enqueue has returned, or the code of its error. */
 export type Reply = Partial<{ id: string; created: boolean; code: string }>;
@@ -19,7 +20,16 @@ export function defineMixedApp(
 ): {
   readonly Handlers: Type;
   readonly jobs: Record<
-    'Echo' | 'Parent' | 'Ordered' | 'Debounced' | 'Debouncer' | 'Relay' | 'Failing' | 'Hourly' | 'Waiter',
+    | 'Echo'
+    | 'Parent'
+    | 'Ordered'
+    | 'Debounced'
+    | 'Debouncer'
+    | 'Relay'
+    | 'Failing'
+    | 'Hourly'
+    | 'Waiter'
+    | 'Recipient',
     Ratchet.JobDefinition<object>
   > & { readonly Caller: Ratchet.JobDefinition<Call, Call, Reply> };
   readonly Baton: Ratchet.SignalDefinition<string>;

@@ -13,10 +13,15 @@ import { Inject } from '@nestjs/common';
 export function defineMixedApp(ratchet, database, release) {
   const { defineJob, defineSignal, Job, JobScheduler, OnJobFailure, UnrecoverableError } = ratchet;
   const perTenant = { perTenant: true };
+  /** Only today's code says whether tenants share these definitions, as in the deploy that upgrades Ratchet. */
+  const choice = (options) => (release === 'new' ? options : {});
   const jobs = {
     Echo: defineJob('mixed.echo'),
     Parent: defineJob('mixed.parent'),
-    Ordered: defineJob('mixed.ordered', { concurrency: { limit: 1, key: () => 'a' } }),
+    Ordered: defineJob('mixed.ordered', {
+      concurrency: { limit: 1, key: () => 'a' },
+      ...choice({ limitPerTenant: false }),
+    }),
     Debounced: defineJob('mixed.debounced', { debounce: { period: '1h' } }),
     Debouncer: defineJob('mixed.debouncer'),
     Relay: defineJob('mixed.relay'),
@@ -25,9 +30,11 @@ export function defineMixedApp(ratchet, database, release) {
     Scoped: defineJob('mixed.scoped', perTenant),
     Hourly: defineJob('mixed.hourly', { ...perTenant, rateLimit: { max: 1, duration: '1h' } }),
     Waiter: defineJob('mixed.waiter'),
+    Recipient: defineJob('mixed.recipient'),
   };
   const Approved = defineSignal('mixed.approved', perTenant);
-  const Baton = defineSignal('mixed.baton');
+  const Delivered = defineSignal('mixed.delivered', choice(perTenant));
+  const Baton = defineSignal('mixed.baton', { perTenant: false });
   const tenant = new AsyncLocalStorage();
   const note = (ctx, name, key = '') => database.addCall({ job: ctx.jobId, name, key, release });
 
@@ -44,7 +51,9 @@ export function defineMixedApp(ratchet, database, release) {
     Scoped: echo,
     Hourly: echo,
     Waiter: ({ key }, ctx) => ctx.waitForSignal('approved', Approved.for(key)),
-    async Caller({ job, options, signal, key }) {
+    Recipient: ({ key }, ctx) => ctx.waitForSignal('delivered', Delivered.for(key)),
+    async Caller({ job, options, signal, delivery, key }) {
+      if (delivery) return this.scheduler.signal(Delivered, delivery, { key });
       if (signal) return this.scheduler.signal(Approved, signal, { key });
       return this.scheduler.enqueue(jobs[job], {}, options).then(
         ({ id, created }) => ({ id, created }),

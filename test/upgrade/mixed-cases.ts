@@ -238,6 +238,18 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
       expect(await globex.result()).toBe('for globex');
     });
 
+    it("its signal continues no other tenant's workflow, although only the new node says perTenant", async () => {
+      const waitAs = (tenant: string) =>
+        scheduler.forTenant(tenant).enqueue(mixed.jobs.Recipient, { key: first }, { lane: second });
+      const jobs = { north: await waitAs('north'), south: await waitAs('south') };
+      for (const { id } of Object.values(jobs))
+        await until(async () => (await scheduler.get(id))?.status === 'waiting');
+      for (const [tenant, job] of Object.entries(jobs)) {
+        await callOn(first, { delivery: tenant, key: first }, tenant);
+        expect(await job.result()).toBe(tenant);
+      }
+    });
+
     it('the other node counts its start against the rate of that tenant only', async () => {
       const startAs = (tenant: string, lane: string) =>
         scheduler.forTenant(`${tenant} ${first}`).enqueue(mixed.jobs.Hourly, {}, { lane });

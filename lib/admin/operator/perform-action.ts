@@ -495,7 +495,7 @@ async function actOnTarget(
   switch (action.kind) {
     case 'signal': {
       const { signal, payload, key, id } = action;
-      const definition = defineSignal<unknown>(signal, { instance });
+      const definition = defineSignal<unknown>(signal, { instance, perTenant: false });
       statedScopes.set(definition, (await checkSignalScope(steps, action)).scope);
       await scheduler.signal(definition, payload, defined({ key, id }));
       return true;

@@ -143,11 +143,6 @@ export class JobMaker {
     return this.options.context;
   }
 
-  /** True if `forTenant` has returned this maker. */
-  get isForTenant(): boolean {
-    return this.options.asTenant !== undefined;
-  }
-
   /** Returns a maker whose jobs belong to this tenant, whatever the caller's context says. */
   forTenant(tenant: TenantId): JobMaker {
     this.requireTenant('forTenant', tenant);

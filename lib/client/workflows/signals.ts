@@ -13,6 +13,7 @@ import {
 } from '../../jobs/definition/steps.js';
 import { recorderOfCaller } from '../../jobs/current-job.js';
 import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
+import { refuseMissingChoices, signalChoice } from '../../jobs/rules/tenant-choices.js';
 import { newId } from '../../support/randomness.js';
 import type { SignalScope } from '../../store/steps/step-store.js';
 import type { JobMaker } from '../enqueue/job-maker.js';
@@ -97,13 +98,10 @@ export function sendSignal(
 
 /** A global signal records its sender too, because the definition may be `perTenant` by the time that a job waits. */
 function scopeOf({ name, perTenant }: SignalDefinition, maker: JobMaker): SignalScope | undefined {
-  const subject = `The signal ${JSON.stringify(name)}`;
-  if (maker.isForTenant && !perTenant)
-    throw ratchetError(
-      'TENANT_CONFLICT',
-      `${subject} would reach the jobs of all tenants. Define it with perTenant: true, or send it without forTenant().`,
-    );
-  const tenant = maker.context?.tenant === undefined ? undefined : maker.origins.of(name)?.tenant;
-  if (perTenant && tenant === undefined) throw ratchetError('TENANT_REQUIRED', subject);
-  return tenant === undefined ? undefined : { tenant, perTenant };
+  const hasTenants = maker.context?.tenant !== undefined;
+  if (hasTenants && perTenant === undefined) refuseMissingChoices([signalChoice(name)]);
+  const tenant = hasTenants ? maker.origins.of(name)?.tenant : undefined;
+  if (perTenant && tenant === undefined)
+    throw ratchetError('TENANT_REQUIRED', `The signal ${JSON.stringify(name)}`);
+  return tenant === undefined ? undefined : { tenant, ...(perTenant && { perTenant }) };
 }

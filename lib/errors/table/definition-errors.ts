@@ -175,6 +175,18 @@ export const DEFINITION_ERRORS = {
       'settings. Share one defineLimit() between them, or rename one of the limits. ' +
       'The concurrency and rateLimit options of a job create a limit with the name of that job.',
   },
+  /**
+   * The app has tenants, and a signal or a limit with a key does not say whether they share it. Set `perTenant`, or a job's
+   * `limitPerTenant`. See docs/tenants.md.
+   */
+  TENANT_CHOICE_MISSING: {
+    name: 'TenantChoiceMissingError',
+    describe: (definitions: readonly string[]) =>
+      'The module option context.tenant is set, so each signal and each limit with a key must say whether the tenants ' +
+      `share it:\n${definitions.map((text) => `- ${text}\n`).join('')}` +
+      'Set that option to true if each tenant has its own keys, such as its own order numbers. Every call then needs a ' +
+      'tenant. Set it to false if a key means the same for all tenants, such as a host name or the id of a payment in a webhook.',
+  },
   /** `classSchema` needs `class-validator` and `class-transformer`. Install both packages. */
   CLASS_SCHEMA_PACKAGE_MISSING: {
     name: 'ClassSchemaPackageMissingError',

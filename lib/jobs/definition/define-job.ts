@@ -31,6 +31,7 @@ import {
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 import { sortLimits } from '../rules/permits.js';
+import { missingChoicesOf, noteMissingChoices } from '../rules/tenant-choices.js';
 import { instanceField, readInstanceName } from '../rules/instance-route.js';
 
 /** The job that calls a failure handler has the name of the failed job, followed by this suffix. */
@@ -50,6 +51,7 @@ const POLICY_RULES = {
   keepLogs: accept.flag,
   encrypted: accept.flag,
   ...LIMIT_POLICY_RULES,
+  limitPerTenant: accept.flag,
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
   upcast: accept.callable<JobDefinition['upcast']>('a function of the form (stored, fromVersion) => payload'),
@@ -84,7 +86,9 @@ export function defineJob<
   name: IfJson<Payload, string>,
   policy: JobPolicyWithSchema<Schema, Result> = {},
 ): JobDefinition<StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, Result> {
-  return makeDefinition(name, policy) as JobDefinition<
+  const definition = makeDefinition(name, policy);
+  noteMissingChoices(missingChoicesOf(definition));
+  return definition as JobDefinition<
     StandardSchemaV1.InferInput<Schema>,
     StandardSchemaV1.InferOutput<Schema>,
     Result
@@ -107,7 +111,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
     const { defaultVersion } = policy;
     if (defaultVersion !== undefined && (!policy.upcast || defaultVersion > version))
       input.at('defaultVersion').refuse('needs the option upcast, and cannot be above version.');
-    const limits = limitsOf(input, limitOf(name, policy), policy.limits ?? []);
+    const limits = limitsOf(input, ownLimitOf(input, name, policy), policy.limits ?? []);
     const { debounce, tags, perTenant } = policy;
     if (debounce && limits.some(({ concurrency }) => concurrency?.order === 'held')) {
       input
@@ -139,6 +143,23 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       ...(defaultVersion !== undefined && { defaultVersion }),
     });
   });
+}
+
+/** `perTenant: false` makes only the job's keys global, so that option is no choice for the limit. */
+function ownLimitOf(
+  input: Input,
+  name: string,
+  policy: Partial<LimitDefinition> & { readonly limitPerTenant?: boolean | undefined },
+): LimitDefinition | undefined {
+  const { perTenant, limitPerTenant } = policy;
+  const own = limitOf(name, { ...policy, perTenant: limitPerTenant ?? (perTenant === true || undefined) });
+  if (!own && limitPerTenant !== undefined)
+    input
+      .at('limitPerTenant')
+      .refuse(
+        "needs the job's own concurrency, rateLimit or breaker. For a shared limit, set perTenant in defineLimit.",
+      );
+  return own;
 }
 
 function limitsOf(

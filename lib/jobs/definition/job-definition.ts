@@ -40,6 +40,17 @@ import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
  */
 export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
   /**
+   * `true` gives each tenant its own limit of this job, and with `false` all tenants share that limit and its keys.
+   *
+   * The job's own limit consists of its `concurrency`, `rateLimit` and `breaker`. In an app with tenants, this option is
+   * required if that limit has a key function, or gets keys from the enqueue option `limitKey`. With `true`, an enqueue
+   * without a tenant throws `TENANT_REQUIRED`.
+   *
+   * @see docs/tenants.md#limits-and-signals
+   * @defaultValue `true` with `perTenant: true`, and otherwise `false` for a limit without keys
+   */
+  limitPerTenant?: boolean | undefined;
+  /**
    * Up to ten shared limits from `defineLimit`.
    *
    * They apply to the whole cluster. This is unrelated to `forRoot({ limits })`, which sets sizes in bytes.

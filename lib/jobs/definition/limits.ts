@@ -137,13 +137,13 @@ export interface LimitPolicy<Payload = unknown> {
    */
   breaker?: BreakerOptions<Payload> | undefined;
   /**
-   * `true` keeps a limit, or a job's keys and own limit, separate for each tenant.
+   * `true` gives each tenant its own limit, and with `false` all tenants share the limit and its keys.
    *
-   * In `defineJob`, this covers the job's own limit, and its idempotency, business and debounce keys. An enqueue
-   * without a tenant then throws `TENANT_REQUIRED`.
+   * In an app with tenants, a limit with a key must set this option. With `true`, an enqueue without a tenant throws
+   * `TENANT_REQUIRED`.
    *
-   * @see docs/tenants.md#keys-limits-and-signals
-   * @defaultValue `false`: all tenants share the limit and the keys
+   * @see docs/tenants.md#limits-and-signals
+   * @defaultValue `false` for a limit without a key
    */
   perTenant?: boolean | undefined;
 }
@@ -280,7 +280,7 @@ export function limitOf(
     concurrency,
     rateLimit,
     ...(breaker && { breaker }),
-    ...(perTenant && { perTenant }),
+    ...(perTenant !== undefined && { perTenant }),
   });
   definedLimits.add(limit);
   return limit;
@@ -309,7 +309,7 @@ export function readLimits(input: Input): readonly LimitDefinition[] {
 export function areSameLimit(first: LimitDefinition, other: LimitDefinition): boolean {
   const text = ({ concurrency, rateLimit, breaker, perTenant }: LimitDefinition): string =>
     [
-      perTenant,
+      perTenant === true,
       concurrency && [concurrency.limit, concurrency.order, !concurrency.key].join(),
       rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key].join(),
       breaker && [breaker.failures, breaker.windowMs, breaker.holdMs, breaker.scope, !breaker.key].join(),
@@ -338,7 +338,7 @@ function readConcurrency(input: Input): NonNullable<LimitDefinition['concurrency
     onFailure: accept.oneOf(['continue', 'hold']),
   } satisfies RulesFor<ConcurrencyLimit>;
   const { limit, key, ordered, onFailure } = isPlainObject(input.value)
-    ? input.fields(rules, { required: ['limit'] })
+    ? input.fields(rules, { required: ['limit'], onUnknown: refuseMisplacedChoice })
     : { limit: LIMIT_RULES.count(input) };
   if (ordered && limit > 1)
     input.at('ordered').refuse('needs limit: 1, because jobs that run at the same time have no order.');
@@ -359,7 +359,10 @@ function readRateLimit(input: Input): NonNullable<LimitDefinition['rateLimit']> 
     duration: LIMIT_RULES.duration,
     key: readKeyFunction,
   } satisfies RulesFor<RateLimit>;
-  const { max, duration, key } = input.fields(rules, { required: ['max', 'duration'] });
+  const { max, duration, key } = input.fields(rules, {
+    required: ['max', 'duration'],
+    onUnknown: refuseMisplacedChoice,
+  });
   return Object.freeze({ max, durationMs: duration, key });
 }
 
@@ -374,10 +377,19 @@ function readBreaker(input: Input): NonNullable<LimitDefinition['breaker']> {
   const { failures, window, hold, key, scope } = input.fields(rules, {
     required: ['failures', 'window', 'hold'],
     allowed: "an object such as { failures: 5, window: '1m', hold: '30s' }",
+    onUnknown: refuseMisplacedChoice,
   });
   if (key && scope === 'all')
     input.at('key').refuse("cannot be combined with scope: 'all'. Remove one of the two.");
   return Object.freeze({ failures, windowMs: window, holdMs: hold, key, scope });
+}
+
+function refuseMisplacedChoice(input: Input, key: string): void {
+  if (key === 'perTenant' || key === 'limitPerTenant')
+    input.refuse(
+      'is not a known key. The choice applies to the whole limit, so set it one level higher: as perTenant in ' +
+        'defineLimit, or as limitPerTenant in the definition of a job.',
+    );
 }
 
 /** The options of `ctx.limit().hold()`. */

@@ -8,6 +8,7 @@ import type { DeclaredTransaction } from './transaction-types.js';
 import { accept, type Input, type InputRule, readInput } from '../../support/input/reader.js';
 import type { Duration } from '../../support/input/values.js';
 import type { Backoff } from './backoff.js';
+import { noteMissingChoices, signalChoice } from '../rules/tenant-choices.js';
 import { JOB_LIMITS } from '../rules/job-rules.js';
 import { readLimitKey } from './limits.js';
 import type { Recorded } from '../values/recorded.js';
@@ -189,7 +190,7 @@ export interface SignalDefinition<Payload = unknown> {
   readonly schema: StandardSchemaV1 | undefined;
   /** The instance or group that the signal belongs to. Undefined for the default instance. */
   readonly instance?: string | undefined;
-  /** True if the signal reaches only the jobs of the tenant that sends it. */
+  /** True if the signal reaches only the jobs of the tenant that sends it. Undefined if the definition does not say. */
   readonly perTenant?: boolean | undefined;
   /** Describes a wait for the next signal with this key. Pass the result to `ctx.waitForSignal` or `ctx.waitForAny`. */
   for(key?: string | number, options?: SignalWaitOptions): SignalWait<Payload>;
@@ -229,8 +230,9 @@ export const SIGNAL_RULES = {
  * @typeParam Payload - The data that the signal carries. The data must be JSON.
  * @param options - `schema` is any Standard Schema, and validates a payload when it is sent. The waiting job receives
  * the payload as it was sent, not the schema's output. `instance` is the instance or group of the jobs that wait for
- * the signal, and defaults to the instance without a name. With `perTenant`, a signal reaches only the jobs of the
- * tenant that sends it, and sending or waiting without a tenant throws `TENANT_REQUIRED`.
+ * the signal, and defaults to the instance without a name. An app with tenants must set `perTenant`. With `true`, a
+ * signal reaches only the jobs of the tenant that sends it, and sending or waiting without a tenant throws
+ * `TENANT_REQUIRED`. With `false`, a signal reaches the jobs of all tenants, whoever sends it.
  * @throws `INVALID_STEP` if the name or an option is invalid.
  *
  * @example
@@ -255,7 +257,8 @@ export function defineSignal<Payload = void>(
     }),
   );
   const call = `${name}.for`;
-  const shared = { ...instanceField(instance), ...(perTenant && { perTenant }) };
+  const shared = { ...instanceField(instance), ...(perTenant !== undefined && { perTenant }) };
+  if (perTenant === undefined) noteMissingChoices([signalChoice(name, instance)]);
   return Object.freeze({
     name,
     schema,

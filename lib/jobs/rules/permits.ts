@@ -16,6 +16,7 @@ import {
   type LimitKey,
   type LimitOrder,
 } from '../definition/limits.js';
+import { lacksChoice, limitChoice, refuseMissingChoices } from './tenant-choices.js';
 import { SCOPE_PREFIX, scopedKey, unscoped } from './tenants.js';
 
 /** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
@@ -94,6 +95,7 @@ export function takesLimitKey(definition: JobDefinition): boolean {
  *
  * @param payload - The payload as the handler receives it.
  * @throws `INVALID_LIMIT_KEY` if a key function throws or returns an invalid key.
+ * @throws `TENANT_CHOICE_MISSING` if a tenant's job has a key in a limit that does not say whether tenants share it.
  */
 export function permitsOf(
   definition: JobDefinition,
@@ -116,6 +118,8 @@ export function permitsOf(
           : '';
     const key = keyBy(by);
     const rateKey = rateBy === by ? key : keyBy(rateBy);
+    if (tenant !== undefined && (key || rateKey) && lacksChoice(limit))
+      refuseMissingChoices([limitChoice(definition, limit)]);
     if (!limit.perTenant) return { limit: limit.name, key, rateKey };
     return { limit: limit.name, key: tenantKey(tenant, key), rateKey: tenantKey(tenant, rateKey) };
   });

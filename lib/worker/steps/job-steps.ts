@@ -26,7 +26,13 @@ import { RecordedCalls } from './recorded-calls.js';
 import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
-import { type Branch, readStep, requireMeantTimes, requireTenantFor } from './step-arguments.js';
+import {
+  type Branch,
+  readStep,
+  requireMeantTimes,
+  requireTenantFor,
+  storedBranch,
+} from './step-arguments.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
 import { tenantOf } from '../../jobs/values/job-extras.js';
@@ -299,12 +305,13 @@ export class JobSteps {
   ): Promise<T> {
     return this.#call(method, givenName, 'wait', (given) => {
       const { name, label, record } = given;
-      const branches = branchesOf(label);
+      const asked = branchesOf(label);
+      const branches = asked.map(storedBranch);
       const request = { ...given, branches };
       const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);
       if (record?.state === 'succeeded') return this.#answerFromRecord(request, record, answerOf);
-      // A wait that began before its signal became `perTenant` continues, even without a tenant.
-      if (!record) requireTenantFor(branches, tenantOf(this.parts.job.metadata));
+      // A wait that has begun continues, whatever its signal now says about tenants.
+      if (!record) requireTenantFor(asked, tenantOf(this.parts.job.metadata));
       if (!record) requireMeantTimes(label, branches);
       return this.#startNewWork(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });

@@ -32,6 +32,7 @@ import { readTransactional } from '../../jobs/definition/transactional.js';
 import { parseDate } from '../../schedules/schedule-dates.js';
 import type { WaitBranch } from '../../store/steps/step-store.js';
 import type { Step } from './step.js';
+import { refuseMissingChoices, signalChoice } from '../../jobs/rules/tenant-choices.js';
 import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 
 export type Branch = Omit<WaitBranch, 'step'>;
@@ -201,9 +202,19 @@ export function readSignalBranches(
   ];
 }
 
+/** A job without a tenant cannot wait for a `perTenant` signal, and a tenant's job cannot wait for a signal that does not say. */
 export function requireTenantFor(branches: readonly Branch[], tenant: string | undefined): void {
-  const scoped = tenant === undefined && branches.find(({ perTenant }) => perTenant);
-  if (scoped) throw ratchetError('TENANT_REQUIRED', `The signal ${JSON.stringify(scoped.signal)}`);
+  for (const { signal, perTenant } of branches) {
+    if (signal === undefined) continue;
+    if (tenant === undefined && perTenant)
+      throw ratchetError('TENANT_REQUIRED', `The signal ${JSON.stringify(signal)}`);
+    if (tenant !== undefined && perTenant === undefined) refuseMissingChoices([signalChoice(signal)]);
+  }
+}
+
+/** Returns a branch as it is stored. A stored branch has `perTenant` only if that is true. */
+export function storedBranch({ perTenant, ...branch }: Branch): Branch {
+  return perTenant ? { ...branch, perTenant } : branch;
 }
 
 const WRONG_SIGNAL_FIX =
@@ -215,7 +226,7 @@ function readWait(input: Input, route: InstanceRoute | undefined): Omit<Branch, 
     typeof given.for === 'function' ? { ...given, ...given.for() } : given;
   if (typeof signal === 'string' && typeof key === 'string' && typeof sinceMs === 'number') {
     route?.requireOwn(`The signal ${JSON.stringify(signal)}`, instance, WRONG_SIGNAL_FIX);
-    return { signal, key, sinceMs, ...(perTenant && { perTenant }) };
+    return { signal, key, sinceMs, perTenant };
   }
   if (isDate(until)) return { until };
   return typeof delayMs === 'number'

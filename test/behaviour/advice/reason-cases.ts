@@ -169,7 +169,9 @@ const SIGNAL: AdviceCase[] = [WHOLE, BY_KEY, BY_TENANT_KEY].map((scope) => ({
   of: scope.key ? `the signal of ${scope.of}` : 'a signal without keys',
   run: 'signal',
   async arrange(scene) {
-    const Approved = defineSignal<{ by: string }>(awkward('signal'), { perTenant: scope.policy?.perTenant });
+    const Approved = defineSignal<{ by: string }>(awkward('signal'), {
+      perTenant: scope.policy?.perTenant ?? false,
+    });
     const { scheduler, job } = await scene.worker(
       (_, ctx) => ctx.waitForSignal('approval', scope.key ? Approved.for(KEY) : Approved),
       { options: { context: TENANTS } },

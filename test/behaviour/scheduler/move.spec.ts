@@ -14,10 +14,16 @@ import { until } from '../../support/until.js';
 const apps = new HandlerApps();
 const itWithProbe = STORE_ENTRY.hasProbe ? it : it.skip;
 const Plain = defineJob<string>('plain', { maxRetries: 1, backoff: { delay: '1h' } });
-const Keyed = defineJob<string>('keyed', { concurrency: { limit: 2, key: () => 'key' } });
-const Ordered = defineJob<string>('ordered', { concurrency: { limit: 1, key: () => 'key' } });
+const Keyed = defineJob<string>('keyed', {
+  limitPerTenant: false,
+  concurrency: { limit: 2, key: () => 'key' },
+});
+const Ordered = defineJob<string>('ordered', {
+  limitPerTenant: false,
+  concurrency: { limit: 1, key: () => 'key' },
+});
 const Debounced = defineJob<string>('debounced', { debounce: { key: () => 'key', period: '1h' } });
-const Go = defineSignal<string>('go');
+const Go = defineSignal<string>('go', { perTenant: false });
 const LATER = { delay: '1h' } as const;
 const context = {
   tenant: 'org',

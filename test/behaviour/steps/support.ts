@@ -9,7 +9,7 @@ import {
 import { type HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 
-export const Answered = defineSignal<{ by: string }>('answered');
+export const Answered = defineSignal<{ by: string }>('answered', { perTenant: false });
 export const AT_ONCE = { type: 'none' } as const;
 
 type Options = Parameters<HandlerApps['boot']>[1];

@@ -195,7 +195,7 @@ describe('a compensation', () => {
 
 describe('a replay of equal calls of ctx.enqueue for several tenants', () => {
   const Export = defineJob<{ month: number }>('export');
-  const Go = defineSignal('go');
+  const Go = defineSignal('go', { perTenant: false });
 
   /** Enqueues a child for each tenant, waits, and replays the calls in the opposite order on another node. */
   async function replay(first: Parameters<typeof fromCls>[0]) {

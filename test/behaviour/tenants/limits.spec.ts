@@ -29,6 +29,7 @@ const context: JobContextOptions = {
 const as = <T>(tenantId: string, call: () => T): T => storage.run({ tenantId }, call);
 const BREAKER = { failures: 1, window: '1h', hold: '1h' } as const;
 const ORDERED = { limit: 1, key: byKey };
+const SHARED_ORDER = { concurrency: ORDERED, limitPerTenant: false };
 
 describe('a perTenant limit', () => {
   const apps = new HandlerApps();
@@ -128,7 +129,7 @@ describe('a perTenant limit', () => {
   });
 
   it("puts a job with an orderKey into its tenant's queue, and runs an old job without a tenant", async () => {
-    const { app, scheduler, Book, waitOf } = await boot({ concurrency: ORDERED });
+    const { app, scheduler, Book, waitOf } = await boot(SHARED_ORDER);
     const named = () => as('a', () => scheduler.enqueueNamed('book', { key: 'k', no: 0 }, { orderKey: 'k' }));
     await app.get(RatchetBuckets).pauseLane('default');
     const [early, old] = [await named(), await scheduler.enqueue(Book, { key: 'k', no: 0 })];
@@ -145,7 +146,11 @@ describe('a perTenant limit', () => {
     const [ofLimit, ofDebounce] = [keyOf(), keyOf()];
     let runs = 0;
     const { app, Book, book } = await boot(
-      { concurrency: { limit: 2, key: ofLimit }, debounce: { key: ofDebounce, period: 1 } },
+      {
+        concurrency: { limit: 2, key: ofLimit },
+        limitPerTenant: false,
+        debounce: { key: ofDebounce, period: 1 },
+      },
       () => (runs += 1),
     );
     await book('a');
@@ -166,7 +171,9 @@ describe('a perTenant limit', () => {
       ['ordered jobs while both builds run', { concurrency: 1 }, [true, false]],
       ['debounced jobs while both builds run', { debounce: { key: byKey, period: 1 } }, [true, false]],
     ])('keeps the order of %s', async (_, policy, workers) => {
-      const [global, scoped] = [await boot(policy), await boot({ ...policy, perTenant: true })];
+      const policyOf = (perTenant: boolean) =>
+        policy.debounce ? { ...policy, perTenant } : { ...policy, limitPerTenant: perTenant };
+      const [global, scoped] = [await boot(policyOf(false)), await boot(policyOf(true))];
       const handles = [];
       for (const [no, build] of [global, global, scoped, scoped, global, scoped].entries())
         handles.push(await build.book('a', no));
@@ -176,7 +183,7 @@ describe('a perTenant limit', () => {
         await sleep(10);
         seen.push(no);
       };
-      await Promise.all(workers.map((perTenant) => boot({ ...policy, perTenant }, handle)));
+      await Promise.all(workers.map((perTenant) => boot(policyOf(perTenant), handle)));
       await allEnded(handles);
       // A call is not merged past a later job of the other build.
       expect(seen).toEqual((policy.debounce ? [1, 3, 4, 5] : [0, 1, 2, 3, 4, 5]).flatMap((no) => [no, no]));
@@ -189,7 +196,7 @@ describe('a perTenant limit', () => {
       const seen: number[] = [];
       let end = (): void => undefined;
       const handle = ({ no }: Work) => seen.push(no) === 1 && new Promise<void>((resolve) => (end = resolve));
-      const old = await boot({ concurrency: ORDERED }, handle);
+      const old = await boot(SHARED_ORDER, handle);
       const second = await old.book('a', 2);
       await until(() => seen.length === 1);
       const store = connectionOf(old.app).limits;

@@ -53,7 +53,7 @@ const Failing = defineJob<string>('failing', {
 const Debounced = defineJob<string>('debounced', { perTenant: true, debounce: { key, period: 1 } });
 const Rated = defineJob<string>('rated', { perTenant: true, rateLimit: { max: 5, duration: '1h' } });
 const Scoped = defineSignal<string>('scoped', { perTenant: true });
-const Global = defineSignal<string>('global');
+const Global = defineSignal<string>('global', { perTenant: false });
 const fail = (text: string) => Promise.reject(new UnrecoverableError(text));
 
 @Injectable()
@@ -258,7 +258,7 @@ describe('removeTenant', () => {
   });
 
   it('reports a global limit that has numbers for a key that equals the tenant', async () => {
-    const Keyed = defineJob<string>('keyed', { concurrency: { limit: 1, key } });
+    const Keyed = defineJob<string>('keyed', { limitPerTenant: false, concurrency: { limit: 1, key } });
     const { app, scheduler } = await apps.boot({ keyed: [Keyed, key] }, OPTIONS);
     await app.get(RatchetLimits).set(Keyed, { concurrency: 3 }, { key: '7' });
     const unchecked = { ...NOTHING, uncheckedLimits: ['keyed'] };
@@ -268,7 +268,7 @@ describe('removeTenant', () => {
 
   it("names the global limits in which a tenant's keys can remain, although no job is left", async () => {
     const limits = [
-      defineLimit<string>('address', { rateLimit: { max: 5, duration: '1h', key } }),
+      defineLimit<string>('address', { perTenant: false, rateLimit: { max: 5, duration: '1h', key } }),
       defineLimit('without keys', { concurrency: 5 }),
       defineLimit<string>('own', { perTenant: true, concurrency: { limit: 5, key } }),
     ];

@@ -20,6 +20,7 @@ const Work = defineJob<string, string>('work', { keepLogs: true });
 const Dropped = defineJob<string>('dropped', { history: 'drop' });
 const Ordered = defineJob<string>('ordered', {
   concurrency: { limit: 1, key: () => 'shared', onFailure: 'hold' },
+  limitPerTenant: false,
 });
 const Go = defineSignal<string>('go', { perTenant: true });
 const LATER = { delay: '1h' } as const;
@@ -162,7 +163,6 @@ describe('forTenant', () => {
     await b.signal(Go, 'from b');
     await a.signal(Go, 'from a');
     expect(await waiting.result()).toBe('from a');
-    await expect(a.signal(defineSignal<string>('global'), '')).rejects.toThrow('perTenant');
     for (const owner of [scheduler.forTenant(7), b])
       await owner.enqueue(Work, '', { ...LATER, tags: ['tag'] });
     expect(await scheduler.forTenant('7').cancel({ tag: 'tag' })).toMatchObject({ matched: 1, changed: 1 });

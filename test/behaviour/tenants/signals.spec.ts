@@ -11,7 +11,7 @@ import { bootFlow, failureOf, hasLeft } from '../steps/support.js';
 const apps = new HandlerApps();
 const storage = new AsyncLocalStorage<unknown>();
 const as = <T>(tenantId: string, work: () => T): T => storage.run({ tenantId }, work);
-const Global = defineSignal<string>('approved');
+const Global = defineSignal<string>('approved', { perTenant: false });
 const Scoped = defineSignal<string>('approved', { perTenant: true });
 const [A, B, KEY] = ["$a'", "$a'\tb", 'k'.repeat(200)];
 
@@ -67,11 +67,10 @@ describe('a perTenant signal', () => {
     expect(await b.result()).toEqual(['for b']);
   });
 
-  it('needs a tenant, and is the only kind that forTenant sends', async () => {
+  it('needs a tenant', async () => {
     const { scheduler, start } = await boot(Scoped);
     await expect(scheduler.signal(Scoped, 'x')).rejects.toThrow(/TENANT_REQUIRED.*forTenant/);
     expect(await failureOf(scheduler, await start())).toContain('TENANT_REQUIRED');
-    await expect(scheduler.forTenant(A).signal(Global, 'x')).rejects.toThrow(/TENANT_CONFLICT.*perTenant/);
   });
 
   it('keeps the waits, signals and ids from the time when it was global', async () => {

@@ -6,8 +6,11 @@ import { HandlerApps } from '../../support/handler-app.js';
 import { cli } from '../../support/terminal.js';
 import { until } from '../../support/until.js';
 
-const Sync = defineJob<string>('sync', { concurrency: { limit: 2, key: (key) => key } });
-const Paid = defineSignal('paid');
+const Sync = defineJob<string>('sync', {
+  limitPerTenant: false,
+  concurrency: { limit: 2, key: (key) => key },
+});
+const Paid = defineSignal('paid', { perTenant: false });
 const storage = new AsyncLocalStorage<unknown>();
 const context: JobContextOptions = {
   tenant: 'org',

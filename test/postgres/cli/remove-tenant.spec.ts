@@ -35,7 +35,10 @@ it('remove-tenant shows a preview, and removes only that tenant with --yes', asy
 });
 
 it('remove-tenant names the global limits that may keep keys of the tenant, and still exits with 0', async () => {
-  const Mail = defineJob<string>('mail', { concurrency: { limit: 1, key: (address) => address } });
+  const Mail = defineJob<string>('mail', {
+    limitPerTenant: false,
+    concurrency: { limit: 1, key: (address) => address },
+  });
   await apps.boot({ mail: [Mail, () => undefined] });
   expect(await cli(apps.database.url, 'remove-tenant acme --yes')).toMatchObject({
     code: 0,

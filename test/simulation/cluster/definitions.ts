@@ -80,7 +80,11 @@ function withWrongNumbers({ limits, definitions }: Workload): Pick<Workload, 'li
 export function defineJobs(workload: Workload): Map<string, JobDefinition<Payload>> {
   const { limits, definitions } = workload.settings.hasOverrides ? withWrongNumbers(workload) : workload;
   const isShared = ({ name }: LimitPlan): boolean => definitions.every((each) => each.name !== name);
-  const shared = limits.filter(isShared).map((limit) => defineLimit<Payload>(limit.name, settingsOf(limit)));
+  const shared = limits
+    .filter(isShared)
+    .map((limit) =>
+      defineLimit<Payload>(limit.name, { ...settingsOf(limit), perTenant: limit.perTenant ?? false }),
+    );
   return new Map(
     definitions.map((plan) => {
       const own = limits.find(({ name }) => name === plan.name && plan.limits.includes(name));
@@ -88,7 +92,7 @@ export function defineJobs(workload: Workload): Map<string, JobDefinition<Payloa
       const schema = has(plan, 'generatesDefault') ? schemaWithDefault<Payload>() : undefined;
       const policy = {
         ...policyOf(plan),
-        ...(own && settingsOf(own)),
+        ...(own && { ...settingsOf(own), limitPerTenant: own.perTenant ?? false }),
         limits: used,
         ...(schema && { schema }),
       };
@@ -103,7 +107,6 @@ const bareKeyOf = ({ key }: Payload): string => bareKey(key);
 function settingsOf({ concurrency, rate, breaker, perTenant }: LimitPlan) {
   const key = perTenant ? bareKeyOf : keyOf;
   return {
-    perTenant,
     ...(concurrency && {
       concurrency: {
         limit: concurrency.limit,

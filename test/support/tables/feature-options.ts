@@ -49,6 +49,7 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
         'rateLimit',
         'breaker',
         'limits',
+        'limitPerTenant',
         'debounce',
         'expiresIn',
         'perTenant',
@@ -124,7 +125,7 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
     options: featureTable({
       type: 'JobPolicy',
       expand: ['concurrency', 'rateLimit'],
-      only: /^(concurrency|rateLimit|breaker|limits|perTenant)\b/,
+      only: /^(concurrency|rateLimit|breaker|limits|limitPerTenant)\b/,
       order: [
         'concurrency.limit',
         'concurrency.ordered',
