@@ -44,6 +44,10 @@ const UNSTARTED_STATUSES = ['pending', 'waiting', 'paused'] as const;
 const DEFAULT_LIMIT = 50;
 const MAX_LIMIT = 1_000;
 const ALL_SET = { refuseUndefined: 'all keys' } as const;
+/** Like `tenant`, these conditions say whose jobs are meant. Without such a condition, a search would list everybody's jobs. */
+const OWNERS_SET = {
+  neverUndefined: ['id', 'tag', 'businessKey', 'parentId', 'batchId', 'limitKey'],
+} as const;
 
 /**
  * Converts the filter of a search into a query for the store.
@@ -132,7 +136,7 @@ function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefi
   } satisfies RulesFor<JobFilter>;
   const { id, status, name, lane, priority, tag, businessKey, errorGroup, ...sameName } = input
     .orEmpty()
-    .fields(rules, forAction ? ALL_SET : {});
+    .fields(rules, forAction ? ALL_SET : OWNERS_SET);
   refuseUnsetTenant(input);
   const { limit, limitKey } = sameName;
   if (limitKey !== undefined && limit === undefined)

@@ -16,7 +16,8 @@ import type { TenantRemover } from './tenants/tenant-remover.js';
 import type { JobScope, Results } from './results/result-waiter.js';
 import type { Restorer } from './enqueue/spool/restorer.js';
 import type { SpoolReasons } from './enqueue/spool/spool-reasons.js';
-import type { KeyFilter } from './control/key-filter.js';
+import type { ActionReach } from './control/action-reach.js';
+import type { WorkflowStore } from '../store/steps/child-redrives.js';
 
 /** The dependencies of a `JobScheduler`. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
@@ -25,15 +26,13 @@ export interface JobSchedulerParts {
     'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction' | 'within' | 'choose' | 'warnCannotJoin'
   >;
   readonly maker: JobMaker;
-  /** Absent if the app has no tenants, and in the scheduler of `forTenant`, whose filters all have the tenant. */
-  readonly keyFilter?: KeyFilter | undefined;
-  readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
+  /** True with the option `context.tenant`, and on the command line, which does not know the app's options. */
+  readonly mayHaveTenants?: boolean | undefined;
+  readonly store: Pick<JobRecords, 'executions' | 'holdersWithin'> & ControlStore;
   readonly buckets: Pick<BucketStore, 'lanes'>;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   readonly events: EngineEvents;
   readonly results: Results;
-  /** Set for one tenant. It narrows `handle` and `watch`, but not the handle of an enqueue, whose job may be unsaved. */
-  readonly scope?: JobScope;
   readonly remover: Pick<TenantRemover, 'remove'>;
   readonly reasons: ReasonSource;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
@@ -47,10 +46,18 @@ export interface JobSchedulerParts {
   readonly plainJobRules?: () => PlainJobRules;
 }
 
-export function controlOf(parts: JobSchedulerParts): JobControl {
-  const { store, messages, events, steps, maker, intake, keyFilter, buckets } = parts;
+/** The parts through which `JobScheduler` reads jobs. In a tenant's context, they show only that tenant's jobs. */
+export interface JobReaders extends Pick<JobSchedulerParts, 'logs' | 'reasons' | 'spoolReasons'> {
+  readonly store: Pick<JobRecords, 'executions' | 'find'> & WorkflowStore;
+  readonly steps: Pick<StepParts, 'store' | 'batches'>;
+  /** Set for one tenant. It narrows `handle` and `watch`, but not the handle of an enqueue, whose job may be unsaved. */
+  readonly scope?: JobScope;
+}
+
+export function controlOf(parts: JobSchedulerParts, reach?: ActionReach): JobControl {
+  const { store, messages, events, steps, maker, intake, buckets } = parts;
   const onCanceled = (id: string): void => steps.waker.childEnded(id);
   const logger = events.logger.named('RatchetDebounce');
   const order = new DebounceOrder(store, parts.reasons, logger);
-  return new JobControl(store, messages, events, onCanceled, maker.route, order, intake, keyFilter, buckets);
+  return new JobControl(store, messages, events, onCanceled, maker.route, order, intake, reach, buckets);
 }

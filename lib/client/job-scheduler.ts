@@ -40,7 +40,7 @@ import type {
 } from '../jobs/job-filter.js';
 import { diagnose, explain } from '../diagnosis/examiner.js';
 import type { Explanation, Finding } from '../diagnosis/explanation.js';
-import type { ExecutionView, JobQuery } from '../store/jobs/job-control.js';
+import { type ExecutionView, inAnyScope, type JobQuery } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import {
   cursorAfter,
@@ -60,19 +60,31 @@ import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { recordActions } from './replayable-actions.js';
 import { sendSignal } from './workflows/signals.js';
-import { controlOf, type JobSchedulerParts } from './job-scheduler-parts.js';
+import { controlOf, type JobReaders, type JobSchedulerParts } from './job-scheduler-parts.js';
 import { AwaitableHandle, enqueueMany, enqueueOne } from './enqueue/job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/rules/tenants.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenants/tenant-remover.js';
-import { partsForTenant, tenantMethodsOf } from './tenants/tenant-scope.js';
-import { inAnyScope } from './control/key-filter.js';
+import { readersOfTenant } from './tenants/tenant-scope.js';
+import { ActionReach } from './control/action-reach.js';
+import type { JobMaker } from './enqueue/job-maker.js';
 
 export type { JobSchedulerParts };
 
+/** A new method of `JobScheduler` is not available to tenants until it is listed here. */
+// prettier-ignore
+const TENANT_METHODS = [
+  'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
+  'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
+  'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
+] as const;
+
 /** The methods of {@link JobScheduler} for one tenant. `JobScheduler.forTenant` returns this. */
-export type TenantScheduler = Omit<JobScheduler, 'diagnose' | 'restore' | 'forTenant' | 'removeTenant'>;
+export type TenantScheduler = Omit<
+  JobScheduler,
+  'diagnose' | 'restore' | 'forTenant' | 'forAllTenants' | 'removeTenant'
+>;
 
 /**
  * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives, reschedules,
@@ -80,6 +92,9 @@ export type TenantScheduler = Omit<JobScheduler, 'diagnose' | 'restore' | 'forTe
  *
  * You can use this service from the time the module is initialised until the application has drained at shutdown. The
  * service also works in processes with `worker: false`. Job ids are UUIDv7 values that increase in call order.
+ *
+ * With the module option `context.tenant`, a call in a tenant's request or job acts as {@link JobScheduler.forTenant}.
+ * To work across tenants, use {@link JobScheduler.forAllTenants}.
  *
  * @example
  * constructor(private readonly scheduler: JobScheduler) {}
@@ -91,7 +106,7 @@ export type TenantScheduler = Omit<JobScheduler, 'diagnose' | 'restore' | 'forTe
 export class JobScheduler {
   static {
     rejectTransactions(this.prototype, ['restore'], filterRefusal);
-    const rules = { label: 'scheduler', tenantOf: (self: JobScheduler) => self.#parts.scope?.tenant };
+    const rules = { label: 'scheduler', tenantOf: (self: JobScheduler) => self.#tenant() };
     const inTransaction = (self: JobScheduler): boolean => self.#parts.intake.inTransaction();
     recordActions(this.prototype, ['cancel'], { ...rules, inTransaction });
     recordActions(
@@ -102,11 +117,12 @@ export class JobScheduler {
   }
 
   readonly #parts: JobSchedulerParts;
-  readonly #control: JobControl;
+  /** Serves every action of an app without tenants. */
+  #plainControl: JobControl | undefined;
+  #forAllTenants: JobScheduler | undefined;
 
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
-    this.#control = controlOf(parts);
   }
 
   /**
@@ -221,7 +237,7 @@ export class JobScheduler {
    * @throws `INVALID_STEP` if `id` is not a batch id.
    */
   batch<Result = unknown>(id: string): BatchHandle<Result> {
-    return this.#parts.steps.batches.handle(
+    return this.#readers().steps.batches.handle(
       readStepInput('batch', 'id', id, readBatchId),
     ) as BatchHandle<Result>;
   }
@@ -267,7 +283,7 @@ export class JobScheduler {
       input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
     );
     if (!isUuid(id)) return [];
-    return markUndone(await this.#parts.steps.store.steps(id, results));
+    return markUndone(await this.#readers().steps.store.steps(id, results));
   }
 
   /**
@@ -287,7 +303,8 @@ export class JobScheduler {
   handle<Result = unknown>(...args: [id: string]): JobHandle<Result>;
   handle(...args: readonly unknown[]): JobHandle {
     const { id, about } = readHandleTarget(args, this.#parts.maker.route);
-    const { results, scope } = this.#parts;
+    const { results } = this.#parts;
+    const { scope } = this.#readers();
     const result: typeof results.result = (job, options) => results.result({ ...job, scope }, options);
     return new AwaitableHandle({ result }, { id, created: false }, about);
   }
@@ -308,7 +325,7 @@ export class JobScheduler {
    */
   watch<Result = unknown>(id: string, options?: WatchOptions): JobWatch<Result> {
     const text = typeof id === 'string' ? id.toLowerCase() : readJobId('watch', id);
-    return this.#parts.results.watch(text, options, this.#parts.scope) as JobWatch<Result>;
+    return this.#parts.results.watch(text, options, this.#readers().scope) as JobWatch<Result>;
   }
 
   /**
@@ -323,7 +340,7 @@ export class JobScheduler {
    */
   async get(id: string): Promise<JobInfo | undefined> {
     if (typeof id === 'string' && !isUuid(id)) return undefined;
-    const view = await this.#parts.store.get(readJobId('get', id));
+    const view = await this.#readers().store.get(readJobId('get', id));
     return view && jobInfo(view);
   }
 
@@ -342,7 +359,7 @@ export class JobScheduler {
     options?: { readonly last?: number | undefined },
   ): Promise<readonly ExecutionView[]> {
     const last = readLast('executions', options);
-    const executions = await this.#parts.store.executions(readJobId('executions', id), last);
+    const executions = await this.#readers().store.executions(readJobId('executions', id), last);
     return last === undefined ? executions : executions.slice(-last);
   }
 
@@ -358,13 +375,14 @@ export class JobScheduler {
    */
   async explain(id: string): Promise<Explanation> {
     const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
-    return await explain(this.#parts.reasons, text, this.#parts.spoolReasons, this.#parts.store);
+    const { reasons, spoolReasons, store } = this.#readers();
+    return await explain(reasons, text, spoolReasons, store);
   }
 
   /**
    * Checks the database, the nodes and the waiting jobs for problems. Returns the findings with the most severe first,
    * or an empty array if there are no problems. This method changes nothing and never rejects. A check that cannot run
-   * is reported as a finding.
+   * is reported as a finding. The findings are for operators, and cover all tenants.
    *
    * @example
    * for (const { severity, sentence, fix } of await scheduler.diagnose()) console.log(severity, sentence, fix);
@@ -386,7 +404,7 @@ export class JobScheduler {
    */
   async logs(id: string): Promise<readonly JobLogLine[]> {
     if (typeof id === 'string' && !isUuid(id)) return [];
-    return await this.#parts.logs.read(readJobId('logs', id));
+    return await this.#readers().logs.read(readJobId('logs', id));
   }
 
   /**
@@ -402,7 +420,7 @@ export class JobScheduler {
    */
   async find(filter?: JobFilter, options?: FindOptions): Promise<JobPage> {
     const query = this.#query('find', filter);
-    const { jobs, more } = await this.#parts.store.find(query, defined(readPage('find', options)));
+    const { jobs, more } = await this.#readers().store.find(query, defined(readPage('find', options)));
     const last = jobs.at(-1);
     return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorAfter(last.id) : undefined };
   }
@@ -417,7 +435,7 @@ export class JobScheduler {
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
    */
   findAll(filter?: JobFilter): AsyncIterableIterator<JobInfo> {
-    return iterateJobs(this.#parts.store, this.#query('findAll', filter));
+    return iterateJobs(this.#readers().store, this.#query('findAll', filter));
   }
 
   /**
@@ -430,7 +448,7 @@ export class JobScheduler {
    * const waiting = await scheduler.count({ lane: 'mail', status: 'pending' });
    */
   async count(filter?: JobFilter): Promise<number> {
-    return await this.#parts.store.count(this.#query('count', filter));
+    return await this.#readers().store.count(this.#query('count', filter));
   }
 
   /**
@@ -463,7 +481,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions & CancelOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control.cancelTarget(this.#parts.intake, target, options);
+    return await this.#control().cancelTarget(this.#parts.intake, target, options);
   }
 
   /**
@@ -485,7 +503,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control.act('abandon', { kind: 'cancel', abandon: true }, target, options);
+    return await this.#control().act('abandon', { kind: 'cancel', abandon: true }, target, options);
   }
 
   /**
@@ -511,7 +529,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control.act('pause', { kind: 'pause' }, target, options);
+    return await this.#control().act('pause', { kind: 'pause' }, target, options);
   }
 
   /**
@@ -533,7 +551,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control.act('resume', { kind: 'resume' }, target, options);
+    return await this.#control().act('resume', { kind: 'resume' }, target, options);
   }
 
   /**
@@ -563,8 +581,8 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<void | BulkOutcome | BulkPreview> {
     return isSingleJob('redrive', target, options)
-      ? await this.#control.redrive(readJobId('redrive', target))
-      : await this.#control.bulk('redrive', { kind: 'redrive' }, target, options);
+      ? await this.#control().redrive(readJobId('redrive', target))
+      : await this.#control().bulk('redrive', { kind: 'redrive' }, target, options);
   }
 
   /**
@@ -589,8 +607,8 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     return isSingleJob('discard', target, options)
-      ? await this.#control.discard(readJobId('discard', target), this.#parts.results)
-      : await this.#control.discardAll(target, options, this.#parts.results);
+      ? await this.#control().discard(readJobId('discard', target), this.#parts.results)
+      : await this.#control().discardAll(target, options, this.#parts.results);
   }
 
   /**
@@ -619,7 +637,7 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     const due = readWhen('reschedule', when);
-    return await this.#control.act('reschedule', { kind: 'reschedule', ...due }, target, options);
+    return await this.#control().act('reschedule', { kind: 'reschedule', ...due }, target, options);
   }
 
   /**
@@ -649,17 +667,34 @@ export class JobScheduler {
     to: JobDestination,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control.act('move', readMove(to), target, options);
+    return await this.#control().act('move', readMove(to), target, options);
   }
 
   /**
-   * Returns a scheduler that enqueues and signals as this tenant, and reads and changes only this tenant's jobs. Any
-   * other job is not found. This method does not query the database, so you can call it for each request.
+   * Returns a scheduler that enqueues and signals as this tenant, and reads and changes only this tenant's jobs,
+   * whatever the caller's context says. Any other job is not found. An action that names a job without a tenant throws
+   * `JOB_NOT_FOUND` for an id, and `TENANT_CONFLICT` for a business key. This method does not query the database.
    *
    * @throws `INVALID_TENANT` if the id is missing or empty, or if the module has no option `context.tenant`.
    */
   forTenant(id: TenantId): TenantScheduler {
-    return tenantMethodsOf(new JobScheduler(partsForTenant(this.#parts, id)));
+    const scheduler = this.#with(this.#parts.maker.forTenant(id));
+    const methods = TENANT_METHODS.map((name) => [name, scheduler[name].bind(scheduler)]);
+    return Object.fromEntries(methods) as Pick<JobScheduler, (typeof TENANT_METHODS)[number]>;
+  }
+
+  /**
+   * Returns a scheduler that ignores the caller's tenant. That scheduler reads and changes the jobs of every tenant, and
+   * the jobs without one. A job that it enqueues has no tenant. Without the module option `context.tenant`, this method
+   * returns the scheduler itself.
+   *
+   * @example
+   * const failed = await scheduler.forAllTenants().count({ status: 'failed' });
+   */
+  forAllTenants(): JobScheduler {
+    const { maker } = this.#parts;
+    if (maker.context?.tenant === undefined) return this;
+    return (this.#forAllTenants ??= this.#with(maker.forAllTenants()));
   }
 
   /**
@@ -677,6 +712,29 @@ export class JobScheduler {
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
     const query = readFilter(call, filter, this.#parts.maker.route);
-    return this.#parts.keyFilter ? inAnyScope(query) : query;
+    return this.#parts.mayHaveTenants ? inAnyScope(query) : query;
+  }
+
+  #with(maker: JobMaker): JobScheduler {
+    const { steps } = this.#parts;
+    const batches = steps.batches.with({ maker });
+    return new JobScheduler({ ...this.#parts, maker, steps: { ...steps, maker, batches } });
+  }
+
+  /** Each method asks for the tenant before its first `await`, so a handle, iterator or Observable keeps that tenant. */
+  #tenant(): string | undefined {
+    return this.#parts.maker.origins.callerTenant();
+  }
+
+  #readers(): JobReaders {
+    const [parts, tenant] = [this.#parts, this.#tenant()];
+    return tenant === undefined ? parts : readersOfTenant(parts, tenant, parts.maker.context?.tenant);
+  }
+
+  #control(): JobControl {
+    const { store, maker, mayHaveTenants } = this.#parts;
+    if (!mayHaveTenants) return (this.#plainControl ??= controlOf(this.#parts));
+    const caller = { tenant: this.#tenant(), isForAllTenants: maker.isForAllTenants };
+    return controlOf(this.#parts, new ActionReach(store, caller, maker.context?.tenant));
   }
 }

@@ -86,17 +86,19 @@ export function createApi(providers: Providers) {
 function servicesOf(providers: Providers) {
   const anywhere = { strict: false };
   try {
+    // The app's middleware may have set a tenant for the dashboard's requests too.
+    const statistics = providers.get(RatchetStatistics, anywhere).forAllTenants();
     return {
       operator: providers.get(Operator, anywhere),
-      scheduler: providers.get(JobScheduler, anywhere),
-      statistics: providers.get(RatchetStatistics, anywhere),
+      scheduler: providers.get(JobScheduler, anywhere).forAllTenants(),
+      statistics,
       buckets: providers.get(RatchetBuckets, anywhere),
       monitor: providers.get(RatchetMonitor, anywhere),
-      recurring: providers.get(RecurringScheduler, anywhere),
+      recurring: providers.get(RecurringScheduler, anywhere).forAllTenants(),
       // A cache that lets all dashboard users share the results of identical queries. `RatchetStatistics` has its own
       // cache.
       shared: new QueryCache(realTime),
-      statusCounts: new StatusCounts(providers.get(RatchetStatistics, anywhere), realTime),
+      statusCounts: new StatusCounts(statistics, realTime),
     };
   } catch (cause) {
     throw ratchetError('DASHBOARD_WITHOUT_ENGINE', cause);

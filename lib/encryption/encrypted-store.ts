@@ -125,8 +125,8 @@ function readableReasons(reasons: ReasonStore, cipher: Cipher): Readers['reasons
 
 function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Readers['statistics'] {
   return {
-    async deadLetter() {
-      const summary = await statistics.deadLetter();
+    async deadLetter(tenant) {
+      const summary = await statistics.deadLetter(tenant);
       return cipher.read((reader) => ({
         ...summary,
         groups: summary.groups.map((group) => ({ ...group, error: reader.headline(group.error) })),

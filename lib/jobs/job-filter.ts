@@ -21,14 +21,15 @@ export interface TimeWindow {
 /**
  * Selects the jobs that meet all given conditions. The search covers live jobs, the history and the dead letter.
  *
- * `find` and `count` ignore a condition that is `undefined`. Actions such as `cancel` and `pause` reject such a
- * condition, because the action would otherwise change more jobs than you intended.
+ * Every call rejects `undefined` for a condition that says whose jobs are meant: `id`, `tenant`, `tag`, `businessKey`,
+ * `parentId`, `batchId` and `limitKey`. A search ignores any other condition that is `undefined`. Actions such as `cancel`
+ * reject that too, because the action would otherwise change more jobs than you intended.
  *
  * @example
  * const filter: JobFilter = { name: SendInvoice, status: ['pending', 'paused'], created: { until: yesterday } };
  */
 export interface JobFilter {
-  readonly id?: OneOrMore<string> | undefined;
+  readonly id?: OneOrMore<string>;
   /**
    * Matches jobs in any of these statuses: `pending`, `waiting` (for example for a limit or a signal), `running`,
    * `paused`, `succeeded`, `failed` (in the dead letter) or `canceled`.
@@ -46,13 +47,13 @@ export interface JobFilter {
   readonly name?: OneOrMore<string | JobDefinition> | undefined;
   readonly lane?: OneOrMore<string> | undefined;
   readonly priority?: OneOrMore<JobPriority> | undefined;
-  /** Matches the jobs of this tenant. `undefined` is always rejected, because it would match the jobs of all tenants. */
+  /** Matches the jobs of this tenant. In another tenant's context, no job matches. */
   readonly tenant?: TenantId;
   /** Matches jobs that have this tag. If you pass a list, a job must have all of the tags. */
-  readonly tag?: OneOrMore<string> | undefined;
-  readonly businessKey?: OneOrMore<string> | undefined;
+  readonly tag?: OneOrMore<string>;
+  readonly businessKey?: OneOrMore<string>;
   /** Matches the jobs that the job with this id enqueued with `ctx.enqueue`. */
-  readonly parentId?: string | undefined;
+  readonly parentId?: string;
   /** Matches the failed jobs in an error group. `RatchetStatistics.deadLetter()` lists the groups. */
   readonly errorGroup?: OneOrMore<string> | undefined;
   /**
@@ -61,9 +62,9 @@ export interface JobFilter {
    */
   readonly limit?: string | undefined;
   /** Matches the jobs that have this key under `limit`. Needs `limit`. */
-  readonly limitKey?: string | number | undefined;
+  readonly limitKey?: string | number;
   /** Matches the jobs of a batch. Pass the `id` that `enqueueBatch` or `ctx.all` returned. */
-  readonly batchId?: string | undefined;
+  readonly batchId?: string;
   /** Matches jobs that were enqueued in this time range. */
   readonly created?: TimeWindow | undefined;
   /** Matches jobs whose due time is in this time range. */

@@ -38,6 +38,7 @@ import { explain } from '../diagnosis/examiner.js';
 import { StalledWaits } from '../client/results/stalled-waits.js';
 import { SchedulerChildIntake } from '../client/enqueue/child-intake.js';
 import { JobMaker } from '../client/enqueue/job-maker.js';
+import { statisticsOfTenant } from '../client/tenants/tenant-scope.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/control/ratchet-buckets.js';
 import { RatchetLimits } from '../client/control/ratchet-limits.js';
@@ -75,7 +76,6 @@ import { tenantChoiceProvider } from './tenant-choice-check.js';
 import { workerProviders } from './worker-providers.js';
 import { instanceField, InstanceRoute } from '../jobs/rules/instance-route.js';
 import { InstanceDirectory } from './instances/instance-directory.js';
-import { KeyFilter, withScopedKeys } from '../client/control/key-filter.js';
 
 /**
  * Returns all providers of the core module.
@@ -337,9 +337,7 @@ function enqueueProviders(): Provider[] {
           ...rest,
           buckets: store.buckets,
           store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
-          keyFilter: mayHaveTenants(options)
-            ? new KeyFilter(store.jobs, () => rest.maker.origins.callerTenant(), rest.maker.context?.tenant)
-            : undefined,
+          mayHaveTenants: mayHaveTenants(options),
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
             encryptingInstance: plainInstance.encryptingInstance,
@@ -382,6 +380,7 @@ export const STATISTICS_SERVICES = [
   'handlers',
   'route',
   'events',
+  'maker',
 ] as const;
 export const RECURRING_SERVICES = [
   'store',
@@ -424,9 +423,13 @@ export function ratchetStatistics(
   given: Services<typeof STATISTICS_SERVICES>,
   clock: Clock,
 ): RatchetStatistics {
-  const { statisticsStore, route, options } = given;
-  const scoped = mayHaveTenants(options) ? withScopedKeys(statisticsStore) : statisticsStore;
-  return new RatchetStatistics(definitionTags(given).inStatistics(scoped), clock, route);
+  const { statisticsStore, route, options, maker } = given;
+  const store = definitionTags(given).inStatistics(statisticsStore);
+  if (!mayHaveTenants(options)) return new RatchetStatistics(store, clock, route);
+  return new RatchetStatistics(store, clock, route, {
+    callerTenant: () => maker.origins.callerTenant(),
+    storeOf: (tenant) => statisticsOfTenant(store, given.store.jobs, tenant, maker.context?.tenant),
+  });
 }
 
 function definitionTags(given: Services<['store', 'handlers', 'events', 'options']>): DefinitionTags {
@@ -496,6 +499,10 @@ function operatorProvider(): Provider {
     ({ store, options, handlers, bucketControl: buckets, limitControl: limits, ...rest }) =>
       new Operator({
         ...rest,
+        // The dashboard may be mounted behind middleware that sets a tenant.
+        scheduler: rest.scheduler.forAllTenants(),
+        recurring: rest.recurring.forAllTenants(),
+        statistics: rest.statistics.forAllTenants(),
         buckets,
         limits,
         redact: options.redact,

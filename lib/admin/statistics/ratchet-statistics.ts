@@ -28,6 +28,7 @@ import {
   TALLY_SLOTS,
   TALLY_STEPS_MS,
 } from '../../store/operations/statistics-store.js';
+import { inAnyScope, type JobQuery } from '../../store/jobs/job-control.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { QueryCache } from './query-cache.js';
 
@@ -72,6 +73,12 @@ export interface SearchPage {
   readonly partial: boolean;
 }
 
+/** Absent if the app has no tenants. */
+export interface StatisticsTenants {
+  readonly callerTenant: () => string | undefined;
+  readonly storeOf: (tenant: string) => StatisticsStore;
+}
+
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const MAX_POINTS = 120;
@@ -83,6 +90,9 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
  * of jobs. The results of `backlog`, `series` and `deadLetter` are cached, for a few seconds on a small queue and up to
  * 30 s on a large one.
  *
+ * In a tenant's context, `search`, `count` and `deadLetter` cover only that tenant's jobs. `backlog` and `series` describe
+ * lanes, and cover all tenants together.
+ *
  * @example
  * ```ts
  * const [largest] = (await statistics.deadLetter()).groups;
@@ -93,13 +103,26 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
  */
 export class RatchetStatistics {
   readonly #store: StatisticsStore;
-  readonly #cache: QueryCache;
+  #cache: QueryCache;
+  readonly #clock: Clock;
   readonly #route: InstanceRoute | undefined;
+  readonly #tenants: StatisticsTenants | undefined;
 
-  constructor(store: StatisticsStore, clock: Clock, route?: InstanceRoute) {
+  constructor(store: StatisticsStore, clock: Clock, route?: InstanceRoute, tenants?: StatisticsTenants) {
     this.#route = route;
     this.#store = store;
+    this.#clock = clock;
     this.#cache = new QueryCache(clock);
+    this.#tenants = tenants;
+  }
+
+  /** Returns statistics that ignore the caller's tenant, and cover the jobs of all tenants. */
+  forAllTenants(): RatchetStatistics {
+    if (!this.#tenants) return this;
+    const tenants = { ...this.#tenants, callerTenant: () => undefined };
+    const all = new RatchetStatistics(this.#store, this.#clock, this.#route, tenants);
+    all.#cache = this.#cache;
+    return all;
   }
 
   /**
@@ -134,7 +157,10 @@ export class RatchetStatistics {
 
   /** Returns a summary of the failed jobs, grouped by job name and error. */
   async deadLetter(): Promise<DeadLetterSummary> {
-    return await this.#cache.get('dead letter', () => this.#store.deadLetter());
+    const store = this.#callersStore();
+    // The summaries of many tenants would push the other results out of the cache.
+    if (store !== this.#store) return await store.deadLetter();
+    return await this.#cache.get('dead letter', () => store.deadLetter());
   }
 
   /**
@@ -144,8 +170,8 @@ export class RatchetStatistics {
    * @throws `INVALID_JOB_FILTER`
    */
   async search(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
-    const { jobs, before, partial } = await this.#store.search(
-      readFilter('search', filter, this.#route),
+    const { jobs, before, partial } = await this.#callersStore().search(
+      this.#withKeysOfTenants(readFilter('search', filter, this.#route)),
       readPage('search', options),
     );
     return { jobs: jobs.map(jobInfo), cursor: before && cursorAfter(before), partial };
@@ -158,10 +184,11 @@ export class RatchetStatistics {
    * @throws `INVALID_JOB_FILTER`
    */
   async count(filter?: JobFilter, action?: JobAction): Promise<JobCount> {
-    if (action === undefined) return await this.#store.count(readFilter('count', filter, this.#route));
-    readArgument('count', 'action', action, accept.oneOf(ACTIONS));
-    const query = readActionFilter(action, action, filter, this.#route);
-    return await this.#store.count(query, action);
+    if (action !== undefined) readArgument('count', 'action', action, accept.oneOf(ACTIONS));
+    const query = action
+      ? readActionFilter(action, action, filter, this.#route)
+      : readFilter('count', filter, this.#route);
+    return await this.#callersStore().count(this.#withKeysOfTenants(query), action);
   }
 
   /** @internal Returns the small payloads of these jobs, not yet redacted, for the dashboard's list. */
@@ -177,6 +204,15 @@ export class RatchetStatistics {
   /** Clears the cached results, so that the next calls show a change that you have just made. */
   refresh(): void {
     this.#cache.clear();
+  }
+
+  #callersStore(): StatisticsStore {
+    const tenant = this.#tenants?.callerTenant();
+    return this.#tenants && tenant !== undefined ? this.#tenants.storeOf(tenant) : this.#store;
+  }
+
+  #withKeysOfTenants(query: JobQuery): JobQuery {
+    return this.#tenants ? inAnyScope(query) : query;
   }
 }
 

@@ -13,6 +13,7 @@ import { at } from '../../support/input/shapes.js';
 import { isAborted } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
 import { realTime, within } from '../../support/timing/clock.js';
+import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../../jobs/job-filter.js';
@@ -51,7 +52,7 @@ import { bareKey } from '../../jobs/rules/job-rules.js';
 import { keyConflictError } from '../../errors/tenant-error.js';
 import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import { warnIfUnserved } from './ratchet-buckets.js';
-import type { KeyFilter } from './key-filter.js';
+import type { ActionReach } from './action-reach.js';
 
 export type ControlStore = Pick<
   JobRecords,
@@ -101,7 +102,7 @@ export class JobControl {
     /** Absent for the engine's own actions, which belong to no transaction of the app. */
     private readonly intake?: Pick<Intake, 'warnCannotJoin'>,
     /** Absent if the app has no tenants. */
-    private readonly keyFilter?: KeyFilter,
+    private readonly reach?: ActionReach,
     /** Absent for the engine's own actions, which move no job. */
     private readonly buckets?: Pick<BucketStore, 'lanes'>,
   ) {}
@@ -119,6 +120,7 @@ export class JobControl {
   }
 
   async cancel(id: string): Promise<boolean> {
+    if (this.reach && !(await this.reach.one(id))) return false;
     const canceled = await this.#withRowHeldError('cancel', id, () => this.store.cancel(id));
     if (canceled.outcome !== 'canceled' && canceled.outcome !== 'canceled_running') return false;
     this.#notifyCanceled({ ...canceled, id });
@@ -172,7 +174,7 @@ export class JobControl {
     if (isAborted(signal)) return { matched: 0, changed: 0, aborted: true };
     let waiting: Pick<BulkOutcome, 'waitingLeftOut'> = {};
     const cancel = async (inside: unknown): Promise<Pick<ControlStep, 'matched' | 'changed'>> => {
-      if (this.keyFilter) query = await this.keyFilter.narrow('cancel', query, inside);
+      if (this.reach) query = await this.reach.narrow('cancel', query, inside);
       if (leavesOutWaiting(query.statuses)) {
         const counting = this.#countWaiting(query);
         if (await within(realTime, SECOND_CONNECTION_MS, counting)) waiting = await counting;
@@ -203,7 +205,9 @@ export class JobControl {
 
   async redrive(id: string): Promise<void> {
     this.intake?.warnCannotJoin('scheduler.redrive');
-    const children = new ChildRedrives(this.store);
+    const query = await this.#queryOfOne(id);
+    if (!query) throw ratchetError('JOB_NOT_FOUND', id);
+    const children = new ChildRedrives(this.store).within(query);
     const parent = await children.workflow(id);
     if (parent && !(await children.isKeyHeld(parent)))
       for (const { jobs } of (await children.repairOf(parent)).batches)
@@ -224,7 +228,7 @@ export class JobControl {
 
   /** The error must not show the id of another tenant's job. */
   async #keyHeldError(id: string, key: string, holder: string | undefined): Promise<Error> {
-    if (holder && (await this.keyFilter?.areOfOtherTenants(id, holder)))
+    if (holder && (await this.reach?.areOfOtherTenants(id, holder)))
       return keyConflictError('redrive', 'businessKey', key);
     return new BusinessKeyHeldError(key, holder, false, undefined, id);
   }
@@ -240,7 +244,7 @@ export class JobControl {
     const { preview, signal } = readBulkOptions(call, options);
     // `cancelTarget` has its own warning, which `transaction: false` turns off.
     if (!preview && call !== 'cancel') this.intake?.warnCannotJoin(`scheduler.${call}`);
-    if (this.keyFilter) query = await this.keyFilter.narrow(action.kind, query);
+    if (this.reach) query = await this.reach.narrow(action.kind, query);
     if (action.kind === 'move') await this.#checkDestination(action, query, preview);
     // The count comes first, because a reschedule can turn pending jobs into waiting jobs.
     const waiting =
@@ -271,6 +275,11 @@ export class JobControl {
 
   #queryOf(call: string, action: ControlAction['kind'] | 'discard', filter: unknown): JobQuery {
     return readActionFilter(call, action, filter, this.route);
+  }
+
+  /** Returns undefined if the job is not the caller's. */
+  #queryOfOne(id: string): MaybePromise<JobQuery | undefined> {
+    return this.reach ? this.reach.one(id) : { ids: [id] };
   }
 
   #addUp(
@@ -324,7 +333,9 @@ export class JobControl {
   /** Returns true if the job was deleted. */
   async discard(id: string, results: Results): Promise<boolean> {
     this.intake?.warnCannotJoin('scheduler.discard');
-    const discardChunk = this.#discarder({ ids: [id] }, results);
+    const query = await this.#queryOfOne(id);
+    if (!query) return false;
+    const discardChunk = this.#discarder(query, results);
     const { matched, changed, leftOut } = await discardChunk(undefined);
     if (matched === 0 || changed > 0 || leftOut) return changed > 0;
     // The job was either locked, or was redriven or deleted in the meantime.
@@ -337,7 +348,7 @@ export class JobControl {
     const given = this.#queryOf('discard', 'discard', filter);
     const query = {
       statuses: TERMINAL_STATUSES,
-      ...(this.keyFilter ? await this.keyFilter.narrow('discard', given) : given),
+      ...(this.reach ? await this.reach.narrow('discard', given) : given),
     };
     const { preview, signal } = readBulkOptions('discard', options);
     const discardChunk = this.#discarder(query, results, signal);
@@ -369,7 +380,8 @@ export class JobControl {
   /** Applies an action to one job, and retries while the job's row is locked. */
   async #changeOne(call: string, action: ControlAction, id: string): Promise<boolean> {
     this.intake?.warnCannotJoin(`scheduler.${call}`);
-    const query: JobQuery = { ids: [id] };
+    const query = await this.#queryOfOne(id);
+    if (!query) return false;
     if (action.kind === 'move') await this.#checkDestination(action, query);
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { changed, failure } = await this.store.control(action, query);

@@ -146,7 +146,17 @@ export class JobMaker {
   /** Returns a maker whose jobs belong to this tenant, whatever the caller's context says. */
   forTenant(tenant: TenantId): JobMaker {
     this.requireTenant('forTenant', tenant);
-    return new JobMaker({ ...this.options, asTenant: tenant });
+    return new JobMaker({ ...this.options, asTenant: tenant, isForAllTenants: false });
+  }
+
+  /** True if `forAllTenants` has returned this maker. */
+  get isForAllTenants(): boolean {
+    return this.options.isForAllTenants === true;
+  }
+
+  /** Returns a maker that ignores the caller's tenant, so that its jobs have none. */
+  forAllTenants(): JobMaker {
+    return new JobMaker({ ...this.options, asTenant: undefined, isForAllTenants: true });
   }
 
   /** @throws `INVALID_TENANT` if the id is invalid, or if the module has no tenants. */

@@ -32,6 +32,8 @@ export interface OriginOptions {
   readonly context?: Omit<JobContextOptions, 'run'> | undefined;
   /** The tenant of `forTenant`, which takes precedence over the caller's tenant. */
   readonly asTenant?: TenantId | undefined;
+  /** True for `forAllTenants`, which ignores the caller's tenant. */
+  readonly isForAllTenants?: boolean | undefined;
 }
 
 export interface JobOrigin {
@@ -58,7 +60,9 @@ export class JobOrigins {
    */
   of(jobName: string, parent?: JobExtras): JobOrigin | undefined {
     const context = parent?.isInChunk ? undefined : this.#capture(jobName);
-    return this.inherit(this.#withTenant(context, this.options.asTenant), parent);
+    const origin = this.#withTenant(context, this.options.asTenant);
+    // A job without a tenant must not keep a tenant's context, because the job would run as that tenant.
+    return this.inherit(this.options.isForAllTenants && origin?.tenant ? undefined : origin, parent);
   }
 
   /**
@@ -68,8 +72,8 @@ export class JobOrigins {
    * @throws `INVALID_TENANT` if the tenant's field has an invalid value, and whatever `capture` throws.
    */
   callerTenant(): string | undefined {
-    const { context, asTenant } = this.options;
-    if (context?.tenant === undefined) return undefined;
+    const { context, asTenant, isForAllTenants } = this.options;
+    if (context?.tenant === undefined || isForAllTenants) return undefined;
     const value = asTenant ?? tenantField(context.capture(), context.tenant);
     return value === undefined
       ? undefined

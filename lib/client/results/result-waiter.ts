@@ -83,8 +83,8 @@ export interface AwaitedJob {
 /** The jobs that a caller may see. Any other job is reported as missing. */
 export interface JobScope {
   readonly tenant: string;
-  /** Returns those of the ids whose jobs exist and belong to the tenant. */
-  ownIds(ids: readonly string[]): Promise<readonly string[]>;
+  /** Returns the tenant of each of these jobs that exists. */
+  ownersOf(ids: readonly string[]): Promise<ReadonlyMap<string, string | undefined>>;
 }
 
 /** The part of `ResultWaiter` that job handles and the scheduler use. */
@@ -468,9 +468,11 @@ export class ResultWaiter {
     }
     for (const { scope, waits } of groups.values()) {
       const decided = new Set([...waits.keys()].filter(({ expectsArrival }) => !expectsArrival));
-      const own = new Set(await scope.ownIds([...waits.values()]));
+      const owners = await scope.ownersOf([...waits.values()]);
       for (const [awaiter, id] of waits) {
-        if (own.has(id)) this.#unconfirmed.delete(awaiter);
+        if (owners.get(id) === scope.tenant) this.#unconfirmed.delete(awaiter);
+        else if (owners.has(id) && owners.get(id) === undefined)
+          this.#dismiss(id, awaiter, () => awaiter.fail(ratchetError('JOB_NOT_FOUND', id, 'without tenant')));
         else if (decided.has(awaiter)) this.#dismiss(id, awaiter, () => awaiter.miss(id, false));
       }
     }

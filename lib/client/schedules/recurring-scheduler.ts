@@ -5,7 +5,7 @@
 import { recordActions } from '../replayable-actions.js';
 import { JOB_LIMITS } from '../../jobs/rules/job-rules.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
-import type { TenantId } from '../../jobs/rules/tenants.js';
+import { areOtherTenants, type TenantId } from '../../jobs/rules/tenants.js';
 import type { TransactionOption } from '../../jobs/definition/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
 import { SCHEDULE_LIMITS, scheduleRefusal } from '../../schedules/schedule-options.js';
@@ -18,7 +18,7 @@ import {
   withinDates,
 } from '../../schedules/time/recurrence-rule.js';
 import { parsed } from '../../store/rules/claims.js';
-import type { ScheduleRow } from '../../store/schedules/schedule-store.js';
+import type { ListSchedules, ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { accept } from '../../support/input/reader.js';
 import type { Intake } from '../enqueue/intake/intake.js';
 import { AwaitableHandle } from '../enqueue/job-handle.js';
@@ -55,7 +55,7 @@ import type {
   TriggeredOccurrence,
   TriggerOptions,
 } from './schedule-types.js';
-import { listExactly } from './tenant-schedules.js';
+import { isVisibleTo, listExactly } from './tenant-schedules.js';
 
 export interface RecurringSchedulerParts extends ScheduleControlParts {
   readonly results: Results;
@@ -75,7 +75,10 @@ const TRIGGER_FIX =
  *
  * The service is available once the module is initialized, also in processes with `worker: false`. A schedule that you
  * create stays in the database until you delete it, across restarts and deploys. To change a `@Recurring` schedule,
- * edit its decorator. A call that would change or trigger another tenant's schedule throws `TENANT_CONFLICT`.
+ * edit its decorator.
+ *
+ * With the module option `context.tenant`, a call in a tenant's request or job acts as
+ * {@link RecurringScheduler.forTenant}. To work across tenants, use {@link RecurringScheduler.forAllTenants}.
  *
  * @example
  * constructor(private readonly recurring: RecurringScheduler) {}
@@ -283,7 +286,7 @@ export class RecurringScheduler {
   /**
    * Deletes all schedules that have this tag, in the same way as {@link RecurringScheduler.delete}. `@Recurring`
    * schedules cannot be deleted. They keep running and are listed in a warning, unless you pass `pauseAnnotated` to
-   * pause them. A caller with a tenant does not delete the schedules of other tenants.
+   * pause them. A caller with a tenant deletes only that tenant's schedules.
    *
    * @returns the number of schedules that were deleted or paused.
    * @throws `INVALID_RECURRING_OPTION`
@@ -308,8 +311,8 @@ export class RecurringScheduler {
    * const { nextOccurrence, paused, fault } = (await recurring.get('daily-digest'))!;
    */
   async get(id: string): Promise<RecurringScheduleInfo | undefined> {
-    const { now, schedules } = await this.#parts.store.byIds([readId('get', id)]);
-    return schedules[0] && this.#info(schedules[0], now);
+    const { row, now } = await this.#find(readId('get', id), this.#callersTenant());
+    return row && this.#info(row, now);
   }
 
   /**
@@ -324,11 +327,7 @@ export class RecurringScheduler {
    */
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     const { limit = DEFAULT_LIMIT, ...filter } = readOptions('list', options, LIST_RULES);
-    const { store, maker } = this.#parts;
-    const rows = await listExactly(store, { ...filter, limit: limit + 1 }, maker.context?.tenant);
-    const now = rows.some(({ until }) => until) ? await store.now() : undefined;
-    const schedules = rows.slice(0, limit).map((row) => this.#info(row, now));
-    return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
+    return await this.#page({ ...filter, limit }, this.#callersTenant());
   }
 
   /**
@@ -340,7 +339,7 @@ export class RecurringScheduler {
    * for await (const { id, handlerMissing } of recurring.listAll()) if (handlerMissing) console.log(id);
    */
   listAll(filter?: ListSchedulesFilter): AsyncIterableIterator<RecurringScheduleInfo> {
-    return this.#each(readOptions('listAll', filter, FILTER_RULES));
+    return this.#each(readOptions('listAll', filter, FILTER_RULES), this.#callersTenant());
   }
 
   /**
@@ -384,9 +383,50 @@ export class RecurringScheduler {
     const label = labelOf('occurrences', id);
     const { since, before, limit = DEFAULT_LIMIT } = readOptions(label, options, OCCURRENCES_RULES);
     const scheduleId = readId('occurrences', id);
+    const tenant = this.#callersTenant();
     const rows = await store.occurrences({ scheduleId, since, before, limit });
-    if (rows.length > 0 || (await store.byIds([scheduleId])).schedules.length > 0) return rows;
+    if ((tenant === undefined && rows.length > 0) || (await this.#find(scheduleId, tenant)).row) return rows;
     throw await this.#control(label).notFound('occurrences', scheduleId);
+  }
+
+  /**
+   * Returns a scheduler that creates schedules as this tenant, whatever the caller's context says. That scheduler finds
+   * no other run-time schedule, and throws `TENANT_CONFLICT` if a call would change or trigger one. `@Recurring`
+   * schedules stay available by their ids, and with the filter `origin: 'annotation'`.
+   *
+   * @throws `INVALID_TENANT` if the id is missing or empty, or if the module has no option `context.tenant`.
+   */
+  forTenant(id: TenantId): Omit<RecurringScheduler, 'forTenant' | 'forAllTenants'> {
+    return new RecurringScheduler({ ...this.#parts, maker: this.#parts.maker.forTenant(id) });
+  }
+
+  /**
+   * Returns a scheduler that ignores the caller's tenant, and reads and changes every schedule. A schedule keeps its
+   * tenant, and a new schedule has a tenant only if you pass `tenant`. Without the module option `context.tenant`, this
+   * method returns the scheduler itself.
+   */
+  forAllTenants(): RecurringScheduler {
+    const { maker } = this.#parts;
+    if (maker.context?.tenant === undefined) return this;
+    return new RecurringScheduler({ ...this.#parts, maker: maker.forAllTenants() });
+  }
+
+  async #find(id: string, tenant: string | undefined): Promise<{ row: ScheduleRow | undefined; now: Date }> {
+    const { store, maker } = this.#parts;
+    const { now, schedules } = await store.byIds([id]);
+    return { row: schedules.find((row) => isVisibleTo(tenant, row, maker.context?.tenant)), now };
+  }
+
+  async #page(request: ListSchedules, callersTenant: string | undefined): Promise<RecurringSchedulePage> {
+    const { store, maker } = this.#parts;
+    const { limit, origin } = request;
+    const scope = origin === 'annotation' ? undefined : callersTenant;
+    if (areOtherTenants(scope, request.tenant)) return { schedules: [], after: undefined };
+    const tenant = scope ?? request.tenant;
+    const rows = await listExactly(store, { ...request, tenant, limit: limit + 1 }, maker.context?.tenant);
+    const now = rows.some(({ until }) => until) ? await store.now() : undefined;
+    const schedules = rows.slice(0, limit).map((row) => this.#info(row, now));
+    return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
   }
 
   /** The context is captured before the first `await`, because the caller may change it while the call is pending. */
@@ -397,8 +437,7 @@ export class RecurringScheduler {
   }
 
   #callersTenant(): string | undefined {
-    const { maker } = this.#parts;
-    return maker.context?.tenant === undefined ? undefined : maker.origins.of('RecurringScheduler')?.tenant;
+    return this.#parts.maker.origins.callerTenant();
   }
 
   #info(row: ScheduleRow, now: Date | undefined): RecurringScheduleInfo {
@@ -430,9 +469,12 @@ export class RecurringScheduler {
     return intake.choose({ name, isAction: true }, transaction, (chosen) => control.within(chosen, change));
   }
 
-  async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {
+  async *#each(
+    filter: Omit<ListSchedules, 'limit'>,
+    tenant: string | undefined,
+  ): AsyncGenerator<RecurringScheduleInfo, undefined> {
     for (let after: string | undefined; ;) {
-      const page = await this.list({ ...filter, after, limit: LIST_ALL_PAGE_SIZE });
+      const page = await this.#page({ ...filter, after, limit: LIST_ALL_PAGE_SIZE }, tenant);
       yield* page.schedules;
       if (page.after === undefined) return undefined;
       after = page.after;

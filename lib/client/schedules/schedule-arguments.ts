@@ -196,8 +196,9 @@ export function readOptions<Rules extends RulesFor<Rules>>(
   rules: Rules,
 ): ReadFields<Rules> {
   return readInput(given, 'options', scheduleRefusal(label), (input) => {
+    // Without its tenant or its tag, a list would have everybody's schedules.
     if ('tenant' in rules) refuseUnsetTenant(input);
-    return input.orEmpty().fields(rules);
+    return input.orEmpty().fields(rules, { neverUndefined: 'tag' in rules ? ['tag'] : [] });
   });
 }
 

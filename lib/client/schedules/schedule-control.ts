@@ -56,7 +56,7 @@ import type { JobMaker } from '../enqueue/job-maker.js';
 import { isPassed } from '../enqueue/transaction-option.js';
 import { keptContext } from './kept-context.js';
 import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
-import { certainTenantOf, schedulePages, tenantOfSchedule } from './tenant-schedules.js';
+import { certainTenantOf, isVisibleTo, schedulePages, tenantOfSchedule } from './tenant-schedules.js';
 
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 
@@ -73,6 +73,8 @@ export interface ScheduleControlParts {
     | 'context'
     | 'origins'
     | 'forTenant'
+    | 'forAllTenants'
+    | 'isForAllTenants'
   >;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
@@ -113,7 +115,8 @@ interface ScheduleSnapshot {
 /**
  * Creates, changes and deletes schedules with optimistic locking. Each write names the revision that it is based on,
  * and is retried if another writer was faster. Nodes are notified of a new due time after the commit, because their
- * timers may have to fire earlier. An instance serves one call, and never changes a schedule of another tenant.
+ * timers may have to fire earlier. An instance serves one call. If the caller has a tenant, the instance changes no run-time
+ * schedule but that tenant's.
  */
 export class ScheduleControl {
   readonly #parts: ScheduleControlParts;
@@ -176,7 +179,9 @@ export class ScheduleControl {
       const [row] = schedules;
       if (row && row.removedAt === undefined) {
         if (row.origin === 'annotation') throw ratchetError('RECURRING_SCHEDULE_EXISTS', id, row.owner ?? id);
-        this.#requireOwn('create', row);
+        // The option `tenant` is how a schedule without a tenant gets one.
+        const isAssigned = request.tenant !== undefined && ifExists === 'replace';
+        if (!isAssigned || certainTenantOf(row, this.#field) !== undefined) this.#requireOwn('create', row);
         if (ifExists === 'reject') throw ratchetError('RECURRING_SCHEDULE_EXISTS', id, undefined);
         if (ifExists === 'keep') return { now, row };
       }
@@ -284,21 +289,34 @@ export class ScheduleControl {
     return canceled.length;
   }
 
-  /** Returns false if no schedule has the business key. The caller's own key of a `perTenant` job takes precedence. */
+  /** Returns false if no schedule has the business key. The caller's own key takes precedence over a global key. */
   async deleteByKey(label: string, key: string): Promise<boolean> {
     const { store } = this.#target;
     const { tenant } = this.#caller;
+    if (this.#parts.maker.isForAllTenants) return await this.#deleteInAnyScope(key);
     for (const businessKey of tenant === undefined ? [key] : [scopedKey(tenant, key), key]) {
       const rows = await store.list({ businessKey, origin: 'api', limit: 1 });
-      this.#requireOwnKey(label, rows);
-      if ((await this.#delete(rows)).size > 0) return true;
+      const [holder] = rows.filter((row) => !this.#isOfOtherTenant(row));
+      if (holder) this.#requireOwn(label, holder);
+      if (holder && (await this.#delete([holder])).size > 0) return true;
     }
     if (tenant !== undefined || this.#field === undefined) return false;
-    const problem = "the call has no tenant. Make the call in the tenant's context, or use delete(id).";
-    for await (const rows of schedulePages(store, { origin: 'api' }))
-      if (rows.some(({ businessKey = '' }) => businessKey !== key && unscoped(businessKey).key === key))
+    const problem = 'the call has no tenant. Use forTenant(id), or forAllTenants() to reach every tenant.';
+    for await (const rows of this.#withKeyInAnyScope(key))
+      if (rows.length > 0)
         throw ratchetError('TENANT_REQUIRED', `${label}: The job of a schedule with this key`, problem);
     return false;
+  }
+
+  async #deleteInAnyScope(key: string): Promise<boolean> {
+    let count = 0;
+    for await (const rows of this.#withKeyInAnyScope(key)) count += (await this.#delete(rows)).size;
+    return count > 0;
+  }
+
+  async *#withKeyInAnyScope(key: string): AsyncGenerator<ScheduleRow[]> {
+    for await (const rows of schedulePages(this.#target.store, { origin: 'api' }))
+      yield rows.filter(({ businessKey = '' }) => unscoped(businessKey).key === key);
   }
 
   /**
@@ -308,13 +326,8 @@ export class ScheduleControl {
   async cancelByTag(label: string, tag: string, pauseAnnotated: boolean): Promise<number> {
     const { store } = this.#target;
     let count = 0;
-    let hasOthers = false;
-    for await (const rows of schedulePages(store, { tag, origin: 'api' })) {
-      const own = rows.filter((row) => !this.#isOfOtherTenant(row));
-      hasOthers ||= own.length < rows.length;
-      count += (await this.#delete(own)).size;
-    }
-    if (hasOthers) this.#logger.warn('SCHEDULES_OF_OTHER_TENANTS', { call: label });
+    for await (const rows of schedulePages(store, { tag, origin: 'api', tenant: this.#caller.tenant }))
+      count += (await this.#delete(rows.filter((row) => this.#mayChange(row)))).size;
     const staying: string[] = [];
     for await (const rows of schedulePages(store, { tag, origin: 'annotation' })) {
       for (const { id } of rows.filter(({ paused }) => !paused)) {
@@ -341,7 +354,7 @@ export class ScheduleControl {
     // The list is needed only for the suggestion, so a failed query must not replace the not-found error.
     const rows = await this.#target.store
       .list({ limit: MAX_SUGGESTION_IDS })
-      .then((all) => all.filter((row) => !this.#isOfOtherTenant(row)))
+      .then((all) => all.filter((row) => isVisibleTo(this.#caller.tenant, row, this.#field)))
       .catch(() => []);
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const near = nearest(
@@ -363,13 +376,20 @@ export class ScheduleControl {
     return tenant !== undefined && areOtherTenants(tenant, certainTenantOf(row, this.#field));
   }
 
-  #requireOwn(call: string, row: ScheduleRow): void {
-    if (!this.#isOfOtherTenant(row)) return;
-    throw ratchetError(
-      'TENANT_CONFLICT',
-      `${call}: The schedule ${showValue(row.id, 200)} belongs to another tenant. All tenants share the ids of ` +
-        'schedules, so put the tenant into the id.',
+  #mayChange(row: ScheduleRow): boolean {
+    const { tenant } = this.#caller;
+    return (
+      tenant === undefined || row.origin === 'annotation' || certainTenantOf(row, this.#field) === tenant
     );
+  }
+
+  #requireOwn(call: string, row: ScheduleRow): void {
+    if (this.#mayChange(row)) return;
+    const problem = this.#isOfOtherTenant(row)
+      ? 'belongs to another tenant. All tenants share the ids of schedules, so put the tenant into the id.'
+      : 'has no tenant, but the call has one. Make the call with forAllTenants(), or give the schedule a tenant ' +
+        "with create({ tenant, ifExists: 'replace' }).";
+    throw ratchetError('TENANT_CONFLICT', `${call}: The schedule ${showValue(row.id, 200)} ${problem}`);
   }
 
   #requireOwnKey(label: string, [holder]: readonly ScheduleRow[]): void {

@@ -147,8 +147,8 @@ export interface CancelSchedulesOptions {
 export interface ListSchedulesFilter {
   /** Returns only schedules whose id, name or job name contains this text. Upper and lower case do not matter. */
   search?: string | undefined;
-  /** Returns only schedules that have this tag. */
-  tag?: string | undefined;
+  /** Returns only schedules that have this tag. `undefined` is rejected. */
+  tag?: string;
   /** Returns only the schedules of this tenant. `undefined` is rejected. */
   tenant?: TenantId;
   /**

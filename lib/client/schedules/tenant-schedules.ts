@@ -24,6 +24,15 @@ export function certainTenantOf(row: ScheduleSpec, field: string | undefined): s
   return tenant;
 }
 
+/** True if a caller with this tenant may know of the schedule. A `@Recurring` schedule has no tenant's data. */
+export function isVisibleTo(
+  tenant: string | undefined,
+  row: ScheduleSpec,
+  field: string | undefined,
+): boolean {
+  return tenant === undefined || row.origin === 'annotation' || tenantOfSchedule(row, field) === tenant;
+}
+
 /** Deletes a tenant's schedules with their occurrences, cancels their waiting jobs, and returns the number of schedules. */
 export async function removeTenantSchedules(
   store: SchedulesWithin,

@@ -8,9 +8,9 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import { batchIdOf } from '../../jobs/definition/batches.js';
 import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import { describeInstance } from '../../jobs/rules/instance-route.js';
-import { extrasOf, tenantOf } from '../../jobs/values/job-extras.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
-import { contextTenant, requireTenant } from '../../jobs/rules/tenants.js';
+import { ownerOf, requireTenant } from '../../jobs/rules/tenants.js';
 import type { JobQuery, JobView } from '../../store/jobs/job-control.js';
 import type { ReasonSource } from '../../store/operations/reason-store.js';
 import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
@@ -104,10 +104,10 @@ export class TenantRemover {
       input.orEmpty().fields({ scanContexts: accept.flag }),
     );
     this.#warnOfOtherInstances();
-    const sparedJobs = await findSparedJobs(store.jobs, (job) => ownerOf(job, field) === tenant);
+    const sparedJobs = await findSparedJobs(store.jobs, (job) => ownerOf(job.metadata, field) === tenant);
     const sparedIds = new Set<string>();
     const isTarget = async (job: JobView): Promise<boolean> => {
-      if (ownerOf(job, field) !== tenant) return false;
+      if (ownerOf(job.metadata, field) !== tenant) return false;
       if (await sparedJobs.has(job)) sparedIds.add(job.id);
       return !sparedIds.has(job.id);
     };
@@ -249,8 +249,6 @@ export class TenantRemover {
 }
 
 const idsOf = (jobs: readonly JobView[]): string[] => jobs.map(({ id }) => id);
-const ownerOf = ({ metadata }: JobView, field: string | undefined): string | undefined =>
-  tenantOf(metadata) ?? contextTenant(metadata, field);
 const isFailureJob = (job: JobView): boolean => job.name.endsWith(FAILURE_SUFFIX);
 const isFromUndo = (job: JobView): boolean =>
   (extrasOf(job.metadata)?.cleanupDepth ?? Infinity) <= MAX_CLEANUP_DEPTH;

@@ -1,120 +1,127 @@
 /**
- * Narrows the parts of a `JobScheduler` to one tenant, for `forTenant`. Each part reports any other job as missing, so
- * the scheduler treats such a job exactly like an unknown id. The parts are listed one by one, so that a new part or store
- * method is never passed on unchecked. A job's tenant never changes, so a check can safely precede an action.
+ * Narrows what `JobScheduler` and `RatchetStatistics` read to one tenant. Each part reports any other job as missing, so the scheduler treats
+ * such a job like an unknown id. The parts are listed one by one, so that a new part or store method is never passed on
+ * unchecked. A job's tenant never changes, so a check can safely precede a read. `control/action-reach.ts` narrows actions.
  */
-import { tenantOf } from '../../jobs/values/job-extras.js';
-import { requireTenant, type TenantId } from '../../jobs/rules/tenants.js';
-import type { JobQuery, JobView } from '../../store/jobs/job-control.js';
+import { childId } from '../../jobs/definition/batches.js';
+import { ownerOf } from '../../jobs/rules/tenants.js';
+import { type JobView, ofTenant } from '../../store/jobs/job-control.js';
 import type { JobFacts } from '../../store/operations/reason-store.js';
+import type { StatisticsStore } from '../../store/operations/statistics-store.js';
 import { isUuid } from '../../support/input/values.js';
 import { withMembers } from '../../support/with-members.js';
-import type { JobSchedulerParts } from '../job-scheduler-parts.js';
+import { iteratePages } from '../job-reading.js';
+import type { JobReaders } from '../job-scheduler-parts.js';
 import type { JobScope } from '../results/result-waiter.js';
-import type { StepParts } from '../workflows/step-parts.js';
 
-export function partsForTenant(parts: JobSchedulerParts, tenant: TenantId): JobSchedulerParts {
-  const { intake, messages, events, results, spooledResults, reasons, logs, steps, buckets } = parts;
-  const maker = parts.maker.forTenant(tenant);
-  const scope = new TenantScope(parts.store, requireTenant('The id for forTenant()', tenant));
+/** @param field - The module option `context.tenant`. */
+export function readersOfTenant(all: JobReaders, tenant: string, field: string | undefined): JobReaders {
+  const scope = new TenantScope(all.store, tenant, field);
   return {
-    intake,
-    messages,
-    events,
-    results,
-    spooledResults,
-    buckets,
-    maker,
     scope,
     store: scope.jobs(),
-    steps: scope.steps(steps, maker),
-    logs: { read: async (id) => ((await scope.owns(id)) ? logs.read(id) : []) },
+    get steps() {
+      return scope.steps(all.steps);
+    },
+    logs: { read: async (id) => ((await scope.owns(id)) ? all.logs.read(id) : []) },
     reasons: {
-      job: async (id) => ((await scope.owns(id)) ? scope.facts(await reasons.job(id)) : undefined),
+      job: async (id) => ((await scope.owns(id)) ? scope.facts(await all.reasons.job(id)) : undefined),
       examination: undefined,
     },
-    // A `TenantScheduler` has no method that calls these two parts.
-    restorer: parts.restorer,
-    remover: parts.remover,
   };
+}
+
+/** Narrows the searches, counts and error groups of `RatchetStatistics`. The backlog and the series describe lanes. */
+export function statisticsOfTenant(
+  all: StatisticsStore,
+  jobs: JobReaders['store'],
+  tenant: string,
+  field: string | undefined,
+): StatisticsStore {
+  return withMembers(all, {
+    search: async (query, page) => {
+      const found = await all.search(ofTenant(tenant, query), page);
+      return { ...found, jobs: await new TenantScope(jobs, tenant, field).hideOthers(found.jobs) };
+    },
+    count: (query, action) => all.count(ofTenant(tenant, query), action),
+    deadLetter: () => all.deadLetter(tenant),
+  });
 }
 
 class TenantScope implements JobScope {
   constructor(
-    private readonly store: JobSchedulerParts['store'],
+    private readonly store: JobReaders['store'],
     readonly tenant: string,
+    private readonly field: string | undefined,
   ) {}
 
-  async owns(id: string | undefined): Promise<boolean> {
-    return isUuid(id) && (await this.ownIds([id.toLowerCase()])).length > 0;
+  async owns(id: string): Promise<boolean> {
+    return isUuid(id) && (await this.#ownIds([id.toLowerCase()])).size > 0;
   }
 
-  /** A count loads no payloads, and one count is enough if all of the jobs or none belong to the tenant. */
-  async ownIds(given: readonly string[]): Promise<string[]> {
+  /** One count is enough if all jobs are stored with this tenant, and a count loads no payloads. */
+  async ownersOf(given: readonly string[]): Promise<ReadonlyMap<string, string | undefined>> {
+    const { store, tenant, field } = this;
     const ids = [...new Set(given)];
-    const count = ids.length > 0 ? await this.store.count({ ids, tenant: this.tenant }) : 0;
-    if (count === 0) return [];
-    if (count >= ids.length) return ids;
-    const half = Math.ceil(ids.length / 2);
-    return [...(await this.ownIds(ids.slice(0, half))), ...(await this.ownIds(ids.slice(half)))];
+    if (ids.length === 0 || (await store.count({ ids, tenant })) >= ids.length)
+      return new Map(ids.map((id) => [id, tenant]));
+    const owners = new Map<string, string | undefined>();
+    for await (const page of iteratePages(store, { ids }))
+      for (const { id, metadata } of page) owners.set(id, ownerOf(metadata, field));
+    return owners;
   }
 
-  jobs(): JobSchedulerParts['store'] {
-    const { store, tenant } = this;
-    const cancelWithin = store.cancelWithin?.bind(store);
-    // A filter that names another tenant matches no job.
-    const narrow = (query: JobQuery): JobQuery =>
-      (query.tenant ?? tenant) === tenant ? { ...query, tenant } : { ...query, tenant, ids: [] };
+  jobs(): JobReaders['store'] {
+    const { store, tenant, field } = this;
     return {
       get: async (id) => {
         const job = await store.get(id);
-        return job && tenantOf(job.metadata) === tenant ? (await this.#hideOthers([job]))[0] : undefined;
+        return job && ownerOf(job.metadata, field) === tenant ? (await this.hideOthers([job]))[0] : undefined;
       },
       find: async (query, page) => {
-        const { jobs, more } = await store.find(narrow(query), page);
-        return { jobs: await this.#hideOthers(jobs), more };
+        const { jobs, more } = await store.find(ofTenant(tenant, query), page);
+        return { jobs: await this.hideOthers(jobs), more };
       },
       executions: async (id, last) => ((await this.owns(id)) ? store.executions(id, last) : []),
-      cancel: async (id) => ((await this.owns(id)) ? store.cancel(id) : { outcome: 'not_found' }),
-      redrive: async (id) => {
-        if (!(await this.owns(id))) return { outcome: 'not_found' };
-        const redriven = await store.redrive(id);
-        const isHeldByOther = redriven.outcome === 'held' && !(await this.owns(redriven.holder));
-        return isHeldByOther ? { ...redriven, holder: undefined } : redriven;
-      },
-      count: (query) => store.count(narrow(query)),
-      control: (action, query, ...rest) => store.control(action, narrow(query), ...rest),
-      countControllable: (action, query) => store.countControllable(action, narrow(query)),
-      countWorkflows: (action, query) => store.countWorkflows(action, narrow(query)),
-      failedWorkflows: (query, page) => store.failedWorkflows(narrow(query), page),
-      now: () => store.now(),
-      discard: (query, ...rest) => store.discard(narrow(query), ...rest),
-      cancelWithin: cancelWithin && ((query, transaction) => cancelWithin(narrow(query), transaction)),
+      count: (query) => store.count(ofTenant(tenant, query)),
+      countControllable: (action, query) => store.countControllable(action, ofTenant(tenant, query)),
+      countWorkflows: (action, query) => store.countWorkflows(action, ofTenant(tenant, query)),
+      failedWorkflows: (query, page) => store.failedWorkflows(ofTenant(tenant, query), page),
     };
   }
 
-  steps({ store: all, batches, ...shared }: StepParts, maker: StepParts['maker']): StepParts {
-    const store: StepParts['store'] = withMembers(all, {
+  steps({ store: all, batches }: JobReaders['steps']): JobReaders['steps'] {
+    const store: typeof all = withMembers(all, {
       steps: async (id, results) => ((await this.owns(id)) ? all.steps(id, results) : []),
-      batch: (id) => all.batch(id).then((batch) => (batch?.tenant === this.tenant ? batch : undefined)),
+      batch: async (id) => {
+        const batch = await all.batch(id);
+        if (batch?.tenant !== undefined) return batch.tenant === this.tenant ? batch : undefined;
+        // A batch from before the option `context.tenant` belongs to the tenant of its jobs.
+        return batch && (await this.owns(childId(id, 0))) ? batch : undefined;
+      },
       batchProgress: async (id) => (await store.batch(id)) && all.batchProgress(id),
     });
-    return { ...shared, store, maker, batches: batches.with({ store, maker }) };
+    return { store, batches: batches.with({ store }) };
   }
 
   /** A cycle that passes through another tenant's job is left out, because its links have ids and keys. */
   async facts(facts: JobFacts | undefined): Promise<JobFacts | undefined> {
     if (!facts) return undefined;
-    const [job] = await this.#hideOthers([facts.job]);
+    const [job] = await this.hideOthers([facts.job]);
     const inCycle = facts.cycle?.map(({ jobId }) => jobId) ?? [];
-    const isOwnCycle = (await this.ownIds(inCycle)).length === inCycle.length;
-    return job && { ...facts, job, cycle: isOwnCycle ? facts.cycle : undefined };
+    const own = await this.#ownIds(inCycle);
+    return job && { ...facts, job, cycle: inCycle.every((id) => own.has(id)) ? facts.cycle : undefined };
+  }
+
+  async #ownIds(ids: readonly string[]): Promise<Set<string>> {
+    const owners = await this.ownersOf(ids);
+    return new Set(ids.filter((id) => owners.get(id) === this.tenant));
   }
 
   /** Removes the ids of other tenants' jobs, behind which these jobs may wait under a shared limit. */
-  async #hideOthers<Job extends Pick<JobView, 'waitingFor'>>(jobs: readonly Job[]): Promise<Job[]> {
+  async hideOthers<Job extends Pick<JobView, 'waitingFor'>>(jobs: readonly Job[]): Promise<Job[]> {
     const named = jobs.flatMap(({ waitingFor }) => waitingFor?.behind?.concat(waitingFor.keptBy ?? []) ?? []);
-    const own = new Set(await this.ownIds(named));
+    const own = await this.#ownIds(named);
     return jobs.map((job) => {
       if (job.waitingFor?.reason !== 'limit') return job;
       const { behind, keptBy = [], ...rest } = job.waitingFor;
@@ -123,20 +130,4 @@ class TenantScope implements JobScope {
       return { ...job, waitingFor: { ...rest, ...shown } };
     });
   }
-}
-
-/** A new method of `JobScheduler` is not available to tenants until it is listed here. */
-// prettier-ignore
-const METHODS = [
-  'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
-  'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
-  'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
-] as const;
-
-type Method = (typeof METHODS)[number];
-
-export function tenantMethodsOf<All extends Record<Method, (...args: never[]) => unknown>>(
-  scoped: All,
-): Pick<All, Method> {
-  return Object.fromEntries(METHODS.map((name) => [name, scoped[name].bind(scoped)])) as Pick<All, Method>;
 }

@@ -101,8 +101,8 @@ export class Batches implements ChildBatches {
     private readonly usedIterators = new WeakSet<object>(),
   ) {}
 
-  /** Returns a copy that uses the parts of one tenant. */
-  with(parts: Pick<BatchesParts, 'store' | 'maker'>): Batches {
+  /** Returns a copy that reads or enqueues as one tenant. */
+  with(parts: Pick<BatchesParts, 'store'> | Pick<BatchesParts, 'maker'>): Batches {
     return new Batches({ ...this.parts, ...parts }, this.waker, this.usedIterators);
   }
 

@@ -75,11 +75,17 @@ export const RESULT_ERRORS = {
   JOB_NOT_FOUND: {
     name: 'JobNotFoundError',
     http: [404, 'The job does not exist.'],
-    describe: (jobId: string) => ({
-      text:
-        `There is no job with the id ${showValue(jobId)}. The job was discarded, was never committed, ` +
-        'was deleted after its retention period, ' +
-        "or succeeded and was not kept because its definition has history: 'drop'.",
+    describe: (
+      jobId: string,
+      /** Set if the job exists, but the caller acts as a tenant and the job has none. */
+      reason?: 'without tenant',
+    ) => ({
+      text: reason
+        ? `Job ${jobId} has no tenant, but the call has one. Enqueue the job with forTenant(id), or make this call ` +
+          'with forAllTenants().'
+        : `There is no job with the id ${showValue(jobId)}. The job was discarded, was never committed, ` +
+          'was deleted after its retention period, ' +
+          "or succeeded and was not kept because its definition has history: 'drop'.",
       fields: { jobId },
     }),
   },

@@ -6,7 +6,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import { type Input, isPlainObject, textFault } from '../../support/input/reader.js';
 import { hasMethods } from '../../support/input/shapes.js';
-import { EXTRAS_KEY, extrasOf } from '../values/job-extras.js';
+import { EXTRAS_KEY, extrasOf, tenantOf } from '../values/job-extras.js';
 
 /** Identifies a tenant. `7` and `'7'` are the same tenant, and an ObjectId is the same tenant as its string. */
 export type TenantId = string | number | bigint | { toHexString(): string };
@@ -58,6 +58,11 @@ export function tenantField(context: unknown, field: string | undefined): unknow
 /** Returns the tenant in a job's saved context. A job from before the option `context.tenant` has its tenant only there. */
 export function contextTenant(metadata: unknown, field: string | undefined): string | undefined {
   return tenantText(tenantField(extrasOf(metadata)?.context, field));
+}
+
+/** Returns the tenant that a stored job belongs to, also if the job is older than the option `context.tenant`. */
+export function ownerOf(metadata: unknown, field: string | undefined): string | undefined {
+  return tenantOf(metadata) ?? contextTenant(metadata, field);
 }
 
 /** Returns a context that names this tenant. The values of another tenant's context are dropped. */

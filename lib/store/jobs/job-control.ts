@@ -227,6 +227,17 @@ export interface JobQuery {
   readonly ended?: TimeRange;
 }
 
+/** Narrows a query to the caller's tenant, if there is one. A query that names another tenant then matches no job. */
+export function ofTenant(tenant: string | undefined, query: JobQuery): JobQuery {
+  if (tenant === undefined) return query;
+  return (query.tenant ?? tenant) === tenant ? { ...query, tenant } : { ...query, tenant, ids: [] };
+}
+
+/** Makes the condition `businessKeys` match the keys of every tenant. */
+export function inAnyScope(query: JobQuery): JobQuery {
+  return query.businessKeys ? { ...query, hasScopedKeys: true } : query;
+}
+
 export interface TimeRange {
   readonly from?: Date;
   readonly until?: Date;

@@ -16,6 +16,8 @@ export const TALLY_SLOTS = 200;
 export const BACKLOG_SAMPLE_MS = 30_000;
 /** The maximum number of error groups in the summary of the dead letter. */
 export const MAX_ERROR_GROUPS = 100;
+/** The number of failed jobs that are read for the summary of one tenant. */
+export const MAX_TENANT_FAILURES = 10_000;
 
 /**
  * Reads the numbers and lists for `RatchetStatistics`, the metrics and the dashboard. Each call must do a bounded
@@ -32,8 +34,8 @@ export abstract class StatisticsStore {
    * last point is the current interval.
    */
   abstract series(request: SeriesRequest): Promise<readonly SeriesPoint[]>;
-  /** Summarizes the failed jobs, grouped by name and error. */
-  abstract deadLetter(): Promise<DeadLetterSummary>;
+  /** Summarizes the failed jobs, grouped by name and error. With a tenant, only its newest `MAX_TENANT_FAILURES` count. */
+  abstract deadLetter(tenant?: string): Promise<DeadLetterSummary>;
   /** Returns one page of matching jobs. The search may stop before the page is full, to keep its work bounded. */
   abstract search(query: JobQuery, page: PageRequest): Promise<SearchedJobs>;
   /** Counts or estimates the matching jobs. With `action`, counts only the jobs to which that action applies. */
@@ -164,7 +166,7 @@ export interface DeadLetterSummary {
   readonly total: number;
   /**
    * True if there were too many failed jobs to read, so only a sample of the older jobs was read. Counts and times are
-   * then approximate, and a small group of old jobs may be missing.
+   * then approximate, and a small group of old jobs may be missing. For one tenant, the older jobs are left out.
    */
   readonly estimated: boolean;
   /** The 100 largest groups, largest first. */

@@ -47,13 +47,18 @@ export class ChildRedrives {
   /** Has an entry for each examined batch. The value is undefined if the batch can succeed. */
   readonly #obstacles = new Map<string, Obstacle | undefined>();
   #examinedCount = 0;
-  /** A filter by tenant reaches no other tenant's children, as in `forTenant`. */
   #scope: Pick<JobQuery, 'tenant'> = {};
 
   constructor(
     private readonly store: WorkflowStore,
     private readonly maxExamined = Infinity,
   ) {}
+
+  /** Keeps the later calls from reaching the children of other tenants, if the query names a tenant. */
+  within({ tenant }: JobQuery): this {
+    this.#scope = defined({ tenant });
+    return this;
+  }
 
   /** Returns undefined unless the job has failed and has steps. */
   async workflow(id: string): Promise<FailedWorkflow | undefined> {
@@ -62,7 +67,7 @@ export class ChildRedrives {
 
   /** Yields the repair of each parent that a redrive by this filter would redrive. */
   async *repairsOf(query: JobQuery): AsyncGenerator<Repair> {
-    this.#scope = defined({ tenant: query.tenant });
+    this.within(query);
     const keys = new Set<string | undefined>();
     for await (const page of this.#pages(query, true)) {
       const hasLeftOut = await this.#leavesOut(page);

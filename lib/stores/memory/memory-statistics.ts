@@ -4,7 +4,7 @@
  */
 import type { JobAction } from '../../jobs/job-status.js';
 import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
-import type { JobQuery, PageRequest } from '../../store/jobs/job-control.js';
+import { type JobQuery, ofTenant, type PageRequest } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { DeclaredLimit } from '../../store/limits/limit-store.js';
 import { errorGroupOf, headlineOf } from '../../store/rules/error-groups.js';
@@ -63,10 +63,11 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
     });
   }
 
-  override deadLetter(): Promise<DeadLetterSummary> {
+  override deadLetter(tenant?: string): Promise<DeadLetterSummary> {
     return this.session.run((now) => {
       const groups = new Map<string, DeadLetterGroup>();
-      for (const { id, job, state } of matchingJobs(this.session.data.jobs, { statuses: ['failed'] }, now)) {
+      const query = ofTenant(tenant, { statuses: ['failed'] });
+      for (const { id, job, state } of matchingJobs(this.session.data.jobs, query, now)) {
         const errorGroup = errorGroupOf(job.name, state.error);
         const endedMs = Number(state.endedAt);
         const known = groups.get(errorGroup);

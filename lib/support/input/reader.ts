@@ -48,6 +48,8 @@ interface ObjectForm {
    * is treated as absent.
    */
   readonly refuseUndefined?: 'unknown keys' | 'all keys';
+  /** The keys that may be left out, but are rejected if their value is `undefined`. */
+  readonly neverUndefined?: readonly string[];
   /** May throw a custom error for an unknown key, instead of the error that suggests a similar key. */
   readonly onUnknown?: (input: Input, key: string) => void;
 }
@@ -150,18 +152,20 @@ export class Input {
   /** Checks that the value is an object without unknown keys, and returns the object. Its values are not validated. */
   object(
     keys: readonly string[],
-    { allowed, also = [], refuseUndefined, onUnknown }: ObjectForm = {},
+    { allowed, also = [], refuseUndefined, neverUndefined, onUnknown }: ObjectForm = {},
   ): Readonly<Record<string, unknown>> {
     const given = this.value;
     if (!isPlainObject(given))
       this.refuse(allowed ?? `an object with the keys ${listOf([...keys, ...also], 'and')}`);
     for (const [key, value] of Object.entries(given)) {
-      if (value === undefined && !refuseUndefined) continue;
+      const mustBeSet =
+        value === undefined && (refuseUndefined === 'all keys' || neverUndefined?.includes(key));
+      if (value === undefined && !refuseUndefined && !mustBeSet) continue;
       if (!keys.includes(key) && !also.includes(key)) {
         onUnknown?.(this.at(key), key);
         this.at(escapeControls(key), value).refuse(unknownKey(key, [...keys, ...also]));
       }
-      if (value === undefined && refuseUndefined === 'all keys') {
+      if (mustBeSet) {
         this.at(key).refuse('cannot be undefined. To search without this condition, leave the key out.');
       }
     }

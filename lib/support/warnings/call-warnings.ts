@@ -48,7 +48,6 @@ export const CALL_WARNINGS = {
     tenant's context, but affects all tenants. For one tenant, pass { tenant } to limits.<instead>.`,
   TENANT_IN_OTHER_INSTANCES: `[once] removeTenant() covers only <instance>. If tenants also have data in <others>, call
     it there too.`,
-  SCHEDULES_OF_OTHER_TENANTS: "<call>: Other tenants' schedules keep running, because the call has a tenant.",
   SCHEDULES_NOT_DELETED: `<call>: <count#@Recurring schedule> cannot be deleted and will keep running: <ids>. Call
     pause(id) to stop a single schedule, or pass { pauseAnnotated: true } to pause all @Recurring schedules with this
     tag.`,

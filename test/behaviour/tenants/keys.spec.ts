@@ -173,15 +173,16 @@ describe('the keys of tenants', () => {
     const cancel = (tenant?: string) => as(tenant, () => scheduler.cancel(key));
     const old = await call('a', Global, key);
     await expect(call('b', Global, { ...key, onConflict: 'replace' })).rejects.toMatchObject(CONFLICT);
-    await expect(cancel('b')).rejects.toMatchObject(CONFLICT);
+    expect(await cancel('b')).toMatchObject({ matched: 0 });
     await call(undefined, Global, { ...key, onConflict: 'return', idempotencyKey: 'bridge' });
     await expect(call('b', Global, { idempotencyKey: 'bridge' })).rejects.toMatchObject(CONFLICT);
     for (const tenant of ['a', 'b']) await call(tenant, Scoped, { ...key, onConflict: 'replace' });
     expect((await scheduler.get(old.id))?.status).toBe('canceled');
     await expect(cancel()).rejects.toMatchObject(REQUIRED);
     await call(undefined, Other, key);
-    expect([(await cancel('a')).changed, (await cancel('c')).changed]).toEqual([2, 0]);
-    expect(await as('a', () => scheduler.discard(key))).toMatchObject({ changed: 3 });
+    expect(await cancel('a')).toMatchObject({ changed: 1 });
+    await expect(cancel('c')).rejects.toThrow('has no tenant');
+    expect(await as('a', () => scheduler.discard(key))).toMatchObject({ changed: 2 });
     expect(await scheduler.forTenant('b').cancel(key)).toMatchObject({ changed: 1 });
   });
 
@@ -193,7 +194,7 @@ describe('the keys of tenants', () => {
     const { scheduler } = await boot(undefined, { encryption });
     const open = await data.begin();
     const cancel = as('a', () => scheduler.cancel({ businessKey: 'k' }, { transaction: open.handle }));
-    await expect(cancel.finally(() => open.rollback())).rejects.toMatchObject(CONFLICT);
+    expect(await cancel.finally(() => open.rollback())).toMatchObject({ matched: 0 });
   });
 
   itWithTransactions('are checked by a cancel in a transaction, which also sees its own jobs', async () => {
@@ -204,7 +205,7 @@ describe('the keys of tenants', () => {
     const open = await data.begin();
     const transaction = open.handle;
     const cancel = (businessKey: string) => scheduler.cancel({ businessKey }, { transaction });
-    await expect(as('a', () => cancel('global'))).rejects.toMatchObject(CONFLICT);
+    expect(await as('a', () => cancel('global'))).toMatchObject({ matched: 0 });
     await expect(cancel('k')).rejects.toMatchObject(REQUIRED);
     await scheduler.forTenant('a').enqueue(Scoped, '', { businessKey: 'k', transaction });
     await as('a', () => cancel('k'));
@@ -283,7 +284,7 @@ describe('a deploy that turns tenants on or off', () => {
     const cancel = (tenant: string) => as(tenant, () => scheduler.cancel({ businessKey: 'r' }));
     await old.call(7, Global, replace);
     await expect(call('b', Global, replace)).rejects.toMatchObject(CONFLICT);
-    await expect(cancel('b')).rejects.toMatchObject(CONFLICT);
+    expect(await cancel('b')).toMatchObject({ matched: 0 });
     await call('b', Scoped, replace);
     expect([(await cancel('b')).changed, (await cancel('7')).changed]).toEqual([1, 1]);
 

@@ -89,8 +89,11 @@ describe('the schedule of a tenant', () => {
       expect(failures).toEqual(['7']);
 
       await recurring.create({ ...yearly, id: 'shared' });
-      await as(7, () => recurring.update('shared', { payload: 'updated' }));
-      expect(await as(7, () => run('shared', 'triggered'))).toEqual({ tags: ['undefined'] });
+      await as(7, () => recurring.forAllTenants().update('shared', { payload: 'updated' }));
+      const { job } = await as(7, () =>
+        recurring.forAllTenants().trigger('shared', { payload: 'triggered' }),
+      );
+      expect(await job?.result()).toEqual({ tags: ['undefined'] });
       await as(7, () => recurring.create({ ...yearly, id: 'stated', tenant: 8 }));
       expect(await run('stated')).toEqual({ tenant: '8', tags: ['undefined'], saved: { org: 8 } });
     },
@@ -109,9 +112,7 @@ describe('the schedule of a tenant', () => {
       await expect(recurring.create({ ...yearly, id: 'b', businessKey: 'k' })).rejects.toMatchObject(
         conflict('perTenant'),
       );
-      await expect(recurring.cancelRecurringJobByBusinessKey('k')).rejects.toMatchObject(
-        conflict('perTenant'),
-      );
+      expect(await recurring.cancelRecurringJobByBusinessKey('k')).toBe(false);
       await expect(recurring.pause('digesd')).rejects.not.toThrow('digest');
       await recurring.create({ ...yearly, id: 'b' });
       expect(await recurring.cancelRecurringJobsByTag('pro')).toBe(1);

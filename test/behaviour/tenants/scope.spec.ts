@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
 import {
   defineJob,
@@ -23,6 +24,7 @@ const Ordered = defineJob<string>('ordered', {
   limitPerTenant: false,
 });
 const Go = defineSignal<string>('go', { perTenant: true });
+const storage = new AsyncLocalStorage<object>();
 const LATER = { delay: '1h' } as const;
 
 async function work(text: string, ctx: JobContext): Promise<string> {
@@ -35,13 +37,27 @@ async function work(text: string, ctx: JobContext): Promise<string> {
 async function boot(captured?: object) {
   const options: Options = {
     poll: pollOption('100ms'),
-    context: { capture: () => captured, run: (_, __, next) => next(), tenant: 'tenantId' },
+    context: {
+      capture: () => storage.getStore() ?? captured,
+      run: (_, __, next) => next(),
+      tenant: 'tenantId',
+    },
   };
   const { scheduler } = await apps.boot(
     { work: [Work, work], dropped: [Dropped, work], ordered: [Ordered, work] },
     options,
   );
   return { scheduler, a: scheduler.forTenant('a%'), b: scheduler.forTenant('ab') };
+}
+
+/** Returns the injected scheduler as a tenant's request sees it. Only the call itself is made in that request. */
+function inRequestOf(tenantId: string, scheduler: JobScheduler): TenantScheduler {
+  return new Proxy(scheduler, {
+    get:
+      (_, name: 'get') =>
+      (...args: [string]) =>
+        storage.run({ tenantId }, () => scheduler[name](...args)),
+  });
 }
 
 type Target = 'pending' | 'paused' | 'failed' | 'batch';
@@ -86,6 +102,10 @@ const CALLS: Record<string, readonly [Target, ...Call[]]> = {
   redrive: ['failed', (s, id) => s.redrive(id), (s, id) => s.redrive({ id })],
 };
 
+/** These calls would change a job or wait for it, so they must not pass over a job without a tenant. */
+const isLoud = (name: string): boolean =>
+  !/^(get|batch|steps|executions|logs|explain|find.*|count)$/.test(name);
+
 /** Each of these enqueues one job with the tag. */
 const ENQUEUES: Record<
   string,
@@ -120,7 +140,7 @@ describe('forTenant', () => {
   it('has a test for each of its methods, lacks the cluster-wide methods, and rejects a missing id', async () => {
     const { scheduler, a } = await boot();
     const tested = [...Object.keys(CALLS), ...Object.keys(ENQUEUES), 'signal'];
-    const absent = ['constructor', 'diagnose', 'restore', 'forTenant', 'removeTenant'];
+    const absent = ['constructor', 'diagnose', 'restore', 'forTenant', 'forAllTenants', 'removeTenant'];
     expect(Object.keys(a).sort()).toEqual(tested.sort());
     expect(Object.getOwnPropertyNames(JobScheduler.prototype).sort()).toEqual([...tested, ...absent].sort());
     for (const id of [undefined, null, ''] as never[]) {
@@ -129,27 +149,40 @@ describe('forTenant', () => {
     }
   });
 
-  it("treats another tenant's job, and a job without a tenant, exactly like an unknown id", async () => {
-    const { scheduler, a, b } = await boot();
-    const [other, none] = await Promise.all([targetsOf(b), targetsOf(scheduler)]);
-    for (const [name, [target, ...calls]] of Object.entries(CALLS)) {
-      const unknown = target === 'batch' ? newBatchId() : newId();
-      const before = await scheduler.find();
-      for (const call of calls) {
-        const expected = await outcomeOf(call, scheduler, unknown);
-        const seen = await Promise.all([other, none].map((ids) => outcomeOf(call, a, ids[target])));
-        expect([name, ...seen]).toEqual([name, expected, expected]);
-        for (const bad of ['no id', 7 as never])
-          expect(await outcomeOf(call, a, bad)).toBe(await outcomeOf(call, scheduler, bad));
+  it.each([
+    ['its argument', (tenant: string, scheduler: JobScheduler) => scheduler.forTenant(tenant)],
+    ['the request', inRequestOf],
+  ])(
+    "with the tenant of %s, treats another tenant's job like an unknown id, and refuses to act on a job without a tenant",
+    async (_, as) => {
+      const { scheduler } = await boot();
+      const [a, b] = [as('a%', scheduler), as('ab', scheduler)];
+      const [other, none] = await Promise.all([targetsOf(b), targetsOf(scheduler)]);
+      for (const [name, [target, ...calls]] of Object.entries(CALLS)) {
+        const unknown = target === 'batch' ? newBatchId() : newId();
+        const before = await scheduler.find();
+        for (const call of calls) {
+          const expected = await outcomeOf(call, scheduler, unknown);
+          const seen = await Promise.all([other, none].map((ids) => outcomeOf(call, a, ids[target])));
+          const refusal = expect.stringMatching(/JOB_NOT_FOUND.*has no tenant.*forAllTenants/);
+          const namesTenant = String(call).includes('tenant:');
+          expect([name, ...seen]).toEqual([
+            name,
+            expected,
+            isLoud(name) && !namesTenant ? refusal : expected,
+          ]);
+          for (const bad of ['no id', 7 as never])
+            expect(await outcomeOf(call, a, bad)).toBe(await outcomeOf(call, scheduler, bad));
+        }
+        expect(await scheduler.find()).toEqual(before);
+        // The owner's call is the negative control. It also leaves the canceled job that `discard` needs.
+        expect([name, await outcomeOf(calls[0]!, b, other[target])]).not.toEqual([
+          name,
+          await outcomeOf(calls[0]!, b, unknown),
+        ]);
       }
-      expect(await scheduler.find()).toEqual(before);
-      // The owner's call is the negative control. It also leaves the canceled job that `discard` needs.
-      expect([name, await outcomeOf(calls[0]!, b, other[target])]).not.toEqual([
-        name,
-        await outcomeOf(calls[0]!, b, unknown),
-      ]);
-    }
-  });
+    },
+  );
 
   it("enqueues, signals and cancels by tag as its tenant, even in another tenant's context", async () => {
     const { scheduler, a, b } = await boot({ tenantId: 'ab', user: 'bob' });

@@ -49,8 +49,8 @@ export class MongoStatistics extends StatisticsStore implements TallyStore {
     return this.database.request('app', () => readSeries(this.database, request));
   }
 
-  override deadLetter(): Promise<DeadLetterSummary> {
-    return this.database.request('app', () => summarizeDeadLetter(this.database));
+  override deadLetter(tenant?: string): Promise<DeadLetterSummary> {
+    return this.database.request('app', () => summarizeDeadLetter(this.database, tenant));
   }
 
   override search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {

@@ -8,6 +8,7 @@ import {
   type DeadLetterSummary,
   type JobCount,
   MAX_ERROR_GROUPS,
+  MAX_TENANT_FAILURES,
 } from '../../../store/operations/statistics-store.js';
 import { headlineOf } from '../../../store/rules/error-groups.js';
 import type { Database } from '../database.js';
@@ -54,7 +55,22 @@ export async function readJobNames(database: Database, limit: number): Promise<s
   return names.map(({ _id }) => _id);
 }
 
-export async function summarizeDeadLetter(database: Database): Promise<DeadLetterSummary> {
+/** One error group can be listed several times, once for each part of the dead letter that was read. */
+interface ReadGroups {
+  readonly parts: readonly Omit<DeadLetterGroup, 'error'>[];
+  readonly estimated: boolean;
+}
+
+async function groupsOfTenant(database: Database, tenant: string): Promise<ReadGroups> {
+  const options = { projection: { _id: 1 }, sort: { _id: -1 }, limit: MAX_TENANT_FAILURES } as const;
+  const ids = (await database.jobs.find({ tenant, status: 'failed' }, options).toArray()).map(
+    ({ _id }) => _id,
+  );
+  const parts = await groupsOf(database, { _id: { $in: ids }, status: 'failed' }, '_id_', 1);
+  return { parts, estimated: ids.length === MAX_TENANT_FAILURES };
+}
+
+async function groupsOfAll(database: Database): Promise<ReadGroups> {
   const failed: JobFilter = { status: 'failed' };
   const options = {
     projection: { _id: 1 },
@@ -67,9 +83,15 @@ export async function summarizeDeadLetter(database: Database): Promise<DeadLette
   const older = edge && allOf(failed, { _id: { $lte: edge._id } });
   const { ids, weight } = await sampleOf(database, older ? [older] : []);
   if (older) parts.push(await groupsOf(database, allOf(older, { _id: { $in: ids } }), '_id_', weight));
+  return { parts: parts.flat(), estimated: weight > 1 };
+}
 
+export async function summarizeDeadLetter(database: Database, tenant?: string): Promise<DeadLetterSummary> {
+  const { parts, estimated } = await (tenant === undefined
+    ? groupsOfAll(database)
+    : groupsOfTenant(database, tenant));
   const groups = new Map<string, Omit<DeadLetterGroup, 'error'>>();
-  for (const group of parts.flat()) {
+  for (const group of parts) {
     const known = groups.get(group.errorGroup);
     groups.set(group.errorGroup, {
       ...(known ?? group),
@@ -88,7 +110,7 @@ export async function summarizeDeadLetter(database: Database): Promise<DeadLette
   const errors = new Map(examples.map(({ _id, error }) => [_id, headlineOf(error)]));
   return {
     total: all.reduce((sum, { count }) => sum + count, 0),
-    estimated: weight > 1,
+    estimated,
     groups: largest.map((group) => ({ ...group, error: errors.get(group.exampleId) ?? '' })),
   };
 }

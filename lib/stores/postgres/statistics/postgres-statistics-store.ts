@@ -31,7 +31,7 @@ import {
   type Row,
 } from '../sql/statements.js';
 import { readBacklog } from './backlog.js';
-import { selectDeadLetter } from './dead-letter.js';
+import { selectDeadLetter, selectDeadLetterOfTenant } from './dead-letter.js';
 import { selectJobNames, selectSmallPayloads } from './list-details.js';
 import { estimateCount, searchJobs } from './search.js';
 import { addTallies, forgetTallies, selectSeries } from './tallies.js';
@@ -96,8 +96,10 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
     return parseRows<SeriesPoint>(rows).map((point) => ({ ...point, at: new Date(point.at) }));
   }
 
-  override async deadLetter(): Promise<DeadLetterSummary> {
-    const [row] = await this.#read(selectDeadLetter, []);
+  override async deadLetter(tenant?: string): Promise<DeadLetterSummary> {
+    const [row] = await (tenant === undefined
+      ? this.#read(selectDeadLetter, [])
+      : this.#read(selectDeadLetterOfTenant, [tenant]));
     return JSON.parse(row?.['row'] as string, reviveTimes) as DeadLetterSummary;
   }
 

@@ -109,6 +109,18 @@ export function describeStatistics({ it, expect }: Cases): void {
     expect([await scene.isIn(firstAt, -HOUR_MS), await scene.isIn(lastAt, 0)]).toEqual([true, true]);
   });
 
+  it('deadLetter with a tenant summarizes only the failed jobs of that tenant', async (scene) => {
+    const own = await scene.failOne('no order 1', extras({ tenant: 'a' }));
+    await scene.failOne('no order 2', extras({ tenant: 'ab' }));
+    await scene.failOne('timeout');
+    expect(await scene.statistics.deadLetter('a')).toMatchObject({
+      total: 1,
+      estimated: false,
+      groups: [{ name: JOB_NAME, count: 1, exampleId: own.id, error: 'Error: no order 1' }],
+    });
+    expect(await scene.statistics.deadLetter('b')).toEqual({ total: 0, estimated: false, groups: [] });
+  });
+
   it('the errorGroup of a dead-letter group selects the jobs of that group in a query', async (scene) => {
     const ids = idsOf([await scene.failOne('no order 1'), await scene.failOne('no order 2')]);
     await scene.failOne('timeout');
