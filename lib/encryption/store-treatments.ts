@@ -232,6 +232,14 @@ export const STORE_TREATMENTS = {
     },
     pin: 'has no values',
     context: { current: 'has no values', run: 'has no values' },
+    surroundingCallback: 'has no values',
+    'surroundingCallback()': {
+      run: 'has no values',
+      isInside: 'has no values',
+      isSuspendedBy: 'has no values',
+      track: 'has no values',
+      noteHeld: 'has no values',
+    },
     openedByHandler: 'has no values',
     watchRollback: 'has no values',
     forHandlers: {

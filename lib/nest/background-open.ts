@@ -134,6 +134,7 @@ export class BackgroundOpen {
       isOpen: 'sends no request',
       pin: 'sends no request',
       context: 'sends no request',
+      surroundingCallback: 'sends no request',
       openedByHandler: 'sends no request',
       watchRollback: 'sends no request',
       setUpError: 'sends no request',

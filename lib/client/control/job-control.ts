@@ -19,6 +19,7 @@ import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../../jobs/job-filter.js';
 import { ACTS_ON, leavesOutWaiting, TERMINAL_STATUSES } from '../../jobs/job-status.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
+import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import { priorityOf, rankOf } from '../../jobs/definition/priority.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import {
@@ -186,7 +187,8 @@ export class JobControl {
       this.#notify({ kind: 'cancel' }, step.changed),
     );
     const own = OwnTransaction.current();
-    if (own && own.handle === transaction) for (const { id } of changed) own.noteHeld(id);
+    const holder = own?.handle === transaction ? own : TransactionCallback.of(transaction);
+    for (const { id } of changed) holder?.noteHeld(id);
     // The check is not awaited, because open transactions may hold every connection of the app's pool.
     if (matched === 0) this.#warnIfUnseen(query).catch(() => undefined);
     return { matched, changed: changed.length, aborted: false, ...waiting };

@@ -54,15 +54,14 @@ export function enqueueOne(
   // Create the id before the first await, so that ids increase in call order.
   const id = newId();
   const { maker, intake, results, events } = parts;
-  const inTransaction = (): boolean => intake.inTransaction();
-  const given = transactionOf(definition, options, inTransaction);
-  const buffered = isBuffered(definition, options, inTransaction);
+  const given = transactionOf(definition, options, () => intake.inTransaction());
+  const buffered = isBuffered(definition, options, () => intake.inTransaction({ isBuffered: true }));
   const recorder = recorderOfCaller();
   const facts: CallFacts | undefined = recorder && {};
   const made = maker.make(id, definition, payload, options, allow, undefined, facts);
   const validating = statesVersion ? made : markIfVersionUnknown(definition, made);
   const run = (keep?: KeepNote<SavedJob>): Promise<JobHandle<never>> =>
-    intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
+    intake.choose({ name: 'scheduler.enqueue', isBuffered: buffered }, given, async (transaction) => {
       if (buffered) {
         const jobs = Promise.resolve(validating).then((job) => [job]);
         const [handle] = (await buffer(parts, jobs)) as [JobHandle<never>];
@@ -90,14 +89,13 @@ export async function enqueueMany(
   options: object | undefined,
 ): Promise<JobHandle<never>[]> {
   const { maker, intake, events } = parts;
-  const inTransaction = (): boolean => intake.inTransaction();
-  const given = transactionOf(definition, options, inTransaction);
-  const buffered = isBuffered(definition, options, inTransaction);
+  const given = transactionOf(definition, options, () => intake.inTransaction());
+  const buffered = isBuffered(definition, options, () => intake.inTransaction({ isBuffered: true }));
   const recorder = recorderOfCaller();
   const facts: CallFacts | undefined = recorder && {};
   const validating = maker.makeMany(definition, items, options, facts);
   const run = (keep?: KeepNote<SavedJobs>): Promise<JobHandle<never>[]> =>
-    intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
+    intake.choose({ name: 'scheduler.enqueueMany', isBuffered: buffered }, given, async (transaction) => {
       if (buffered) {
         const handles = await buffer(parts, validating);
         keep?.(handles[0]?.saved.then(async () => savedJobs(handles, await validating)));

@@ -1,11 +1,13 @@
 /**
- * Decides which transaction a call uses: the one that was passed, or else the one that the module option `transaction`
- * finds, or else that of the calling handler or step. `Intake` calls this file for the app's writes.
+ * Decides which transaction a call uses: the one that was passed, or else the innermost one that the app has begun,
+ * or else that of the calling handler or step. The app's transaction is the one that the module option `transaction`
+ * finds, or that of a callback such as `dataSource.transaction()`. `Intake` calls this file for the app's writes.
  * A call that stays outside an open transaction, without `transaction: false`, must cause a warning.
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
+import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import { at } from '../../support/input/shapes.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 
@@ -17,6 +19,19 @@ export interface JoiningCall {
   readonly isSignal?: true;
   /** True for `ctx.enqueue`, which is bound to the transaction of its handler or step. */
   readonly isChild?: true;
+  /** True for a batch, whose write cannot be repeated, because it may read its payloads from a generator. */
+  readonly isBatch?: true;
+  /** True for `durability: 'buffered'`, which never joins a callback. */
+  readonly isBuffered?: boolean;
+}
+
+/** Finds the transactions that the app has begun around the calling code. */
+export interface AppsTransactions {
+  /** Returns the open transaction that the module option `transaction` finds. */
+  ambient(): unknown;
+  callback(): TransactionCallback | undefined;
+  /** Joins a transaction without writing. Rejects as a write would if the transaction cannot take one. */
+  probe(handle: unknown): Promise<void>;
 }
 
 /** Makes the writes of a call in the transaction of a handle, or separately for `false`. */
@@ -30,25 +45,44 @@ const CANNOT_JOIN = 'This call cannot join a transaction, so make the call after
 export class TransactionChoice {
   /** @param events - Also identifies the instance. See `OwnTransaction.instance`. */
   constructor(
-    private readonly ambient: () => unknown,
+    private readonly app: AppsTransactions,
     private readonly events: EngineEvents,
   ) {}
 
   /** True if an enqueue without the option `transaction` would join a transaction. */
-  wouldJoin(): boolean {
-    const ambient = this.ambient();
+  wouldJoin(call?: Pick<JoiningCall, 'isBuffered'>): boolean {
+    const ambient = this.app.ambient();
+    if (!call?.isBuffered && this.#callbackToJoin(ambient)) return true;
     const own = ownUnlessNested(ambient);
     return own && this.#mayJoin(own) ? own.isOpen : ambient !== undefined;
   }
 
   /** Calls `write` in the same tick, while the caller's transaction is current, unless that transaction is committing. */
-  async run<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
+  run<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
+    if (!TransactionCallback.hasAny) return this.#run(call, given, write);
+    return this.#run(call, given, async (transaction) => {
+      const callback = TransactionCallback.of(transaction);
+      const result = await write(transaction);
+      if (callback) for (const id of idsOfCreated(call, result)) callback.noteHeld(id);
+      return result;
+    });
+  }
+
+  /** Warns if an action that always commits separately is called inside a transaction. */
+  warnCannotJoin(name: string, fix = CANNOT_JOIN): void {
+    const ambient = this.#ambientOfAction(false);
+    this.#warn(name, this.#callbackToJoin(ambient)?.handle ?? ambient, fix);
+  }
+
+  async #run<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
     if (given !== undefined) {
       const own = ownUnlessNested(given);
       if (call.isChild && own?.isLeft && !own.isOpen) throw tooLateForChild(own);
       return await (own?.isOpen && this.#mayJoin(own) ? joinOwn(own, call, write) : write(given));
     }
-    const ambient = call.isAction ? this.#ambientOfAction(true) : this.ambient();
+    const ambient = call.isAction ? this.#ambientOfAction(true) : this.app.ambient();
+    const callback = call.isBuffered ? undefined : this.#callbackToJoin(ambient);
+    if (callback) return await this.#joinCallback(callback, call, write);
     const own = ownUnlessNested(ambient);
     if (own && (this.#mayJoin(own) || (ambient !== undefined && own.isCommitting)))
       return await joinOwn(own, call, write);
@@ -57,9 +91,29 @@ export class TransactionChoice {
     return await write(false);
   }
 
-  /** Warns if an action that always commits separately is called inside a transaction. */
-  warnCannotJoin(name: string, fix = CANNOT_JOIN): void {
-    this.#warn(name, this.#ambientOfAction(false), fix);
+  /** Returns the surrounding callback, unless the module option `transaction` has found that transaction or an inner one. */
+  #callbackToJoin(ambient: unknown): TransactionCallback | undefined {
+    const callback = this.app.callback();
+    return callback && !callback.isReadOnly && innermost(callback, ambient) !== ambient
+      ? callback
+      : undefined;
+  }
+
+  async #joinCallback<T>(
+    callback: TransactionCallback,
+    call: JoiningCall,
+    write: JoiningWrite<T>,
+  ): Promise<T> {
+    const { handle } = callback;
+    try {
+      return await callback.track(
+        call.isBatch ? this.app.probe(handle).then(() => write(handle)) : write(handle),
+      );
+    } catch (error) {
+      // The statement that joins a transaction also shows whether the transaction is read-only, and writes nothing then.
+      if (!callback.isReadOnly) throw error;
+      return await this.#run(call, undefined, write);
+    }
   }
 
   #mayJoin(own: OwnTransaction): boolean {
@@ -69,7 +123,7 @@ export class TransactionChoice {
   /** Apps also take actions at boot, and their option `transaction` may throw outside a request. */
   #ambientOfAction(wouldJoin: boolean): unknown {
     try {
-      return this.ambient();
+      return this.app.ambient();
     } catch (error) {
       if (wouldJoin && error instanceof RatchetError) throw error;
       return undefined;
@@ -84,6 +138,17 @@ export class TransactionChoice {
       .named('RatchetTransaction')
       .warn('COMMITS_SEPARATELY', { call: `${name} was called inside ${where}`, fix });
   }
+}
+
+/** Returns the handle of the inner one of two transactions around the calling code. Either one may be missing. */
+export function innermost(callback: TransactionCallback | undefined, ambient: unknown): unknown {
+  return callback && (ambient === undefined || callback.isInside(ambient)) ? callback.handle : ambient;
+}
+
+/** An enqueue returns one or more handles. The handle of a batch has no `created`, because a batch is always new. */
+function idsOfCreated(call: JoiningCall, result: unknown): string[] {
+  const created = call.isAction ? [] : [result].flat().filter((handle) => at(handle, 'created') !== false);
+  return created.map((handle) => at(handle, 'id')).filter((id) => typeof id === 'string');
 }
 
 /** Returns the transaction of the calling handler or step, unless `handle` is another one or the caller has left it. */
@@ -105,11 +170,7 @@ async function joinOwn<T>(own: OwnTransaction, call: JoiningCall, write: Joining
   if (own.isOpen) {
     if (call.isSignal) own.hasSignal = true;
     const result = await own.track(write(own.handle));
-    // An enqueue returns one or more handles. The handle of a batch has no `created`, because a batch is always new.
-    for (const handle of call.isAction ? [] : [result].flat()) {
-      const id = at(handle, 'id');
-      if (typeof id === 'string' && at(handle, 'created') !== false) own.noteHeld(id);
-    }
+    for (const id of idsOfCreated(call, result)) own.noteHeld(id);
     return result;
   }
   if (!own.isAborted && (await own.committed)) return await write(false);

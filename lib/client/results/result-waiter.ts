@@ -26,6 +26,7 @@ import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-definition.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
+import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -176,6 +177,8 @@ export class ResultWaiter {
         (job.within?.holds(job.id, running.transaction) || OwnTransaction.current()?.holds(job.id))
       )
         throw ratchetError('RESULT_OF_UNCOMMITTED', job.id, running.name);
+      if (TransactionCallback.holds(job.id, (handle) => job.within?.holds(job.id, handle)))
+        throw ratchetError('RESULT_OF_UNCOMMITTED', job.id, running?.name);
       if (this.#closed) throw ratchetError('RESULT_ABANDONED', job.id);
       if (settings.signal && isAborted(settings.signal)) {
         const reason = abortReason(settings.signal) as Error;

@@ -10,6 +10,7 @@ import { UNREADABLE } from '../../encryption/values.js';
 import { JOB_DELETED } from '../../errors/table/result-errors.js';
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
+import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 import { rejectTransactions } from '../../support/input/no-transaction.js';
 import { accept, type Input } from '../../support/input/reader.js';
@@ -29,7 +30,7 @@ import {
 } from '../../jobs/definition/batches.js';
 import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
-import { recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
+import { currentJob, recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
 import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
 import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
@@ -117,7 +118,7 @@ export class Batches implements ChildBatches {
     const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
     const origin = maker.originOf(definition);
     const run = (keep?: KeepNote<CallNote>): Promise<BatchHandle> =>
-      intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
+      intake.choose({ name: 'scheduler.enqueueBatch', isBatch: true }, passed, async (chosen) => {
         const needsCommit = keep && Boolean(chosen ?? intake.inTransaction());
         const request = { ...given, transaction: intake.pin(chosen), origin };
         const id = newBatchId();
@@ -335,6 +336,7 @@ export class Batches implements ChildBatches {
     );
     const own = OwnTransaction.current();
     if (own?.holds(id)) throw ratchetError('RESULT_OF_UNCOMMITTED', id, own.jobName);
+    if (TransactionCallback.holds(id)) throw ratchetError('RESULT_OF_UNCOMMITTED', id, currentJob()?.name);
     const { results } = this.parts;
     const untilMs = realTime.monotonicMs() + timeout;
     for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {

@@ -284,20 +284,20 @@ export const RESULT_ERRORS = {
     }),
   },
   /**
-   * A transactional handler awaited a job that it had enqueued or canceled in its own transaction. That job can only
-   * end after the commit.
+   * `result()` was called inside the transaction that has enqueued or canceled the job, for example in a transactional
+   * handler or in `dataSource.transaction()`. That job can only end after the commit.
    */
   RESULT_OF_UNCOMMITTED: {
     name: 'ResultOfUncommittedError',
-    describe: (jobId: string, jobName: string) => ({
+    describe: (jobId: string, jobName: string | undefined) => ({
       text:
-        `Job ${showValue(jobName, 200)} awaits job ${jobId}, which it enqueued in its own ` +
-        'transaction. That job can only run after the commit. Return from the handler and await the result ' +
-        'elsewhere, or enqueue the job outside the transaction with transaction: false. The same applies to a cancel.',
+        `${jobName === undefined ? 'A callback' : `Job ${showValue(jobName, 200)}`} awaits job ${jobId}, which it ` +
+        'enqueued in its own transaction. That job can only run after the commit. Call result() after the ' +
+        'transaction, or enqueue the job outside the transaction with transaction: false. The same applies to a cancel.',
       fields: {
         /** The id of the awaited job. */
         jobId,
-        /** The name of the job whose handler is waiting. */
+        /** The name of the job whose handler is waiting. It is undefined outside a job. */
         jobName,
       },
     }),

@@ -4,6 +4,7 @@
  * only passes it back to the store's other parts.
  */
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
+import type { TransactionCallback } from '../../jobs/transaction-callback.js';
 import type { TransactionIsolation } from '../../jobs/definition/transactional.js';
 import type { EntityManager } from '../../jobs/definition/transaction-types.js';
 import type { ClaimRef, Settlement } from '../queue/exchange.js';
@@ -37,6 +38,11 @@ export interface Transactions<Tx = unknown> {
   pin?(handle: unknown): unknown;
   /** Set if the app's database client passes transactions on in an async context of its own. */
   readonly context?: TransactionContext | undefined;
+  /**
+   * @internal Returns the callback of the app's database client that surrounds the calling code, if its transaction is
+   * open. Calls join that transaction, and steps count as done only if it commits.
+   */
+  surroundingCallback?(): TransactionCallback | undefined;
   /**
    * Returns the handle of a transaction that the calling handler has opened, if the store can find that without the
    * module option `transaction`. Steps then count as done only if that transaction commits. Enqueues do not join it.

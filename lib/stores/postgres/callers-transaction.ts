@@ -26,6 +26,14 @@ import {
 const SETTING = 'ratchet.joined';
 
 /**
+ * A SQL condition that is true if the app has made its transaction read-only. A standby or an old primary does not count,
+ * because the app may have meant to write there.
+ */
+export const IS_MADE_READ_ONLY = `(current_setting('transaction_read_only') = 'on'
+  and current_setting('default_transaction_read_only') = 'off' and not pg_is_in_recovery())`;
+export const MADE_READ_ONLY_COLUMN = `${IS_MADE_READ_ONLY}::text as locked`;
+
+/**
  * Builds the statement that marks the current transaction, by adding the unique string `$1` to a local setting.
  *
  * A local setting disappears when its transaction ends or its savepoint is rolled back. So the mark is undone together
@@ -33,7 +41,7 @@ const SETTING = 'ratchet.joined';
  */
 const markText = (roleColumn: string) => ({
   text: `select set_config('${SETTING}', concat_ws(' ', nullif(current_setting('${SETTING}', true), ''), $1::text), true),
-       current_setting('transaction_isolation') as isolation, ${roleColumn}`,
+       current_setting('transaction_isolation') as isolation, ${MADE_READ_ONLY_COLUMN}, ${roleColumn}`,
 });
 const markTransaction: MakeStatement = () => markText(READ_ROLE);
 const markHandlerTransaction: MakeStatement = () => markText(NOTE_ROLE);
@@ -47,7 +55,7 @@ const markHandlerTransaction: MakeStatement = () => markText(NOTE_ROLE);
  */
 const markCallText = (moreColumns: string) => ({
   text: `select set_config('${SETTING}', concat_ws(' ', string_agg(mark, ' '), $1::text), true) is null as ignored,
-       current_setting('transaction_isolation') as isolation, ${READ_ROLE},
+       current_setting('transaction_isolation') as isolation, ${MADE_READ_ONLY_COLUMN}, ${READ_ROLE},
        case when not pg_is_in_recovery() then pg_current_xact_id()::text end as id${moreColumns}
   from string_to_table(current_setting('${SETTING}', true), ' ') as mark
  where mark collate "C" < $2::text or mark collate "C" >= $3::text`,
@@ -65,10 +73,16 @@ const identities = new WeakMap<StoreTransaction, Row>();
 /** The database identity (see `identityColumns`) that Ratchet's own connections reported at the last check. */
 const ownIdentities = new WeakMap<PostgresSession, unknown>();
 
-export async function enlist(
-  session: PostgresSession,
-  transaction: UncheckedTransaction,
-): Promise<{ readonly isolation: string; readonly id?: string }> {
+export interface Enlisted {
+  /** The isolation level as PostgreSQL spells it, such as `read committed`. */
+  readonly isolation: string;
+  /** The id to pass to `transactionEnds`. Only set if the transaction has `unreported`. */
+  readonly id?: string;
+  /** See {@link IS_MADE_READ_ONLY}. */
+  readonly isMadeReadOnly: boolean;
+}
+
+export async function enlist(session: PostgresSession, transaction: UncheckedTransaction): Promise<Enlisted> {
   if (transaction.unreported) {
     const marks = [transaction.mark, ...transaction.unreported.spentMarks];
     const [row] = await (transaction.isUnchecked
@@ -76,12 +90,16 @@ export async function enlist(
       : session.app(markClientCall, marks, transaction));
     if (row && transaction.isUnchecked) identities.set(transaction, row);
     session.roles.note(transaction, row);
-    return { isolation: row?.['isolation'] as string, id: (row?.['id'] as string | null) ?? undefined };
+    return { ...settingsIn(row), id: (row?.['id'] as string | null) ?? undefined };
   }
   const mark = transaction.isForHandler ? markHandlerTransaction : markTransaction;
   const [row] = await session.app(mark, [transaction.mark], transaction);
   session.roles.note(transaction, row);
-  return { isolation: row?.['isolation'] as string };
+  return settingsIn(row);
+}
+
+function settingsIn(row: Row | undefined): Enlisted {
+  return { isolation: row?.['isolation'] as string, isMadeReadOnly: row?.['locked'] === 'true' };
 }
 
 /**

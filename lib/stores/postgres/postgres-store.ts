@@ -49,10 +49,16 @@ export async function connect(
     startup: context.startup,
     logger: context.events.logger,
   });
+  const { events, handlerTransactions } = context;
+  const transactions = new CallersTransactions(jobStore, events.logger, link, handlerTransactions);
   return {
     ...partsOf(jobStore, context),
-    transactions: new CallersTransactions(jobStore, context.events.logger, link, context.handlerTransactions),
-    disconnect: () => link.close(),
+    transactions,
+    disconnect: () => {
+      // A failed boot disconnects without closing the transactions.
+      transactions.stopFollowing();
+      return link.close();
+    },
   };
 }
 

@@ -22,7 +22,7 @@ import { realTime, within } from '../../support/timing/clock.js';
 export interface AmbientIntake {
   readonly transactions?: Pick<Transactions, 'faultIn' | 'openedByHandler' | 'watchRollback'>;
   within<T>(handle: unknown, work: (inside: unknown) => Promise<T>): Promise<T>;
-  ambientTransaction?(): unknown;
+  surroundingTransaction?(): unknown;
 }
 
 /** A step that runs in a transaction of the app. */
@@ -57,7 +57,7 @@ export class SurroundingTransactions {
    */
   current(): unknown {
     try {
-      return this.intake.ambientTransaction?.() ?? this.intake.transactions?.openedByHandler?.();
+      return this.intake.surroundingTransaction?.() ?? this.intake.transactions?.openedByHandler?.();
     } catch (error) {
       // There may be a transaction that Ratchet cannot read, and a step must not count as done after its rollback.
       if (isRatchetError(error, 'UNSUPPORTED_LIBRARY')) throw error;

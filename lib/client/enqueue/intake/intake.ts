@@ -13,6 +13,7 @@ import { priorityOf, rankOf } from '../../../jobs/definition/priority.js';
 import type { EngineEvents } from '../../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../../events/ratchet-event-map.js';
 import { OwnTransaction } from '../../../jobs/own-transaction.js';
+import { TransactionCallback } from '../../../jobs/transaction-callback.js';
 import { orderLaneOf } from '../../../jobs/rules/permits.js';
 import { FEW_JOBS } from '../../../store/queue/exchange.js';
 import { LIMITS_LANE } from '../../../store/limits/limit-store.js';
@@ -28,7 +29,7 @@ import {
 import { realTime, wallClockMs, within } from '../../../support/timing/clock.js';
 import type { MaybePromise } from '../../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../../store/jobs/job-records.js';
-import { type JoiningCall, type JoiningWrite, TransactionChoice } from '../transaction-choice.js';
+import { innermost, type JoiningCall, type JoiningWrite, TransactionChoice } from '../transaction-choice.js';
 import { explainNotSpooled, type Spool } from '../spool/spool.js';
 import {
   requireAccepted,
@@ -70,6 +71,10 @@ export interface IntakeOptions {
   readonly transactions: Transactions;
   /** The module option `transaction`, or the store's default for it. Returns the transaction of the calling code, if any. */
   readonly ambient?: (() => unknown) | undefined;
+  /** True if a call for which `ambient` finds nothing joins the callback of the app's database client around it. */
+  readonly joinsCallbacks?: boolean;
+  /** Returns true while the transaction manager behind `ambient` has suspended its transaction. Unset if that is unknown. */
+  readonly isSuspended?: (() => boolean) | undefined;
   /** Limits the backlog of jobs that have a business key or idempotency key and are waiting to be inserted. */
   readonly limits?: BacklogLimits;
   /**
@@ -103,6 +108,7 @@ export class Intake {
   readonly #events: EngineEvents;
   readonly #lanes: IntakeOptions['lanes'];
   readonly #ambient: IntakeOptions['ambient'];
+  readonly #isSuspended: IntakeOptions['isSuspended'];
   readonly #choice: TransactionChoice;
   readonly #inserts: InsertRetry;
   readonly #batcher: InsertBatcher;
@@ -133,7 +139,15 @@ export class Intake {
     this.#spool = options.spool ?? undefined;
     this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report, this.#spool);
     this.#ambient = ambient;
-    this.#choice = new TransactionChoice(() => this.ambientTransaction(), events);
+    this.#isSuspended = options.isSuspended;
+    this.#choice = new TransactionChoice(
+      {
+        ambient: () => this.#ambientTransaction(),
+        callback: () => (options.joinsCallbacks ? this.#surroundingCallback() : undefined),
+        probe: (handle) => this.within(handle, () => Promise.resolve()),
+      },
+      events,
+    );
     this.transactions = transactions;
   }
 
@@ -231,8 +245,9 @@ export class Intake {
 
   /** Runs a call of the app with the transaction that the call must use. `given` is its option `transaction`. */
   choose<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
-    // Outside a handler's transaction, a new job needs only the ambient transaction, which `#handleFor` finds.
-    return call.isAction || OwnTransaction.current() ? this.#choice.run(call, given, write) : write(given);
+    // Outside a handler's transaction and a callback, a new job needs only the ambient transaction, which `#handleFor` finds.
+    const hasChoice = call.isAction ?? OwnTransaction.current() ?? TransactionCallback.hasAny;
+    return hasChoice ? this.#choice.run(call, given, write) : write(given);
   }
 
   warnCannotJoin(name: string, fix?: string): void {
@@ -240,15 +255,20 @@ export class Intake {
   }
 
   /** True if an enqueue without a `transaction` option would join a transaction. */
-  inTransaction(): boolean {
-    return this.#choice.wouldJoin();
+  inTransaction(call?: Pick<JoiningCall, 'isBuffered'>): boolean {
+    return this.#choice.wouldJoin(call);
   }
 
-  /** Returns the open transaction that the module option `transaction` finds for the calling code, if any. */
-  ambientTransaction(): unknown {
-    if (!this.#ambient) return undefined;
-    const handle = OwnTransaction.unlessLeft(this.#ambient());
-    return this.transactions.isOpen(handle) ? handle : undefined;
+  /** Returns the innermost open transaction that the app has begun around the calling code, if any. */
+  surroundingTransaction(): unknown {
+    const callback = this.#surroundingCallback();
+    try {
+      return innermost(callback, this.#ambientTransaction());
+    } catch (error) {
+      // The module option `transaction` may throw outside a request.
+      if (!callback) throw error;
+      return callback.handle;
+    }
   }
 
   /** The number of jobs with `durability: 'buffered'` that are not saved yet. */
@@ -290,6 +310,21 @@ export class Intake {
     return requireAccepted(jobs, inserted);
   }
 
+  /** Returns the open transaction that the module option `transaction` finds for the calling code, if any. */
+  #ambientTransaction(): unknown {
+    if (!this.#ambient) return undefined;
+    const handle = OwnTransaction.unlessLeft(this.#ambient());
+    return this.transactions.isOpen(handle) ? handle : undefined;
+  }
+
+  #surroundingCallback(): TransactionCallback | undefined {
+    const callback = this.transactions.surroundingCallback?.();
+    // A savepoint in the transaction of a handler or step follows the rules of `OwnTransaction`.
+    if (!callback || callback.handle === OwnTransaction.current()?.handle) return undefined;
+    if (!this.#ambient || this.#isSuspended?.() === false) return callback;
+    return callback.isSuspendedBy(this.#ambient) ? undefined : callback;
+  }
+
   async #closeBuffer(): Promise<void> {
     await within(realTime, LAST_FLUSH_MS, this.#buffer.flush());
     this.#buffer.close();
@@ -316,7 +351,7 @@ export class Intake {
 
   /** Returns the handle of the transaction that a call joins, or `undefined` if the call joins none. */
   #handleFor(given: unknown): unknown {
-    return given === false ? undefined : (given ?? this.ambientTransaction());
+    return given === false ? undefined : (given ?? this.#ambientTransaction());
   }
 
   #explained(error: unknown): unknown {

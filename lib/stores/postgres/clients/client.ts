@@ -6,6 +6,7 @@
  */
 import { ratchetError } from '../../../errors/catalogue.js';
 import { errorMessage } from '../../../errors/describe-error.js';
+import type { CallbackClient } from '../../../jobs/transaction-callback.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -127,6 +128,25 @@ export interface HandlerTransactionSource {
   bindHooks?(transaction: unknown, fire: FireHooks): void;
   /** @internal True while the app's code has suspended the transaction through the client. */
   isSuspended?(transaction: unknown): boolean;
+  /** @internal The method with which the app begins its own transactions on the same client. */
+  readonly callbacks?: CallbackMethod;
+}
+
+/** @internal A method that calls a callback with a new transaction, such as `db.transaction`. No member may throw. */
+export interface CallbackMethod extends CallbackClient {
+  /** An object that has the method, or inherits it. */
+  readonly object: object;
+  readonly name: string;
+  /**
+   * True if a callback's transaction belongs to the client that Ratchet was given. A savepoint can be left out if its
+   * statements use the connection of the callback around it.
+   *
+   * @param receiver - The object on which the app has called the method.
+   */
+  owns(handle: unknown, receiver: unknown): boolean;
+  isOnReplica?(handle: unknown): boolean;
+  /** True if the client leaves the transaction open when the callback returns something other than a promise. */
+  readonly mayEndByHand?: true;
 }
 
 /** @internal Calls `work` in the async context of the handler, but outside the handler's transaction. */

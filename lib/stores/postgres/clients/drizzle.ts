@@ -65,6 +65,11 @@ export function fromDrizzle(
     poolSize: poolSizeOf(options, at(pool, 'options', 'max')),
     run: (work, isolationLevel) =>
       (db as Drizzle).transaction(work, isolationLevel ? { isolationLevel } : undefined),
+    callbacks: {
+      object: db,
+      name: 'transaction',
+      owns: (_, receiver) => at(receiver, 'session') === at(db, 'session'),
+    },
     guard(tx: Drizzle, requireOpen) {
       const { client } = tx.session;
       // All query builders of this transaction use the session's client, so wrapping that client stops all of them once

@@ -70,5 +70,12 @@ export function fromKnex(
   return {
     poolSize: poolSizeOf(options, at(db, 'client', 'pool', 'max')),
     run: (work, isolationLevel) => (db as Knex).transaction(work, { isolationLevel }),
+    callbacks: {
+      object: db,
+      name: 'transaction',
+      owns: (trx) => at(trx, 'client', 'config') === at(db, 'client', 'config'),
+      isOpen: (trx: Knex) => !trx.isCompleted(),
+      mayEndByHand: true,
+    },
   };
 }

@@ -60,6 +60,11 @@ export const kysely: Client = {
   },
 };
 
+/** A Kysely instance shares its adapter with its transactions, and with copies such as `db.withSchema()`. */
+function adapterOf(handle: unknown): unknown {
+  return hasMethods(handle, 'getExecutor') ? (handle as Kysely).getExecutor().adapter : undefined;
+}
+
 /**
  * Makes the next rollback on a connection throw, so that Kysely discards the connection. Kysely hides its pool, but
  * newer versions close a connection whose rollback has failed. The rollback is still sent, so that older versions get a
@@ -92,6 +97,11 @@ export function fromKysely(
     run(work, isolation) {
       const builder = (db as Kysely).transaction();
       return (isolation ? builder.setIsolationLevel(isolation) : builder).execute(work);
+    },
+    callbacks: {
+      object: (db as Kysely).transaction(),
+      name: 'execute',
+      owns: (trx) => adapterOf(trx) === adapterOf(db),
     },
     guard: (trx: Kysely, requireOpen) =>
       trx.withPlugin({

@@ -57,6 +57,12 @@ export function fromMikroOrm(
   return {
     poolSize: poolSizeOf(options, at(em.config.get('pool'), 'max')),
     run: (work, isolationLevel) => em.fork().transactional(work, { isolationLevel }),
+    callbacks: {
+      object: em,
+      name: 'transactional',
+      owns: (fork) => at(fork, 'config') === em.config,
+      isOpen: (fork: Manager) => Boolean(fork.getTransactionContext()),
+    },
     flush: (fork: Manager) => fork.flush(),
     beforeCommit: async (em: Manager) =>
       await em

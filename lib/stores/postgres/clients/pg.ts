@@ -37,10 +37,14 @@ export const pg: Client = {
   transactionHint: 'a client of pool.connect() on which BEGIN was sent',
   owns: (handle) => isPgPool(handle) || hasMethods(handle, 'query', 'escapeIdentifier'),
   open(client: PgClient) {
-    const isIdle = client.readyForQuery && client.getTransactionStatus?.() === IDLE;
-    return isPgPool(client) || isIdle ? undefined : pgTransaction(client);
+    return isPgPool(client) || isIdle(client) ? undefined : pgTransaction(client);
   },
 };
+
+/** True if the client is certainly outside any transaction. */
+export function isIdle(client: PgClient | undefined): boolean {
+  return client?.readyForQuery === true && client.getTransactionStatus?.() === IDLE;
+}
 
 export function isPgPool(handle: unknown): boolean {
   return hasMethods(handle, 'connect') && typeof at(handle, 'totalCount') === 'number';

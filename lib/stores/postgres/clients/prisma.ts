@@ -163,6 +163,13 @@ export function fromPrisma(
     advice:
       'If Prisma rejects the time limits of the transaction, as Accelerate does, ' +
       'set them with fromPrisma(prisma, { timeout, maxWait }).',
+    callbacks: {
+      // The client is a proxy that hides its class.
+      object: (at(client, '_originalClient') as object | undefined) ?? client,
+      name: '$transaction',
+      owns: (tx, receiver) =>
+        hasMethods(receiver, '$connect') && at(tx, '_engineConfig') === at(client, '_engineConfig'),
+    },
     run: (work, isolation) =>
       (client as Prisma).$transaction(work, {
         timeout,

@@ -112,6 +112,14 @@ export function fromSequelize(
   return {
     poolSize: poolSizeOf(options, at(db, 'connectionManager', 'config', 'pool', 'max')),
     run: (work, isolation) => runManaged(db as Sequelize, work, isolation),
+    callbacks: {
+      object: db,
+      name: 'transaction',
+      owns: (transaction) => at(transaction, 'sequelize') === db && !at(transaction, 'parent'),
+      isOpen: (transaction: Transaction) => !hasEnded(transaction),
+      isOnReplica: (transaction) =>
+        Boolean(at(transaction, 'options', 'readOnly') && at(db, 'options', 'replication')),
+    },
     guard: guarded,
     bindHooks,
   };

@@ -2,6 +2,9 @@
  * Describes the parts of TypeORM 0.3 and 1.x that the code in `transactions/` uses. Objects are recognized by their
  * shape and never with `instanceof`, because a process may have loaded two copies of TypeORM.
  */
+import { at } from '../../../support/input/shapes.js';
+import type { CallbackMethod } from './client.js';
+import { isIdle, type PgClient } from './pg.js';
 
 /** A TypeORM QueryRunner, which is one connection that may be inside a transaction. */
 export interface QueryRunnerShape {
@@ -72,6 +75,29 @@ export function isEntityManager(
 export function runnerOf(candidate: unknown): QueryRunnerShape | undefined {
   if (isQueryRunner(candidate)) return candidate;
   return isEntityManager(candidate) ? candidate.queryRunner : undefined;
+}
+
+/** `dataSource.transaction()` calls the same method of its manager, and so do the transaction managers of Nest apps. */
+export function callbacksOf(dataSource: { readonly manager: object }): CallbackMethod {
+  return {
+    object: dataSource.manager,
+    name: 'transaction',
+    owns(handle) {
+      const runner = runnerOf(handle);
+      return runner !== undefined && Object.is(dataSourceOf(runner), dataSource);
+    },
+    isOpen(handle) {
+      const runner = runnerOf(handle);
+      // After a lost connection, a call must fail with the transaction instead of committing separately.
+      return (
+        runner?.isTransactionActive === true &&
+        (runner.isReleased || !isIdle(runner.databaseConnection as PgClient))
+      );
+    },
+    isOnReplica: (handle) =>
+      at(runnerOf(handle), 'mode') === 'slave' && at(dataSource, 'driver', 'isReplicated') === true,
+    current: () => dataSource.manager,
+  };
 }
 
 export function dataSourceOf(runner: QueryRunnerShape): DataSourceShape | undefined {

@@ -13,7 +13,7 @@ import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { type FoundStatus, repeatOf, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
-import { isInside } from '../callers-transaction.js';
+import { IS_MADE_READ_ONLY, isInside, MADE_READ_ONLY_COLUMN } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql/statements.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
@@ -68,8 +68,9 @@ const insertBrieflyAndWake: MakeStatement = (schema) => ({
   text: withWakeup(schema, callBriefly(schema)),
 });
 const markAndInsert: MakeStatement = (schema) => ({
-  text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7, $8::boolean) as result,
-       pg_backend_pid()::text as pid`,
+  text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7,
+       $8::boolean and not ${IS_MADE_READ_ONLY}) as result,
+       ${MADE_READ_ONLY_COLUMN}, pg_backend_pid()::text as pid`,
 });
 
 export async function insertOne(
@@ -162,6 +163,7 @@ export interface FirstInsertResult {
   readonly inserted: Inserted | undefined;
   /** If the job was created, the id of the savepoint or transaction that wrote it. */
   readonly writer: string | undefined;
+  readonly isMadeReadOnly: boolean;
 }
 
 /**
@@ -188,7 +190,8 @@ export function insertFirst(
     const [id = '', ...words] = result.split(' ');
     const inserted = words.length > 0 ? decode(job, words.join(' ')) : undefined;
     if (inserted) session.recentWrites.inserted([job], [inserted], false);
-    return { id, inserted, writer: inserted?.outcome === 'created' ? fullId(id, words[1]) : undefined };
+    const writer = inserted?.outcome === 'created' ? fullId(id, words[1]) : undefined;
+    return { id, inserted, writer, isMadeReadOnly: row?.['locked'] === 'true' };
   });
 }
 

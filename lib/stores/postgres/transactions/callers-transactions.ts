@@ -1,17 +1,19 @@
 /**
  * The `Transactions` part of the PostgreSQL store, created by `postgres-store.ts`. It joins a transaction of the app,
- * which is either passed to a call or found through the module option `transaction`. It also chooses the database
- * client that starts the transactions of transactional handlers. TypeORM has its own code path, and `ClientCalls`
+ * which is passed to a call, found through the module option `transaction`, or that of a surrounding callback. It also
+ * chooses the database client that starts the transactions of transactional handlers. TypeORM has its own code path, and `ClientCalls`
  * serves all other clients.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
 import { notATransactionError } from '../../../errors/inactive-transaction.js';
 import { clientOf } from '../clients/any-client.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
+import { TransactionCallback } from '../../../jobs/transaction-callback.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { HandlerTransactionSource } from '../clients/client.js';
-import { runnerOf } from '../clients/typeorm.js';
+import { callbacksOf, runnerOf } from '../clients/typeorm.js';
 import type { InsertFirst } from '../insert/insert-one.js';
 import { faultIn } from '../connections/client-statements.js';
 import type { DatabaseLink } from '../database.js';
@@ -20,17 +22,23 @@ import { LentTransactions } from './lent-transactions.js';
 import { AfterCommit } from './after-commit.js';
 import { ClientCalls } from './client-calls.js';
 import { CommitWatch } from './commit-watch.js';
+import { FollowedCallbacks } from './followed-callbacks.js';
 import { Enlistment } from './enlistment.js';
 import type { AppTransactions, JoinedCall, Transactions } from '../../../store/transactions/transactions.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
 import { openHandlerTransactions, sqlAppTransactions } from './sql-app-transactions.js';
 import type { TransactionStatements } from './transaction-statements.js';
 
+const READ_ONLY_MESSAGE =
+  'STORE_FAULT: The transaction is read-only (25006), so the call has saved nothing. Make the call in a ' +
+  'transaction that can write, or pass transaction: false.';
+
 export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly watch: CommitWatch;
   readonly forHandlers: AppTransactions<StoreTransaction> | undefined;
   readonly faultIn = faultIn;
   readonly #clients: ClientCalls;
+  readonly #callbacks: FollowedCallbacks;
   /** The next four fields are only used for TypeORM transactions. */
   readonly #enlistment: Enlistment;
   readonly #joined: JoinedTransactions;
@@ -61,6 +69,12 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       reaches: (transaction) => store.reachedBy(transaction),
       join: (runner, job) => this.#joined.of(runner, this.#afterCommit.watch(runner), job),
     });
+    const methods = [dataSource && callbacksOf(dataSource), source?.callbacks];
+    this.#callbacks = new FollowedCallbacks(methods.filter((method) => method !== undefined));
+  }
+
+  surroundingCallback(): TransactionCallback | undefined {
+    return this.#callbacks.current();
   }
 
   isOpen(handle: unknown): boolean {
@@ -75,14 +89,25 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
    */
   join(handle: unknown, job?: NewJob): JoinedCall<StoreTransaction> {
     const client = clientOf(handle);
+    const callback = TransactionCallback.of(handle);
+    const refuseReadOnly = (): never => {
+      if (callback) callback.isReadOnly = true;
+      throw new StoreError('unavailable', READ_ONLY_MESSAGE, '25006');
+    };
     if (!client) {
       const joined = this.#enlistment.find(handle, isRunnerOfHandler(handle) ? undefined : job);
-      return this.#joinTypeOrm(joined, job);
+      return this.#joinTypeOrm(joined, refuseReadOnly, job);
     }
     const opened = client.open(handle);
     if (!opened) throw notATransactionError(client.name, client.transactionHint);
     // With these clients, the handle does not show whether it belongs to a handler's transaction.
-    return this.#clients.join(client, handle, opened, openHandlerTransactions.size > 0 ? undefined : job);
+    return this.#clients.join(
+      client,
+      handle,
+      opened,
+      refuseReadOnly,
+      openHandlerTransactions.size > 0 ? undefined : job,
+    );
   }
 
   setUpError(owners: readonly string[]): Error {
@@ -91,18 +116,29 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
 
   /** Removes Ratchet's listeners from the app's database clients. */
   close(): Promise<void> {
+    this.stopFollowing();
     this.#afterCommit.close();
     return this.watch.close();
   }
 
-  #joinTypeOrm(joined: JoinedTransaction, job: NewJob | undefined): JoinedCall<StoreTransaction> {
+  /** Restores the methods of the app's database clients. Safe to call twice. */
+  stopFollowing(): void {
+    this.#callbacks.stop();
+  }
+
+  #joinTypeOrm(
+    joined: JoinedTransaction,
+    refuseReadOnly: () => never,
+    job: NewJob | undefined,
+  ): JoinedCall<StoreTransaction> {
     return {
       transaction: joined,
       end: joined.end,
       serially: (work) => this.#joined.serially(joined, work),
       requireOpen: async () => {
-        await joined.requireOpen();
+        const { isMadeReadOnly } = await joined.requireOpen();
         await this.#enlistment.requireSameDatabase(joined);
+        if (isMadeReadOnly) refuseReadOnly();
       },
       inserted: () => joined.resultFor(job),
       afterCommit: (listener) =>

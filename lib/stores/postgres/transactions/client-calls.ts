@@ -62,11 +62,15 @@ export class ClientCalls {
     private readonly logger: EngineLogger,
   ) {}
 
-  /** @param job - A job that may be inserted by the statement that sets the mark. */
+  /**
+   * @param refuseReadOnly - Throws the error for a transaction that the app has made read-only.
+   * @param job - A job that may be inserted by the statement that sets the mark.
+   */
   join(
     client: Client,
     handle: unknown,
     opened: ClientTransaction,
+    refuseReadOnly: () => never,
     job?: NewJob,
   ): JoinedCall<StoreTransaction> {
     if (opened.hasEscapingQueries) this.logger.warn('PRISMA_EXTENSION_ESCAPES');
@@ -111,7 +115,10 @@ export class ClientCalls {
           if (marked.calls === 0) this.#inUse.delete(marked);
         }
       },
-      requireOpen: () => this.#requireSameDatabase(client, marked),
+      requireOpen: async () => {
+        await this.#requireSameDatabase(client, marked);
+        if ((await marked.reply).isMadeReadOnly) refuseReadOnly();
+      },
       inserted: () => inserted,
       afterCommit: (listener) => void listeners.push(listener),
       follow: (jobId) => noteWriter(() => this.store.writerOf(transaction, jobId)),

@@ -7,6 +7,7 @@
 import { randomUUID } from 'node:crypto';
 import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { discardOnRelease, isInTransaction, pg, type PgClient } from '../clients/pg.js';
+import type { Enlisted } from '../callers-transaction.js';
 import type { InsertFirst } from '../insert/insert-one.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
@@ -14,6 +15,8 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { TransactionBoundaries } from './after-commit.js';
 import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
 import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
+
+type Marked = Pick<Enlisted, 'isMadeReadOnly'>;
 
 /** Matches raw SQL that may begin or end a transaction or savepoint. A false match only costs one extra statement. */
 const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|start|end)\b/i;
@@ -45,7 +48,7 @@ export class JoinedTransactions implements TransactionBoundaries {
 
   /** @param enlist - Makes the store tag a transaction with a unique value (its mark), which later writes check. */
   constructor(
-    private readonly enlist: (transaction: StoreTransaction) => Promise<unknown>,
+    private readonly enlist: (transaction: StoreTransaction) => Promise<Marked>,
     private readonly insertFirst: InsertFirst,
   ) {}
 
@@ -157,7 +160,7 @@ export class JoinedTransactions implements TransactionBoundaries {
  */
 export class JoinedTransaction implements StoreTransaction {
   readonly mark = randomUUID();
-  #marked: Promise<unknown> = Promise.resolve();
+  #marked: Promise<Marked> = Promise.resolve({ isMadeReadOnly: false });
   #first: { readonly job: NewJob; readonly inserted: Inserted | undefined } | undefined;
   #rolledBack = false;
 
@@ -192,7 +195,7 @@ export class JoinedTransaction implements StoreTransaction {
    * waiting for earlier enqueues. If it were sent later, the app might already have ended this transaction and begun
    * another.
    */
-  enlist(send: () => Promise<unknown>): void {
+  enlist(send: () => Promise<Marked>): void {
     this.#marked = send();
     // If tagging the transaction fails, `requireOpen` throws the error before each write. There may be no write at all,
     // so this prevents an unhandled rejection.
@@ -200,7 +203,7 @@ export class JoinedTransaction implements StoreTransaction {
   }
 
   /** Sends a statement that sets the mark and inserts `job`. Returns `undefined` if that is not possible. */
-  insertFirst(job: NewJob, insert: InsertFirst): Promise<void> | undefined {
+  insertFirst(job: NewJob, insert: InsertFirst): Promise<Marked> | undefined {
     const client = this.runner.databaseConnection as PgClient | undefined;
     if (!client || !pg.owns(client)) return undefined;
     // pg calls `toPostgres` when it sends the statement. The app's subscribers can delay the statement until after a
@@ -211,7 +214,10 @@ export class JoinedTransaction implements StoreTransaction {
       query: (text, parameters) => this.query(text, parameters.with(-1, isOpen)),
       onReadOnly: () => this.onReadOnly(),
     };
-    return insert({ job, transaction })?.then(({ inserted }) => void (this.#first = { job, inserted }));
+    return insert({ job, transaction })?.then((result) => {
+      this.#first = { job, inserted: result.inserted };
+      return result;
+    });
   }
 
   /** Returns the result of `job` if the statement that set the mark has already inserted or rejected it. */
@@ -229,9 +235,10 @@ export class JoinedTransaction implements StoreTransaction {
    *
    * @throws `TRANSACTION_NOT_ACTIVE` if a rollback has been requested.
    */
-  async requireOpen(): Promise<void> {
-    await this.#marked;
+  async requireOpen(): Promise<Marked> {
+    const marked = await this.#marked;
     if (this.#rolledBack) throw endedTransactionError();
+    return marked;
   }
 }
 

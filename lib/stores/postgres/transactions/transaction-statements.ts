@@ -5,7 +5,7 @@
  */
 import type { ClaimRef, Settlement } from '../../../store/queue/exchange.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import type { EndedTransaction } from '../callers-transaction.js';
+import type { EndedTransaction, Enlisted } from '../callers-transaction.js';
 import type { InsertFirst } from '../insert/insert-one.js';
 
 export interface TransactionStatements {
@@ -19,11 +19,8 @@ export interface TransactionStatements {
    * `transaction.mark` is a unique string that identifies the transaction. A later insert with the same `mark` writes
    * inside that transaction or not at all. If the transaction has ended, the insert rejects with
    * `TRANSACTION_NOT_ACTIVE`. That rejection does not abort a newer transaction on the same connection.
-   *
-   * @returns The isolation level as PostgreSQL spells it, such as `read committed`. If `transaction.unreported` is set,
-   * the result also has the `id` to pass to `transactionEnds`.
    */
-  enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string; readonly id?: string }>;
+  enlist(transaction: StoreTransaction): Promise<Enlisted>;
   /** Works like `enlist`, and inserts a job with the same statement. */
   readonly insertFirst: InsertFirst;
   /** Returns which of the given transactions and savepoints have ended. */
