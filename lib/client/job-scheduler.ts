@@ -152,7 +152,7 @@ export class JobScheduler {
    * @example
    * await dataSource.transaction(async (tx) => {
    *   await tx.save(order);
-   *   await scheduler.enqueue(SendInvoice, { orderId: order.id }, { transaction: tx, businessKey: `invoice:${order.id}` });
+   *   await scheduler.enqueue(SendInvoice, { orderId: order.id }, { businessKey: `invoice:${order.id}` });
    * });
    */
   async enqueue<In, Out, Result>(

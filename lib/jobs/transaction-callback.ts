@@ -18,8 +18,8 @@ const storage = new AsyncLocalStorage<{ readonly handle: unknown; readonly callb
 export interface CallbackClient {
   /** False if the app has ended the transaction by hand, or has asked for a callback without one. */
   isOpen?(handle: unknown): boolean;
-  /** Returns the transaction that a manager such as typeorm-transactional has put into the client for the calling code. */
-  readonly current?: () => unknown;
+  /** Each function returns the transaction that one of the app's transaction managers has for the calling code. */
+  readonly managers?: readonly (() => unknown)[];
 }
 
 export class TransactionCallback {
@@ -55,8 +55,7 @@ export class TransactionCallback {
     const callback = TransactionCallback.#find((each) => each.followers.some((one) => followers.has(one)));
     // A transactional step inside the callback has a transaction of its own.
     if (!callback || !callback.#isOpen || callback.#own !== OwnTransaction.current()) return undefined;
-    const { current } = callback.client;
-    return current && callback.isSuspendedBy(current) ? undefined : callback;
+    return callback.client.managers?.some((current) => callback.isSuspendedBy(current)) ? undefined : callback;
   }
 
   /** Returns the innermost running callback around the calling code that has received `handle`. */
@@ -97,7 +96,7 @@ export class TransactionCallback {
     return storage.run({ handle: this.handle, callback: this }, () => {
       const result = keepsPlainResult ? work() : Promise.try(work);
       // A transaction manager has now taken over the transaction, if there is one. The check remembers that.
-      if (this.client.current) this.isSuspendedBy(this.client.current);
+      for (const current of this.client.managers ?? []) this.isSuspendedBy(current);
       return hasMethods(result, 'then') ? this.#end(result) : result;
     });
   }

@@ -547,7 +547,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * This option is for apps that use `@Transactional`. An `enqueue` call without its own `transaction` option joins
    * that transaction. If the function returns `undefined`, or a client that is not in a transaction, the job is
-   * enqueued without one. A call leaves the transaction with `transaction: false`.
+   * enqueued without one. A call leaves the transaction with `transaction: false`. Without this option, a call joins
+   * the surrounding callback of `dataSource` or of the client in `handlerTransactions`.
    */
   transaction?: (() => Ambient | undefined) | undefined;
   /**

@@ -412,7 +412,6 @@ export function intakeOptions({
     ambient: isSuspended ? store.transactions && withContext : transaction,
     // The app's own option can suspend a transaction in ways that Ratchet cannot see, so only that option decides.
     joinsCallbacks: !transaction || isSuspended !== undefined,
-    isSuspended,
     buffer,
   };
 }

@@ -26,7 +26,6 @@ export class OrderImport {
           BuildInvoice,
           { orderNumber: row.number },
           {
-            transaction: tx,
             // With this key, importing the same order again returns the first job, even long after that job has
             // finished.
             idempotencyKey: { key: `invoice:${row.number}`, expiresIn: '365d' },

@@ -26,7 +26,7 @@ import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-definition.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
-import { TransactionCallback } from '../../jobs/transaction-callback.js';
+import { resultOutsideCallback } from './callback-result.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -167,6 +167,10 @@ export class ResultWaiter {
 
   /** Returns the promise for `JobHandle.result()`. */
   result(job: AwaitedJob, options: unknown): Promise<unknown> {
+    return resultOutsideCallback(job.id, job.within, () => this.#result(job, options));
+  }
+
+  #result(job: AwaitedJob, options: unknown): Promise<unknown> {
     const result = new Promise((resolve, reject) => {
       // An error that is thrown in this executor rejects the promise, so `result()` never throws synchronously.
       const settings = resultSettings(options);
@@ -177,8 +181,6 @@ export class ResultWaiter {
         (job.within?.holds(job.id, running.transaction) || OwnTransaction.current()?.holds(job.id))
       )
         throw ratchetError('RESULT_OF_UNCOMMITTED', job.id, running.name);
-      if (TransactionCallback.holds(job.id, (handle) => job.within?.holds(job.id, handle)))
-        throw ratchetError('RESULT_OF_UNCOMMITTED', job.id, running?.name);
       if (this.#closed) throw ratchetError('RESULT_ABANDONED', job.id);
       if (settings.signal && isAborted(settings.signal)) {
         const reason = abortReason(settings.signal) as Error;

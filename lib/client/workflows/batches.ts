@@ -10,7 +10,7 @@ import { UNREADABLE } from '../../encryption/values.js';
 import { JOB_DELETED } from '../../errors/table/result-errors.js';
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
-import { TransactionCallback } from '../../jobs/transaction-callback.js';
+import { resultOutsideCallback } from '../results/callback-result.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 import { rejectTransactions } from '../../support/input/no-transaction.js';
 import { accept, type Input } from '../../support/input/reader.js';
@@ -30,7 +30,7 @@ import {
 } from '../../jobs/definition/batches.js';
 import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
-import { currentJob, recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
+import { recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
 import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
 import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
@@ -195,7 +195,7 @@ export class Batches implements ChildBatches {
       ...this.#items(id),
       progress: async () =>
         (await this.parts.store.batchProgress(id)) ?? Promise.reject(ratchetError('BATCH_NOT_FOUND', id)),
-      result: (options) => this.#awaitEnd(id, options),
+      result: (options) => resultOutsideCallback(id, undefined, () => this.#awaitEnd(id, options)),
       cancel: async () => {
         this.parts.intake.warnCannotJoin('batch.cancel');
         if (!(await this.stop(id))) throw ratchetError('BATCH_NOT_FOUND', id);
@@ -336,7 +336,6 @@ export class Batches implements ChildBatches {
     );
     const own = OwnTransaction.current();
     if (own?.holds(id)) throw ratchetError('RESULT_OF_UNCOMMITTED', id, own.jobName);
-    if (TransactionCallback.holds(id)) throw ratchetError('RESULT_OF_UNCOMMITTED', id, currentJob()?.name);
     const { results } = this.parts;
     const untilMs = realTime.monotonicMs() + timeout;
     for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {

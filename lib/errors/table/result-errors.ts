@@ -284,7 +284,7 @@ export const RESULT_ERRORS = {
     }),
   },
   /**
-   * `result()` was called inside the transaction that has enqueued or canceled the job, for example in a transactional
+   * `result()` was awaited inside the transaction that has enqueued or canceled the job, for example in a transactional
    * handler or in `dataSource.transaction()`. That job can only end after the commit.
    */
   RESULT_OF_UNCOMMITTED: {
@@ -292,7 +292,7 @@ export const RESULT_ERRORS = {
     describe: (jobId: string, jobName: string | undefined) => ({
       text:
         `${jobName === undefined ? 'A callback' : `Job ${showValue(jobName, 200)}`} awaits job ${jobId}, which it ` +
-        'enqueued in its own transaction. That job can only run after the commit. Call result() after the ' +
+        'enqueued in its own transaction. That job can only run after the commit. Await the result after the ' +
         'transaction, or enqueue the job outside the transaction with transaction: false. The same applies to a cancel.',
       fields: {
         /** The id of the awaited job. */

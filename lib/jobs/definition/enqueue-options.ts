@@ -129,6 +129,7 @@ export interface EnqueueTransaction<Transaction = DefaultTransaction> {
    *
    * Pass an active transaction, as your database client passes it to a transaction callback. The jobs exist only if
    * this transaction commits. With `false`, the jobs are committed separately, even inside a transaction.
+   * Inside `dataSource.transaction()`, the default is that transaction.
    *
    * @see docs/enqueueing.md#in-your-transaction
    */

@@ -176,7 +176,7 @@ export interface SignalOptions<Transaction> {
   /**
    * Sends the signal when this transaction commits. With `false`, the signal is sent at once, even inside a transaction.
    *
-   * @defaultValue the transaction that the module option `transaction` returns
+   * @defaultValue the surrounding transaction, as for `enqueue`
    */
   transaction?: Transaction | undefined;
 }

@@ -49,8 +49,8 @@ export async function connect(
     startup: context.startup,
     logger: context.events.logger,
   });
-  const { events, handlerTransactions } = context;
-  const transactions = new CallersTransactions(jobStore, events.logger, link, handlerTransactions);
+  const { events, handlerTransactions, modules } = context;
+  const transactions = new CallersTransactions(jobStore, events.logger, link, handlerTransactions, modules);
   return {
     ...partsOf(jobStore, context),
     transactions,

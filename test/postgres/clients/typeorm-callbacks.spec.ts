@@ -296,6 +296,18 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
     await Promise.all(handles.map((handle): Promise<unknown> => handle.result()));
   });
 
+  it('answers a result() that the callback takes, but does not await', async () => {
+    const { scheduler, source } = await boot();
+    const take = async () => ({ result: (await scheduler.enqueue(Export)).result() });
+    await (await source.transaction(take)).result.finally(() => undefined);
+    const waits: (() => Promise<unknown>)[] = [
+      async () => void (await (await take()).result),
+      async () => (await take()).result,
+      async () => await Promise.all([(await take()).result]),
+    ];
+    for (const wait of waits) await expect(source.transaction(wait)).rejects.toMatchObject(UNCOMMITTED);
+  });
+
   describe('in a handler', () => {
     const balance = async () => (await column('select sum(amount)::int from account'))[0];
     const openAccounts = () =>
@@ -428,9 +440,12 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
     spy.mockRestore();
   });
 
-  it('follows @Transactional() of nestjs-cls and a callback inside it, but not while it is suspended', async () => {
+  it.each<[string, Options]>([
+    ['with', {}],
+    ['without', { transaction: undefined, context: undefined }],
+  ])('follows @Transactional() of nestjs-cls unless it is suspended, %s fromCls', async (_, options) => {
     const { orm, source } = await open();
-    const { scheduler } = await bootWithCls(apps, orm, {}, { connection: undefined });
+    const { scheduler } = await bootWithCls(apps, orm, {}, { connection: undefined, ...options });
     const host = TransactionHost.getInstance();
     const mail = (text: string) => scheduler.enqueue(Mail, text);
     const lose = (work: () => Promise<unknown>) => undone(source.transaction(() => work().then(undo)));

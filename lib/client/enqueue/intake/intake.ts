@@ -73,8 +73,6 @@ export interface IntakeOptions {
   readonly ambient?: (() => unknown) | undefined;
   /** True if a call for which `ambient` finds nothing joins the callback of the app's database client around it. */
   readonly joinsCallbacks?: boolean;
-  /** Returns true while the transaction manager behind `ambient` has suspended its transaction. Unset if that is unknown. */
-  readonly isSuspended?: (() => boolean) | undefined;
   /** Limits the backlog of jobs that have a business key or idempotency key and are waiting to be inserted. */
   readonly limits?: BacklogLimits;
   /**
@@ -108,7 +106,6 @@ export class Intake {
   readonly #events: EngineEvents;
   readonly #lanes: IntakeOptions['lanes'];
   readonly #ambient: IntakeOptions['ambient'];
-  readonly #isSuspended: IntakeOptions['isSuspended'];
   readonly #choice: TransactionChoice;
   readonly #inserts: InsertRetry;
   readonly #batcher: InsertBatcher;
@@ -139,7 +136,6 @@ export class Intake {
     this.#spool = options.spool ?? undefined;
     this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report, this.#spool);
     this.#ambient = ambient;
-    this.#isSuspended = options.isSuspended;
     this.#choice = new TransactionChoice(
       {
         ambient: () => this.#ambientTransaction(),
@@ -321,8 +317,7 @@ export class Intake {
     const callback = this.transactions.surroundingCallback?.();
     // A savepoint in the transaction of a handler or step follows the rules of `OwnTransaction`.
     if (!callback || callback.handle === OwnTransaction.current()?.handle) return undefined;
-    if (!this.#ambient || this.#isSuspended?.() === false) return callback;
-    return callback.isSuspendedBy(this.#ambient) ? undefined : callback;
+    return this.#ambient && callback.isSuspendedBy(this.#ambient) ? undefined : callback;
   }
 
   async #closeBuffer(): Promise<void> {

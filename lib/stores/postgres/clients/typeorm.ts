@@ -96,7 +96,8 @@ export function callbacksOf(dataSource: { readonly manager: object }): CallbackM
     },
     isOnReplica: (handle) =>
       at(runnerOf(handle), 'mode') === 'slave' && at(dataSource, 'driver', 'isReplicated') === true,
-    current: () => dataSource.manager,
+    // typeorm-transactional replaces this property with a getter.
+    managers: [() => dataSource.manager],
   };
 }
 

@@ -4,6 +4,7 @@
  * chooses the database client that starts the transactions of transactional handlers. TypeORM has its own code path, and `ClientCalls`
  * serves all other clients.
  */
+import type { ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../../../errors/catalogue.js';
 import { notATransactionError } from '../../../errors/inactive-transaction.js';
 import { clientOf } from '../clients/any-client.js';
@@ -50,6 +51,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     engineLogger: EngineLogger,
     link: Partial<Pick<DatabaseLink, 'client' | 'dataSource'>> = {},
     handlerTransactions?: unknown,
+    modules?: ModulesContainer,
   ) {
     const { dataSource, client } = link;
     const source = handlerTransactions as HandlerTransactionSource | undefined;
@@ -70,7 +72,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       join: (runner, job) => this.#joined.of(runner, this.#afterCommit.watch(runner), job),
     });
     const methods = [dataSource && callbacksOf(dataSource), source?.callbacks];
-    this.#callbacks = new FollowedCallbacks(methods.filter((method) => method !== undefined));
+    this.#callbacks = new FollowedCallbacks(methods.filter((method) => method !== undefined), modules);
   }
 
   surroundingCallback(): TransactionCallback | undefined {

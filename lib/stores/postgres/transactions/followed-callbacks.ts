@@ -4,6 +4,8 @@
  * method is shared by all instances of its class. Other instances must notice nothing, and the last app that closes
  * must restore the method.
  */
+import type { ModulesContainer } from '@nestjs/core';
+import { at } from '../../../support/input/shapes.js';
 import { TransactionCallback } from '../../../jobs/transaction-callback.js';
 import type { CallbackMethod } from '../clients/client.js';
 
@@ -13,9 +15,10 @@ export class FollowedCallbacks {
   readonly #stops: (() => void)[];
   readonly #methods: ReadonlySet<object>;
 
-  constructor(methods: readonly CallbackMethod[]) {
+  constructor(methods: readonly CallbackMethod[], modules?: ModulesContainer) {
+    const hosts = modules && methods.length > 0 ? transactionHostsIn(modules) : [];
     // Two apps may share one `handlerTransactions`, so each app registers a copy.
-    const copies = methods.map((method) => ({ ...method }));
+    const copies = methods.map((method) => ({ ...method, managers: [...(method.managers ?? []), ...hosts] }));
     this.#methods = new Set(copies);
     this.#stops = copies.flatMap((method) => holdersOf(method).map((holder) => follow(holder, method)));
   }
@@ -29,6 +32,19 @@ export class FollowedCallbacks {
   stop(): void {
     for (const stop of this.#stops.splice(0)) stop();
   }
+}
+
+/**
+ * Returns a reader for each `TransactionHost` of nestjs-cls, which can suspend a transaction while its callback runs.
+ * The app may use the plugin without `fromCls`. Nest may create a host later than Ratchet's store.
+ */
+function transactionHostsIn(modules: ModulesContainer): (() => unknown)[] {
+  const isHost = (token: unknown): boolean =>
+    /^TransactionHost(_|$)/.test(String(typeof token === 'symbol' ? token.description : at(token, 'name')));
+  return [...modules.values()]
+    .flatMap(({ providers }) => [...providers])
+    .filter(([token]) => isHost(token))
+    .map(([, provider]) => () => at(provider.instance, 'tx'));
 }
 
 /** Returns the objects that define the method. An instance has its own if the app or a library has replaced the method. */
