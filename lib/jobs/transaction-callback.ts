@@ -32,14 +32,16 @@ export class TransactionCallback {
   /** The ids of the jobs and batches that will exist, or be canceled, only after the commit. */
   readonly #heldIds: Set<string>;
   readonly #managers = new Set<() => unknown>();
+  readonly #followers: readonly object[];
   #hasEnded = false;
 
   /** @param followers - Has one object for each store that was given the client of this transaction. */
   constructor(
     readonly handle: unknown,
-    private readonly followers: readonly object[],
+    followers: readonly object[],
     private readonly client: CallbackClient,
   ) {
+    this.#followers = followers;
     // The callback of a savepoint has the same handle as the callback around it.
     const whole = TransactionCallback.of(handle);
     this.#heldIds = whole ? whole.#heldIds : new Set();
@@ -52,10 +54,12 @@ export class TransactionCallback {
 
   /** Returns the innermost running callback of a store's clients, if the calling code is inside its open transaction. */
   static followedBy(followers: ReadonlySet<object>): TransactionCallback | undefined {
-    const callback = TransactionCallback.#find((each) => each.followers.some((one) => followers.has(one)));
+    const callback = TransactionCallback.#find((each) => each.#followers.some((one) => followers.has(one)));
     // A transactional step inside the callback has a transaction of its own.
     if (!callback || !callback.#isOpen || callback.#own !== OwnTransaction.current()) return undefined;
-    return callback.client.managers?.some((current) => callback.isSuspendedBy(current)) ? undefined : callback;
+    return callback.client.managers?.some((current) => callback.isSuspendedBy(current))
+      ? undefined
+      : callback;
   }
 
   /** Returns the innermost running callback around the calling code that has received `handle`. */

@@ -8,12 +8,18 @@ import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
 
 /** Returns the promise of `wait`. Code inside a callback that holds `id` gets `RESULT_OF_UNCOMMITTED` if it awaits that promise. */
-export function resultOutsideCallback<T>(id: string, arrival: JobArrival | undefined, wait: () => Promise<T>): Promise<T> {
+export function resultOutsideCallback<T>(
+  id: string,
+  arrival: JobArrival | undefined,
+  wait: () => Promise<T>,
+): Promise<T> {
   const isHeld = (): boolean => TransactionCallback.holds(id, (handle) => arrival?.holds(id, handle));
   if (!TransactionCallback.hasAny || !isHeld()) return wait();
   let waiting: Promise<T> | undefined;
   return new ChosenPromise(() =>
-    isHeld() ? Promise.reject(ratchetError('RESULT_OF_UNCOMMITTED', id, currentJob()?.name)) : (waiting ??= wait()),
+    isHeld()
+      ? Promise.reject(ratchetError('RESULT_OF_UNCOMMITTED', id, currentJob()?.name))
+      : (waiting ??= wait()),
   );
 }
 

@@ -80,8 +80,9 @@ describe.each(SOURCES.map(({ name }) => name).filter((name) => name !== 'pg'))('
     await apps.database.query('create table account as select 100 as amount');
     const { scheduler } = await boot(name, (ctx, client) =>
       client.transaction(async (tx) => {
-        const add = async (amount: number) =>
-          void (await client.query(tx, `update account set amount = amount + ${amount}`));
+        const add = async (amount: number) => {
+          await client.query(tx, `update account set amount = amount + ${amount}`);
+        };
         await ctx.step('debit', () => add(-60));
         if (ctx.failures === 0) undo();
         await ctx.step('credit', () => add(60));
@@ -106,7 +107,14 @@ describe.each(SOURCES.map(({ name }) => name).filter((name) => name !== 'pg'))('
 it('leaves the commit to a callback of Knex that returns no promise', async () => {
   const { client, scheduler, mail } = await boot('Knex');
   let afterCommit!: Promise<unknown>;
-  await undone((client.root as Knex).transaction((trx) => void mail('lost').then(undo).catch(trx.rollback)));
+  await undone(
+    (client.root as Knex).transaction(
+      (trx) =>
+        void mail('lost')
+          .then(undo)
+          .catch((error: unknown) => trx.rollback(error)),
+    ),
+  );
   await (client.root as Knex).transaction((trx) => {
     afterCommit = scheduler.enqueue(Work).then((job) => trx.commit().then(() => job.result()));
   });

@@ -118,7 +118,7 @@ describe('a write through txHost.tx of TypeORM that arrives during the commit of
 
     await manager.transaction(async (blocker) => {
       await blocker.query(LOCK);
-      await scheduler.enqueue(Work);
+      await scheduler.enqueue(Work, undefined, { transaction: false });
       await sent.promise;
     });
 

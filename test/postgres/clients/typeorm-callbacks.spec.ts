@@ -6,7 +6,6 @@ import {
   defineJob,
   defineSignal,
   type JobContext,
-  type JobHandle,
   RatchetEvents,
   RatchetLimits,
   RecurringScheduler,
@@ -301,7 +300,7 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
     const take = async () => ({ result: (await scheduler.enqueue(Export)).result() });
     await (await source.transaction(take)).result.finally(() => undefined);
     const waits: (() => Promise<unknown>)[] = [
-      async () => void (await (await take()).result),
+      async () => [await (await take()).result],
       async () => (await take()).result,
       async () => await Promise.all([(await take()).result]),
     ];
@@ -370,7 +369,7 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
       const { orm, source } = await open();
       const { scheduler, start } = await bootOn(source);
       const job = await start((ctx) => source.transaction(() => ctx.sleep('pause', '1h')));
-      expect(await failureOf(scheduler, job as JobHandle)).toContain('WAIT_IN_TRANSACTION');
+      expect(await failureOf(scheduler, job)).toContain('WAIT_IN_TRANSACTION');
       await until(async () => (await orm.openTransactions()) === 0);
     });
 
@@ -385,7 +384,7 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
           throw new UnrecoverableError('sold out');
         }),
       );
-      expect(await failureOf(scheduler, job as JobHandle)).not.toContain('UNDO_FAILED');
+      expect(await failureOf(scheduler, job)).not.toContain('UNDO_FAILED');
       expect(await mails()).toEqual(['own', 'refund']);
     });
 

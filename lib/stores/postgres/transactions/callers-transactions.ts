@@ -72,7 +72,10 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       join: (runner, job) => this.#joined.of(runner, this.#afterCommit.watch(runner), job),
     });
     const methods = [dataSource && callbacksOf(dataSource), source?.callbacks];
-    this.#callbacks = new FollowedCallbacks(methods.filter((method) => method !== undefined), modules);
+    this.#callbacks = new FollowedCallbacks(
+      methods.filter((method) => method !== undefined),
+      modules,
+    );
   }
 
   surroundingCallback(): TransactionCallback | undefined {

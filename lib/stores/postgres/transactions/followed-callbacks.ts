@@ -44,7 +44,11 @@ function transactionHostsIn(modules: ModulesContainer): (() => unknown)[] {
   return [...modules.values()]
     .flatMap(({ providers }) => [...providers])
     .filter(([token]) => isHost(token))
-    .map(([, provider]) => () => at(provider.instance, 'tx'));
+    .map(
+      ([, provider]) =>
+        () =>
+          at(provider.instance, 'tx'),
+    );
 }
 
 /** Returns the objects that define the method. An instance has its own if the app or a library has replaced the method. */
