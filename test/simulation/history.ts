@@ -176,6 +176,11 @@ export interface Probe {
   readonly hasReached: boolean;
 }
 
+/** One attempt of a tenant to read or change a schedule. */
+export interface ScheduleProbe extends Omit<Probe, 'jobId'> {
+  readonly scheduleId: string;
+}
+
 /** A job has removed its own tenant, and has got this answer. */
 export interface Removal extends TenantRemoval {
   readonly jobId: string;
@@ -234,6 +239,7 @@ export class History {
   readonly jobs = new Map<string, JobHistory>();
   readonly calls: Call[] = [];
   readonly probes: Probe[] = [];
+  readonly scheduleProbes: ScheduleProbe[] = [];
   readonly removals: Removal[] = [];
   /** The jobs of the name `LEFTOVER` that still exist at the end of the run. */
   readonly leftoverIds = new Set<string>();

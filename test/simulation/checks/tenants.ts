@@ -60,6 +60,14 @@ export const TENANT_RULES: Rules = {
         );
   },
 
+  *'a tenant sees and changes its own schedules, and no others'({ history }) {
+    for (const { scheduleId, tenant, method, hasReached } of history.scheduleProbes)
+      if (hasReached !== (history.plans.get(scheduleId)!.tenant === tenant))
+        yield problem(
+          `${method} of ${tenant} ${hasReached ? 'reached' : 'missed'} the schedule ${scheduleId}.`,
+        );
+  },
+
   *'a tenant sees and changes its own jobs, and no others'(facts) {
     for (const { jobId, tenant, method, hasReached } of facts.history.probes) {
       const job = facts.history.jobs.get(jobId)!;

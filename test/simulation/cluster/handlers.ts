@@ -48,6 +48,7 @@ import {
 } from './habits.js';
 import { FAULTS, type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
+import { probeInHandler } from './tenant-probes.js';
 
 const Leftover = defineJob<string>(LEFTOVER);
 
@@ -189,6 +190,8 @@ class Handler {
     };
     if (ctx.signal.aborted) noteAbort();
     else ctx.signal.addEventListener('abort', noteAbort);
+    if (ctx.tenant !== undefined && ctx.execution === 1)
+      probeInHandler(this.scheduler(), history, ctx.tenant);
     return call;
   }
 

@@ -7,7 +7,7 @@ import { type Ending, type History, type JobHistory, type JobSnapshot, type Samp
 import { LEFTOVER, type Workload } from '../workload/workload.js';
 import { type Payload } from './definitions.js';
 import { otherTenant } from '../workload/tenancy.js';
-import { probeAsStranger, probeAtEnd } from './tenant-probes.js';
+import { probeAsStranger, probeAtEnd, probeSchedules } from './tenant-probes.js';
 
 export const FAILURE_SUFFIX = '#failed';
 const LIVE = ['pending', 'waiting', 'running', 'paused'] as const;
@@ -17,6 +17,7 @@ const SNAPSHOT_TOO_OLD = 'MongoDB 239';
 
 export class Observer {
   readonly #scheduler: JobScheduler;
+  readonly #probedIds = new Set<string>();
   #lastCheck: Promise<unknown> = Promise.resolve();
 
   constructor(
@@ -62,7 +63,9 @@ export class Observer {
       schedule.occurrences = await this.app.get(RecurringScheduler).occurrences(id, { limit: 200 });
     for await (const { id } of this.#scheduler.findAll({ name: LEFTOVER })) history.leftoverIds.add(id);
     const keptIds = remaining.flatMap((info) => (info.endedAt && !this.#isDropped(info) ? info.id : []));
-    if (this.workload.settings.tenancy) await probeAtEnd(this.#scheduler, history, keptIds);
+    if (!this.workload.settings.tenancy) return;
+    await probeSchedules(this.app.get(RecurringScheduler), history);
+    await probeAtEnd(this.#scheduler, history, keptIds);
   }
 
   async #check(): Promise<Sample> {
@@ -75,10 +78,10 @@ export class Observer {
     history.samples.push(sample);
     for (const info of await this.#find({ ended: { from: new Date(history.originMs + sinceMs) } }))
       await this.#noteEnding(info);
-    const fresh =
-      this.workload.settings.tenancy &&
-      live.find(({ id }) => history.probes.every(({ jobId }) => jobId !== id));
-    if (fresh) await probeAsStranger(this.#scheduler, history, fresh.id, otherTenant(fresh.tenant));
+    const fresh = this.workload.settings.tenancy && live.find(({ id }) => !this.#probedIds.has(id));
+    if (!fresh) return sample;
+    this.#probedIds.add(fresh.id);
+    await probeAsStranger(this.#scheduler, history, fresh, otherTenant(fresh.tenant));
     return sample;
   }
 

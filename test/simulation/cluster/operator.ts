@@ -230,9 +230,8 @@ export class Operator {
     history.schedules.set(job.label, { firstDueMs, occurrences: [] });
     if (!action.isRenamed) return;
     const rename: Send = (app) => {
-      const send = () => app.get(RecurringScheduler).update(job.label, { name: 'Renamed' });
-      // With the option, only a caller without a tenant may change another tenant's schedule.
-      return this.workload.settings.tenancy && job.tenant ? send() : asTenant('admin', send);
+      const send = () => app.get(RecurringScheduler).forAllTenants().update(job.label, { name: 'Renamed' });
+      return asTenant('admin', send);
     };
     await this.#insist(action, rename, true);
   }
