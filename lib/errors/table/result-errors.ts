@@ -71,7 +71,10 @@ export const RESULT_ERRORS = {
     }),
   },
   JOB_ROW_HELD: { class: JobRowHeldError },
-  /** The job was never committed, or has been deleted or discarded. See docs/jobs/retention.md. */
+  /**
+   * The job was never committed, has been deleted or discarded, or does not belong to the caller's tenant. See
+   * docs/jobs/retention.md.
+   */
   JOB_NOT_FOUND: {
     name: 'JobNotFoundError',
     http: [404, 'The job does not exist.'],
