@@ -358,7 +358,7 @@ function enqueueProviders(): Provider[] {
       RatchetLimits,
       [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents, Intake, JobMaker],
       (store, messages, handlers, events, intake, maker) =>
-        new RatchetLimits({ store, messages, handlers, events, intake, maker, logger: events.logger }),
+        new RatchetLimits({ store, messages, handlers, events, intake, maker }),
     ),
     factoryProvider(
       ChildIntake,

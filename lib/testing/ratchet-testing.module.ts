@@ -272,9 +272,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     // the test asserts.
     factoryProvider(
       RatchetLimits,
-      [LimitStore, ClusterMessages, Intake, JobMaker, EngineEvents],
-      (store, messages, intake, maker, { logger }) =>
-        new RatchetLimits({ store, messages, intake, maker, logger }),
+      [LimitStore, ClusterMessages, Intake, JobMaker],
+      (store, messages, intake, maker) => new RatchetLimits({ store, messages, intake, maker }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     providerWithServices(RatchetStatistics, [...STATISTICS_SERVICES, 'clock'], (given) =>

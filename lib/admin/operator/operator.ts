@@ -396,7 +396,7 @@ export class Operator {
   }
 
   limits(): Promise<readonly LimitInfo[]> {
-    return this.#parts.limits.list();
+    return this.#parts.limits.forAllTenants().list();
   }
 
   /**
@@ -413,7 +413,7 @@ export class Operator {
       readonly limit?: number | undefined;
     },
   ): Promise<LimitDetails> {
-    const { limits } = this.#parts;
+    const limits = this.#parts.limits.forAllTenants();
     return { limit: await limits.get(name), keys: await limits.keys(name, defined({ ...options })) };
   }
 

@@ -491,7 +491,7 @@ async function actOnTarget(
   { scheduler, buckets, recurring, limits, steps, instance }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<true | string | ActionOutcome> {
-  if ('limit' in action) return actOnLimit(limits, action);
+  if ('limit' in action) return actOnLimit(limits.forAllTenants(), action);
   switch (action.kind) {
     case 'signal': {
       const { signal, payload, key, id } = action;

@@ -4,10 +4,9 @@
  */
 import { recordActions } from '../replayable-actions.js';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
-import { ratchetError } from '../../errors/catalogue.js';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import { rejectTransactions } from '../../support/input/no-transaction.js';
-import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import {
   accept,
   type Input,
@@ -19,7 +18,13 @@ import {
 } from '../../support/input/reader.js';
 import type { Duration } from '../../support/input/values.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import { isInternalLimit, LIMIT_RULES, readLimitKey } from '../../jobs/definition/limits.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import {
+  isInternalLimit,
+  LIMIT_RULES,
+  type LimitDefinition,
+  readLimitKey,
+} from '../../jobs/definition/limits.js';
 import { rankOf } from '../../jobs/definition/priority.js';
 import type { TransactionOption } from '../../jobs/definition/transaction-types.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -32,14 +37,22 @@ import {
   LIMITS_LANE,
   type LimitShape,
   type LimitStore,
-  type NumbersOverride,
 } from '../../store/limits/limit-store.js';
 import type { Intake } from '../enqueue/intake/intake.js';
 import { changeWithin, isPassed, transactionRule } from '../enqueue/transaction-option.js';
-import { type LimitTarget, storedKeyOf } from './limit-target.js';
-import { shownKey, tenantKey } from '../../jobs/rules/permits.js';
+import { type LimitTarget, shownUnder, storedKeyOf } from './limit-target.js';
+import {
+  keysOfTenant,
+  limitOfKey,
+  limitOfTenant,
+  MAX_KEY_COUNT,
+  pausedAtOf,
+  TENANT_PAUSE_MS,
+} from './tenant-limits.js';
+import { isFailedEntry } from '../../store/rules/limit-keys.js';
+import { tenantKey } from '../../jobs/rules/permits.js';
 import type { JobMaker } from '../enqueue/job-maker.js';
-import { readTenant, refuseUnsetTenant, tenantField, type TenantId } from '../../jobs/rules/tenants.js';
+import { readTenant, refuseUnsetTenant, type TenantId } from '../../jobs/rules/tenants.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };
@@ -58,7 +71,11 @@ export interface LimitOverride {
 /** Selects one key of a limit, such as a customer id. */
 export interface LimitKeyOption {
   key?: string | number | bigint | undefined;
-  /** Selects one tenant of a `perTenant` limit. An empty value throws, and so does a limit that is not `perTenant`. */
+  /**
+   * Selects one tenant of a `perTenant` limit. An empty value throws, and so does a limit that is not `perTenant`.
+   *
+   * @defaultValue the tenant of the caller's context. Without one, the call covers all tenants.
+   */
   tenant?: TenantId;
 }
 
@@ -76,14 +93,24 @@ export interface RatchetLimitsParts {
   readonly store: LimitStore;
   readonly intake: Pick<Intake, 'within' | 'inTransaction' | 'choose' | 'warnCannotJoin'>;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
-  readonly maker?: Pick<JobMaker, 'context'>;
+  /** Knows the caller's tenant. Without it, the service ignores the surrounding tenant. */
+  readonly maker?: Pick<JobMaker, 'origins'> | undefined;
   readonly events?: Pick<EngineEvents, 'emit'>;
-  readonly logger: EngineLogger;
   /**
    * The job handlers of this process. A limit that they use can be changed even before any worker has stored it in the
    * database.
    */
-  readonly handlers?: Pick<HandlerRegistry, 'all'>;
+  readonly handlers?: Pick<HandlerRegistry, 'all' | 'firstUserOf'>;
+}
+
+/** Returns what a call is about. That depends on the limit's declaration, which the call must first read. */
+type TargetIn = (shape: LimitShape | undefined) => LimitTarget;
+
+interface Override {
+  readonly call: 'set' | 'clear';
+  readonly name: string;
+  readonly numbers: LimitNumbers | undefined;
+  readonly targetIn: TargetIn;
 }
 
 const TARGET_RULES = { key: readLimitKey, tenant: readTenant };
@@ -102,12 +129,14 @@ function readChange(input: Input, intake: RatchetLimitsParts['intake']) {
 }
 
 const DEFAULT_KEY_COUNT = 20;
-const MAX_KEY_COUNT = 1_000;
 
 /**
  * Shows the limits of the cluster, and changes them for all nodes at once. A change is stored in the database, and
  * overrides your code until you clear it. A change never stops running jobs. This service works in any process,
  * even with `worker: false`.
+ *
+ * In a tenant's context, each method reads or changes only that tenant's part of a `perTenant` limit. The option `tenant`
+ * names another tenant, and {@link RatchetLimits.forAllTenants} reaches all. A shared limit ignores the surrounding tenant.
  *
  * Every method that takes a limit throws `LIMIT_NOT_FOUND` if no worker has declared that limit, and
  * `INVALID_LIMIT` if an argument is invalid.
@@ -129,10 +158,22 @@ export class RatchetLimits {
     this.#parts = parts;
   }
 
+  /** Returns this service without the surrounding tenant, so that a call without the option `tenant` covers all tenants. */
+  forAllTenants(): RatchetLimits {
+    return this.#parts.maker ? new RatchetLimits({ ...this.#parts, maker: undefined }) : this;
+  }
+
   /** Returns all limits, sorted by name. */
   async list(): Promise<readonly LimitInfo[]> {
+    const { store } = this.#parts;
+    const tenantUnder = this.#surroundingTenant();
     await this.#names();
-    return await this.#parts.store.list();
+    const limits: LimitInfo[] = [];
+    for (const info of await store.list()) {
+      const tenant = tenantUnder(info);
+      limits.push(tenant === undefined ? info : await limitOfTenant(store, info, tenant));
+    }
+    return limits;
   }
 
   /**
@@ -142,27 +183,15 @@ export class RatchetLimits {
    * the values that were set for the key.
    */
   async get(limit: LimitName, options?: LimitKeyOption): Promise<LimitInfo> {
-    const target = read('get', 'options', options, readKeyOption);
+    const targetIn = this.#targetOf(limit, read('get', 'options', options, readKeyOption));
     const name = await this.#requireKnown('get', limit);
     const { store } = this.#parts;
     const [info] = await store.list(name);
     if (!info) throw ratchetError('LIMIT_NOT_FOUND', name, []);
+    const target = targetIn(info);
+    if (isWholeTenant(info, target)) return await limitOfTenant(store, info, target.tenant);
     const key = storedKeyOf('get', info, target);
-    const [ofKey] = key === undefined ? [] : await store.keys(name, { maxKeys: 1, key });
-    if (!ofKey) return info;
-    const { running, waiting, approximate, heldUntil, nextFreeAt, changed } = ofKey;
-    return {
-      ...info,
-      concurrency: changed?.concurrency ?? info.concurrency,
-      rateLimit: changed?.rateLimit ?? info.rateLimit,
-      changed,
-      breaker: info.breaker && { ...info.breaker, ...ofKey.breaker },
-      running,
-      waiting,
-      approximate,
-      heldUntil,
-      nextFreeAt,
-    };
+    return key === undefined ? info : await limitOfKey(store, info, key);
   }
 
   /**
@@ -175,22 +204,35 @@ export class RatchetLimits {
     limit: LimitName,
     options?: LimitKeyOption & { limit?: number | undefined },
   ): Promise<readonly LimitKeyInfo[]> {
-    const { limit: maxKeys = DEFAULT_KEY_COUNT, ...target } = read('keys', 'options', options, (input) =>
+    const { limit: maxKeys = DEFAULT_KEY_COUNT, ...given } = read('keys', 'options', options, (input) =>
       refuseUnsetTenant(input)
         .orEmpty()
         .fields({ ...TARGET_RULES, limit: accept.integer(1, MAX_KEY_COUNT) }),
     );
-    const { name, shape } = await this.#find('keys', limit);
-    const keys = await this.#parts.store.keys(name, { maxKeys, key: storedKeyOf('keys', shape, target) });
+    const { store } = this.#parts;
+    const { name, shape, target } = await this.#find('keys', limit, this.#targetOf(limit, given));
+    const keys =
+      shape && isWholeTenant(shape, target)
+        ? await keysOfTenant(store, shape, target.tenant, maxKeys)
+        : await store.keys(name, { maxKeys, key: storedKeyOf('keys', shape, target) });
     return keys.map((info) => ({ ...info, key: '', ...shownUnder(shape, info.key) }));
   }
 
   /**
    * Stops jobs with this limit from starting until you call {@link RatchetLimits.resume}. Returns false if the limit
-   * was already paused.
+   * was already paused. In a tenant's context, the pause of a `perTenant` limit is a hold of that tenant for 100 years.
    */
-  pause(limit: LimitName): Promise<boolean> {
-    return this.#change(limit, { kind: 'pause' });
+  async pause(limit: LimitName): Promise<boolean> {
+    const { store, intake } = this.#parts;
+    intake.warnCannotJoin('limits.pause');
+    const { name, shape, target } = await this.#find('pause', limit, this.#targetOf(limit, {}));
+    const key = storedKeyOf('pause', shape, target, ['rateLimit']);
+    if (key === undefined) return await this.#change(name, { kind: 'pause' });
+    const [state] = await store.keys(name, { maxKeys: 1, key });
+    if (state && pausedAtOf(state)) return false;
+    await store.hold(name, key, TENANT_PAUSE_MS);
+    this.#notifyChanged(name, 'pause', target);
+    return true;
   }
 
   /**
@@ -212,8 +254,8 @@ export class RatchetLimits {
    */
   async hold(limit: LimitName, duration: Duration, options?: LimitKeyOption): Promise<void> {
     const forMs = read('hold', 'duration', duration, LIMIT_RULES.hold);
-    const target = read('hold', 'options', options, readKeyOption);
-    const { name, shape } = await this.#find('hold', limit);
+    const given = read('hold', 'options', options, readKeyOption);
+    const { name, shape, target } = await this.#find('hold', limit, this.#targetOf(limit, given));
     const key = storedKeyOf('hold', shape, target, ['rateLimit']) ?? '';
     if (key && !holdsByKey(shape ?? (await this.get(name)))) {
       const why =
@@ -221,7 +263,6 @@ export class RatchetLimits {
         'Leave key out to hold the whole limit.';
       throw ratchetError('INVALID_LIMIT', 'RatchetLimits.hold', 'options.key', key, why);
     }
-    if (!key) await this.#warnOfAllTenants('hold', name, shape);
     await this.#parts.store.hold(name, key, forMs);
     this.#wakeNodes();
     this.#parts.events?.emit('limit_held', { limit: name, ...shownUnder(shape, key), forMs });
@@ -255,8 +296,8 @@ export class RatchetLimits {
    * With `onFailure: 'hold'`, a failed job blocks the later jobs that have the same key. This method lets those jobs
    * run. The failed job stays in the dead letter. Returns false if no failed job was blocking them.
    *
-   * @param key - The key of the blocked jobs. Omit it for a limit without keys. For a `perTenant` limit, pass
-   * `{ tenant, key }`.
+   * @param key - The key of the blocked jobs. Omit it for a limit without keys. To name the tenant of a `perTenant`
+   * limit, pass `{ tenant, key }`.
    */
   async unblock(limit: LimitName, key?: string | number | LimitKeyOption): Promise<boolean> {
     const target = read('unblock', 'key', key, (input) =>
@@ -265,30 +306,40 @@ export class RatchetLimits {
     return await this.#release('unblock', limit, target);
   }
 
-  async #release(kind: 'resume' | 'unblock', limit: LimitName, target: LimitTarget): Promise<boolean> {
-    if (kind === 'resume' && !(target.key ?? target.tenant)) return await this.#change(limit, { kind });
-    this.#parts.intake.warnCannotJoin(`limits.${kind}`);
-    const { name, shape } = await this.#find(kind, limit);
+  async #release(kind: 'resume' | 'unblock', limit: LimitName, given: LimitTarget): Promise<boolean> {
+    const { store, intake } = this.#parts;
+    intake.warnCannotJoin(`limits.${kind}`);
+    const { name, shape, target } = await this.#find(kind, limit, this.#targetOf(limit, given));
+    const { tenant, key } = target;
+    if (kind === 'resume' && !(key ?? tenant)) return await this.#change(name, { kind });
     const release = async (key = ''): Promise<boolean> => {
-      const hasChanged = await this.#parts.store.change(name, { kind, key });
+      const hasChanged = await store.change(name, { kind, key });
       if (hasChanged) this.#notifyChanged(name, kind, shownUnder(shape, key));
       return hasChanged;
     };
+    if (kind === 'resume' && shape && isWholeTenant(shape, target)) {
+      const stopped = (await keysOfTenant(store, shape, target.tenant))
+        .filter(isStopped)
+        .map((one) => one.key);
+      let hasChanged = false;
+      for (const one of new Set(shape.keyed.rateLimit ? stopped : [tenantKey(tenant), ...stopped]))
+        if (await release(one)) hasChanged = true;
+      return hasChanged;
+    }
     // Jobs from before `perTenant` was turned on or off can be stopped in the other scope.
-    const { tenant, key } = target;
     if (shape?.perTenant && !tenant && ((await release(key)) || (await release(tenantKey(tenant, key)))))
       return true;
     if (!shape?.perTenant && tenant && key && (await release(tenantKey(tenant, key)))) return true;
-    return await release(storedKeyOf(kind, shape, target, [kind === 'resume' ? 'rateLimit' : 'concurrency']));
+    if (await release(storedKeyOf(kind, shape, target, [kind === 'resume' ? 'rateLimit' : 'concurrency'])))
+      return true;
+    if (kind === 'resume' || !tenant) return false;
+    const inGlobalQueue = await store.queueFronts([{ limit: name, key: key ?? '' }], tenant);
+    return inGlobalQueue.some(isFailedEntry) && (await release(key));
   }
 
-  async #change(limit: LimitName, change: LimitChange): Promise<boolean> {
-    const call = change.kind;
-    if (call !== 'set' && call !== 'clear') this.#parts.intake.warnCannotJoin(`limits.${call}`);
-    const name = await this.#requireKnown(call, limit);
-    await this.#warnOfAllTenants(call, name);
+  async #change(name: string, change: LimitChange): Promise<boolean> {
     if (!(await this.#parts.store.change(name, change))) return false;
-    this.#notifyChanged(name, call);
+    this.#notifyChanged(name, change.kind);
     return true;
   }
 
@@ -301,73 +352,86 @@ export class RatchetLimits {
   ): Promise<boolean> {
     const { store, intake } = this.#parts;
     const { transaction, ...target } = read(call, 'options', options, (input) => readChange(input, intake));
-    const name = readName(call, limit);
+    const override = { call, name: readName(call, limit), numbers, targetIn: this.#targetOf(limit, target) };
     if (transaction === undefined && !store.within) intake.warnCannotJoin(`limits.${call}`);
     const given = transaction ?? (store.within ? undefined : false);
     return await intake.choose({ name: `limits.${call}`, isAction: true }, given, (chosen) =>
-      this.#writeOverride(call, { limit: name, ...target, numbers }, chosen),
+      isPassed(chosen) ? this.#overrideWithin(override, chosen) : this.#writeOverride(override),
     );
   }
 
-  async #writeOverride(
-    call: 'set' | 'clear',
-    override: NumbersOverride & LimitTarget,
-    transaction: unknown,
-  ): Promise<boolean> {
-    const { store, intake } = this.#parts;
-    const { limit: name, key, tenant, numbers } = override;
-    const notify = (hasChanged: boolean): boolean => {
-      if (hasChanged) this.#notifyChanged(name, call, override);
-      return hasChanged;
-    };
-    if (isPassed(transaction)) {
-      const change = (inside: unknown) => this.#overrideWithin(call, override, inside);
-      return await changeWithin(intake, transaction, change, notify);
-    }
+  async #writeOverride({ call, name, numbers, targetIn }: Override): Promise<boolean> {
+    const { store } = this.#parts;
+    const { shape, target } = await this.#find(call, name, targetIn);
+    const { key, tenant } = target;
     if ((key ?? tenant) === undefined)
       return await this.#change(name, numbers ? { kind: 'set', numbers } : { kind: 'clear' });
-    const { shape } = await this.#find(call, name);
     // Values from before `perTenant` was turned on or off stay in the other scope, and must be removable.
     const isLeftover = !numbers && key && !tenant !== !shape?.perTenant;
-    if (isLeftover && (await store.changeKey(name, tenant ? tenantKey(tenant, key) : key, undefined)))
-      return notify(true);
-    return notify(await store.changeKey(name, overriddenKey(call, shape, override) ?? '', numbers));
+    const hasChanged =
+      (isLeftover && (await store.changeKey(name, tenant ? tenantKey(tenant, key) : key, undefined))) ||
+      (await store.changeKey(name, overriddenKey(call, shape, target, numbers) ?? '', numbers));
+    if (hasChanged) this.#notifyChanged(name, call, target);
+    return hasChanged;
   }
 
-  async #overrideWithin(
-    call: string,
-    override: NumbersOverride & LimitTarget,
-    transaction: unknown,
-  ): Promise<boolean> {
-    const { limit: name, numbers } = override;
-    const joined = await this.#parts.store.within?.(transaction);
-    if (!joined)
-      throw ratchetError('LIMITS_UNSUPPORTED', `RatchetLimits.${call}`, 'changes in a transaction');
-    // A limit of this process's handlers is declared outside the transaction, so that no worker waits for the commit.
-    const info = (await joined.find(name)) ?? (await joined.find(await this.#requireKnown(call, name)));
-    if (!info) {
-      const why =
-        'cannot be changed in this transaction, whose snapshot is older than the limit. Run the transaction again.';
-      throw ratchetError('INVALID_LIMIT', `RatchetLimits.${call}`, 'limit', name, why);
-    }
-    if (!(override.key ?? override.tenant)) await this.#warnOfAllTenants(call, name, info);
-    return await joined.override({ limit: name, key: overriddenKey(call, info, override), numbers });
+  async #overrideWithin({ call, name, numbers, targetIn }: Override, transaction: unknown): Promise<boolean> {
+    const { store, intake } = this.#parts;
+    let target: LimitTarget | undefined;
+    const change = async (inside: unknown): Promise<boolean> => {
+      const joined = await store.within?.(inside);
+      if (!joined)
+        throw ratchetError('LIMITS_UNSUPPORTED', `RatchetLimits.${call}`, 'changes in a transaction');
+      // A limit of this process's handlers is declared outside the transaction, so that no worker waits for the commit.
+      const shape = (await joined.find(name)) ?? (await joined.find(await this.#requireKnown(call, name)));
+      if (!shape) {
+        const why =
+          'cannot be changed in this transaction, whose snapshot is older than the limit. Run the transaction again.';
+        throw ratchetError('INVALID_LIMIT', `RatchetLimits.${call}`, 'limit', name, why);
+      }
+      target = targetIn(shape);
+      return await joined.override({
+        limit: name,
+        key: overriddenKey(call, shape, target, numbers),
+        numbers,
+      });
+    };
+    return await changeWithin(intake, transaction, change, (hasChanged) => {
+      if (hasChanged) this.#notifyChanged(name, call, target);
+      return hasChanged;
+    });
   }
 
-  async #warnOfAllTenants(call: string, name: string, shape?: LimitShape): Promise<void> {
-    const context = this.#parts.maker?.context;
+  /** Captures the caller's tenant in the tick of the call. Returns a function that gives that tenant for a `perTenant` limit. */
+  #surroundingTenant(): (limit: { readonly perTenant?: boolean | undefined }) => string | undefined {
     try {
-      if (!context?.tenant || tenantField(context.capture(), context.tenant) === undefined) return;
-    } catch {
-      // A change of a limit needs no context, so a `capture` that throws outside a request must not fail it.
-      return;
+      const tenant = this.#parts.maker?.origins.callerTenant();
+      return ({ perTenant }) => (perTenant ? tenant : undefined);
+    } catch (error) {
+      // A call on a limit needs no context, so a `capture` that throws outside a request must not fail it.
+      return ({ perTenant }) => {
+        if (perTenant && isRatchetError(error, 'INVALID_TENANT')) throw error;
+        return undefined;
+      };
     }
-    const { perTenant } = shape ?? (await this.#parts.store.declarationOf(name)) ?? {};
-    if (!perTenant) return;
-    const instead = call === 'pause' ? 'hold' : call;
-    this.#parts.logger
-      .named('RatchetTenants')
-      .warn('LIMIT_CHANGED_FOR_ALL_TENANTS', { call, limit: name, instead });
+  }
+
+  /** Adds the surrounding tenant to a target that names none, once the limit's declaration is known. */
+  #targetOf(limit: LimitName, given: LimitTarget): TargetIn {
+    if (given.tenant !== undefined) return () => given;
+    const tenantUnder = this.#surroundingTenant();
+    return (shape) => {
+      // During a deploy, an older worker can still declare the limit as shared. The call must then not reach all tenants.
+      const perTenant =
+        shape?.perTenant === true || isPerTenantIn(limit) || this.#isPerTenantHere(shape?.name);
+      const tenant = tenantUnder({ perTenant });
+      return tenant === undefined ? given : { ...given, tenant, isSurrounding: true };
+    };
+  }
+
+  #isPerTenantHere(name = ''): boolean {
+    const user = this.#parts.handlers?.firstUserOf?.(name);
+    return user !== undefined && isPerTenantIn({ name, limits: user.definition.limits } as LimitName);
   }
 
   #notifyChanged(limit: string, change: LimitChange['kind'], { key, tenant }: LimitTarget = {}): void {
@@ -384,13 +448,13 @@ export class RatchetLimits {
     this.#parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
   }
 
-  /** Like `#requireKnown`, but also returns the declaration. */
-  async #find(call: string, limit: LimitName): Promise<{ name: string; shape: LimitShape | undefined }> {
+  /** Like `#requireKnown`, but also returns the declaration, and the call's target under that declaration. */
+  async #find(call: string, limit: LimitName, targetIn: TargetIn) {
     const { store } = this.#parts;
     const name = readName(call, limit);
-    const shape = await store.declarationOf(name);
-    if (!shape) await this.#requireKnown(call, name);
-    return { name, shape: shape ?? (await store.declarationOf(name)) };
+    const shape =
+      (await store.declarationOf(name)) ?? (await store.declarationOf(await this.#requireKnown(call, name)));
+    return { name, shape, target: targetIn(shape) };
   }
 
   async #requireKnown(call: string, limit: LimitName): Promise<string> {
@@ -426,15 +490,28 @@ function sharedSetting({ name, keyed, jobs }: LimitShape, numbers: LimitNumbers)
   return (['concurrency', 'rateLimit'] as const).find((setting) => numbers[setting] && !keyed[setting]);
 }
 
-function shownUnder(limit: LimitShape | undefined, stored: string): ReturnType<typeof shownKey> {
-  return shownKey(stored, limit?.perTenant && !(limit.keyed.concurrency && limit.keyed.rateLimit));
+/** True if the definition of a limit or job says that the limit with its name is `perTenant`. */
+function isPerTenantIn(limit: LimitName): boolean {
+  if (typeof limit === 'string') return false;
+  const { name, limits = [] } = limit as Pick<JobDefinition, 'name' | 'limits'>;
+  const own = 'concurrency' in limit ? (limit as LimitDefinition) : limits.find((one) => one.name === name);
+  return own?.perTenant === true;
+}
+
+function isWholeTenant(limit: LimitShape, target: LimitTarget): target is LimitTarget & { tenant: string } {
+  return limit.perTenant === true && target.tenant !== undefined && target.key === undefined;
+}
+
+function isStopped({ heldUntil, breaker }: LimitKeyInfo): boolean {
+  return (heldUntil ?? breaker) !== undefined;
 }
 
 /** Returns the stored key. Rejects a value for one key if all keys share that setting, because it would have no effect. */
 function overriddenKey(
   call: string,
   limit: LimitShape | undefined,
-  { numbers = {}, ...target }: NumbersOverride & LimitTarget,
+  target: LimitTarget,
+  numbers: LimitNumbers = {},
 ): string | undefined {
   const settings = (['concurrency', 'rateLimit'] as const).filter((setting) => numbers[setting]);
   const key = storedKeyOf(call, limit, target, settings);

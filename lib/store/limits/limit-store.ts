@@ -279,10 +279,11 @@ export abstract class LimitStore {
   abstract list(name?: string): Promise<readonly LimitInfo[]>;
   /**
    * Lists up to `maxKeys` of the busiest keys of a limit. With `key`, returns only that key, even if it has no jobs.
+   * With `tenant`, chooses only among the keys that equal the tenant or are scoped to it.
    */
   abstract keys(
     name: string,
-    which: { readonly maxKeys: number; readonly key?: string },
+    which: { readonly maxKeys: number; readonly key?: string; readonly tenant?: string },
   ): Promise<readonly LimitKeyInfo[]>;
   /**
    * Returns the names of the jobs in a lane that are only waiting for a free slot, because their limits would let them
@@ -334,8 +335,12 @@ export abstract class LimitStore {
   /**
    * Returns the running jobs of these ordered queues, and the job that is first in each queue or blocks it, from one
    * snapshot. Must not use the app's pool. This keeps jobs in order during a deploy that changes `perTenant`.
+   * With `tenant`, the result is as if the queues had no jobs of other tenants. Such a call may read a whole queue.
    */
-  abstract queueFronts(queues: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
+  abstract queueFronts(
+    queues: readonly Pick<Permit, 'limit' | 'key'>[],
+    tenant?: string,
+  ): Promise<readonly QueuedEntry[]>;
   /**
    * Maps each of these running debounced jobs to a later job of its key and tenant that is live or has succeeded, if there is
    * one. A success does not count against a call that was merged after that job's enqueue. Must not use the app's pool.

@@ -3,6 +3,7 @@
  * memory store and MongoDB call this file, and PostgreSQL has the same rules in SQL.
  */
 import type { Permit } from '../../jobs/rules/permits.js';
+import { scopedKey } from '../../jobs/rules/tenants.js';
 import type { LimitStore, LimitUse, QueuedEntry } from '../limits/limit-store.js';
 import { orderedPositionMs } from './admission.js';
 import type { JobState } from './job-state.js';
@@ -23,7 +24,9 @@ export function rankLimitKeys<Counts extends Pick<LimitUse, 'running' | 'waiting
   countsOf: (key: string) => Counts,
 ): (Counts & { readonly key: string })[] {
   const rankOf = (key: string): number => Number(keys.needAttention.has(key));
+  const { tenant } = which;
   return [...new Set(which.key === undefined ? [...keys.others, ...keys.needAttention] : [which.key])]
+    .filter((key) => tenant === undefined || key === tenant || key.startsWith(scopedKey(tenant)))
     .map((key) => ({ key, ...countsOf(key) }))
     .sort(
       (a, b) =>
@@ -48,6 +51,10 @@ export function jobCounter(groupsOf: (permit: Permit) => string[], approximate: 
 /** A job is counted under its concurrency key. A job with a rate key is counted under that key too. */
 export function countedKeysOf(limit: string, permit: Permit): string[] {
   return permit.limit === limit ? [permit.key, permit.rateKey || permit.key] : [];
+}
+
+export function isFailedEntry({ atMs }: QueuedEntry): boolean {
+  return atMs === 0;
 }
 
 export function queuedEntry(

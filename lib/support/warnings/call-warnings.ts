@@ -44,8 +44,6 @@ export const CALL_WARNINGS = {
   JOB_WITHOUT_TENANT: `[once for each <jobName>] Job <id> (<jobName:value>) has no tenant, although its definition or
     one of its limits is perTenant. The job runs without a tenant. This is normal for jobs from before perTenant was
     set. Otherwise enqueue with forTenant(id), or with the option tenant in SQL.`,
-  LIMIT_CHANGED_FOR_ALL_TENANTS: `[once for each <call> and <limit>] limits.<call>(<limit:value>) was called in one
-    tenant's context, but affects all tenants. For one tenant, pass { tenant } to limits.<instead>.`,
   TENANT_IN_OTHER_INSTANCES: `[once] removeTenant() covers only <instance>. If tenants also have data in <others>, call
     it there too.`,
   SCHEDULES_NOT_DELETED: `<call>: <count#@Recurring schedule> cannot be deleted and will keep running: <ids>. Call

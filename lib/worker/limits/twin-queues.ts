@@ -9,6 +9,7 @@ import { type JobPermits, lacksPermits, queueRuleOf, shownKey, tenantKey } from 
 import type { LimitStore, QueuedEntry } from '../../store/limits/limit-store.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { byPosition } from '../../store/rules/admission.js';
+import { isFailedEntry } from '../../store/rules/limit-keys.js';
 
 /**
  * A job is released at most this often behind the same job. A queue whose concurrency was raised at run time keeps no
@@ -36,12 +37,16 @@ export class TwinQueues {
       .catch(() => []);
     const byQueue = Map.groupBy(entries, ({ queue }) => queue);
     if (this.#released.size > MAX_REMEMBERED_JOBS) this.#released.clear();
-    for (const { job, own, twin, others, rule } of cases) {
+    for (const { job, tenant, own, twin, others, rule } of cases) {
       const inOwn = byQueue.get(`${own.limit}\t${own.key}`) ?? [];
       // A `limitKey` can equal a tenant by chance, and the two queues are then not twins.
       const isUnrelated = ({ limitKey }: QueuedEntry): boolean =>
         rule.keySource === 'limitKey' && limitKey !== job.limitKey;
-      const inTwin = (byQueue.get(`${twin.limit}\t${twin.key}`) ?? []).filter((one) => !isUnrelated(one));
+      let fronts: readonly QueuedEntry[] = byQueue.get(`${twin.limit}\t${twin.key}`) ?? [];
+      // Another tenant's failed job can block the global queue for ever. Only this tenant's earlier jobs are a reason to join it.
+      if (rule.perTenant && tenant !== undefined && fronts.some(isFailedEntry))
+        fronts = await this.store.queueFronts([twin], tenant).catch(() => fronts);
+      const inTwin = fronts.filter((one) => !isUnrelated(one));
       const self = inOwn.find(({ id }) => id === job.id);
       const isEarlier = (one: QueuedEntry): boolean => !!self && byPosition(one, self) < 0;
       const behindId = inTwin.find(isEarlier)?.id;
@@ -71,6 +76,6 @@ export class TwinQueues {
     const twinOf = (key: string) =>
       rule.perTenant ? (shownKey(key, true).key ?? '') : tenantKey(tenant, key);
     const twin = { limit: own.limit, key: twinOf(own.key), rateKey: twinOf(own.rateKey) };
-    return { job, own, twin, others, rule };
+    return { job, tenant, own, twin, others, rule };
   }
 }

@@ -93,24 +93,6 @@ describe('the first use of tenants', () => {
     });
   });
 
-  it("warns if a tenant's request changes a limit for all tenants", async () => {
-    const { limits } = await boot();
-    const logs = captureLogs();
-    const warnings = () => logs.filter(({ line }) => line.includes('pass { tenant }'));
-    await limits.set(Plan, { concurrency: 3 });
-    await cls.runWith({ tenantId: 'a' }, async () => {
-      await limits.set(Plan, { concurrency: 4 }, { tenant: 'a' });
-      expect(warnings()).toEqual([]);
-      await Promise.all([
-        limits.set(Plan, { concurrency: 5 }),
-        limits.clear(Plan),
-        limits.hold(Plan, '1s'),
-        limits.pause(Plan),
-      ]);
-    });
-    expect(warnings()).toHaveLength(4);
-  });
-
   it('ignores the private member tenant of a service, and passes the context to a parameter with a default', async () => {
     class Service implements JobContextHooks {
       capture = () => this.tenant();

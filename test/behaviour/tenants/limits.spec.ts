@@ -7,10 +7,13 @@ import {
   type JobContextOptions,
   type JobPolicy,
   RatchetBuckets,
+  RatchetEvents,
   RatchetLimits,
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { readAction } from '../../../lib/admin/operator/action.js';
+import { Operator } from '../../../lib/admin/operator/operator.js';
 import { allEnded, byKey, type Work } from '../limits/support.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { sleep } from '../../support/time.js';
@@ -162,6 +165,130 @@ describe('a perTenant limit', () => {
     await until(() => runs === 2);
     for (const { mock } of [ofLimit, ofDebounce])
       expect([...new Set(mock.results.map(({ value }) => value))]).toEqual(['a', 'b']);
+  });
+
+  describe("in a tenant's context", () => {
+    const Plan = defineLimit('plan', { perTenant: true, concurrency: 2 });
+    const Api = defineLimit('api', { concurrency: 2 });
+    const HELD = { concurrency: { ...ORDERED, onFailure: 'hold' }, limitPerTenant: true } as const;
+    const failIfNegative = ({ no }: Work) =>
+      no < 0 ? Promise.reject(new UnrecoverableError('invalid')) : no;
+
+    it('changes and shows only the numbers of that tenant, unless the call says otherwise', async () => {
+      const { app, limits } = await boot({ limits: [Plan, Api] }, () => 0);
+      const numbers = () =>
+        Promise.all(
+          ['north', 'south', 'west'].map((tenant) =>
+            as(tenant, async () => (await limits.get(Plan)).concurrency),
+          ),
+        );
+      const changes: unknown[] = [];
+      app.get(RatchetEvents).on('limit.changed', (event) => changes.push(event));
+      await as('north', () => limits.set(Plan, { concurrency: 9 }));
+      expect(changes).toMatchObject([{ limit: 'plan', change: 'set', tenant: 'north' }]);
+      expect(await numbers()).toEqual([9, 2, 2]);
+      await as('north', () => limits.set('plan', { concurrency: 7 }, { tenant: 'south' }));
+      await as('north', () => limits.forAllTenants().set(Plan, { concurrency: 3 }));
+      expect(await numbers()).toEqual([9, 7, 3]);
+      expect(await as('south', () => limits.keys(Plan))).toMatchObject([{ tenant: 'south' }]);
+      expect(await as('south', () => limits.list())).toMatchObject([
+        { name: 'api' },
+        { name: 'plan', concurrency: 7, changedKeys: undefined },
+      ]);
+      await as('north', () => limits.clear(Plan));
+      expect(await numbers()).toEqual([3, 7, 3]);
+    });
+
+    it.each(['hold', 'pause'])('stops only that tenant with a %s', async (stop) => {
+      const { limits, book, waitOf } = await boot({ limits: [Plan] }, () => 0);
+      for (const tenant of ['north', 'west'])
+        await as(tenant, (): Promise<unknown> =>
+          stop === 'hold' ? limits.hold(Plan, '1h') : limits.pause(Plan),
+        );
+      const [north, west] = [await book('north'), await book('west')];
+      await (await book('south')).result();
+      const { pausedAt, waiting } = await as('north', () => limits.get(Plan));
+      expect([pausedAt !== undefined, waiting]).toEqual([stop === 'pause', 1]);
+      if (pausedAt) expect(await as('north', () => limits.pause(Plan))).toBe(false);
+      expect(await as('south', () => limits.resume(Plan))).toBe(false);
+      expect(await as('north', () => limits.resume(Plan))).toBe(true);
+      await north.result();
+      expect(await waitOf(west)).toMatchObject({ cause: 'hold' });
+    });
+
+    it('lists, counts, holds and unblocks only the keys of that tenant', async () => {
+      const { limits, Book, book, waitOf } = await boot(HELD, failIfNegative);
+      for (const tenant of ['north', 'south'])
+        await expect((await book(tenant, -1)).result()).rejects.toThrow('invalid');
+      const [north, south] = [await book('north'), await book('south'), await book('south')];
+      await as('north', () => limits.hold(Book, '1h', { key: 'other' }));
+      await as('south', () => limits.hold(Book, '1h', { key: 'secret' }));
+      expect(await as('north', () => limits.keys(Book, { limit: 1 }))).toMatchObject([
+        { tenant: 'north', key: 'k' },
+      ]);
+      expect(await as('north', () => limits.get(Book))).toMatchObject({ waiting: 1 });
+      expect(await as('north', () => limits.resume(Book))).toBe(true);
+      expect(await as('north', () => limits.unblock(Book, 'k'))).toBe(true);
+      await north.result();
+      expect(await waitOf(south)).toMatchObject({ cause: 'blocked' });
+      expect(await limits.keys(Book)).toMatchObject([
+        { tenant: 'south', key: 'k' },
+        { tenant: 'south', key: 'secret' },
+      ]);
+    });
+
+    it('refuses a change that only fits one key or all tenants', async () => {
+      const { limits, Book } = await boot(HELD, () => 0);
+      for (const change of [
+        () => limits.set(Book, { concurrency: 2 }),
+        () => limits.hold(Book, '1h'),
+        () => limits.pause(Book),
+      ])
+        await expect(as<Promise<unknown>>('north', change)).rejects.toThrow(
+          /caller's tenant.*key.*forAllTenants/,
+        );
+    });
+
+    it('refuses a change while the workers still declare the limit as shared, or the tenant is invalid', async () => {
+      const { limits, Book } = await boot(
+        { limits: [defineLimit('plan', { concurrency: 2 })], ...HELD },
+        () => 0,
+      );
+      await expect(as('north', () => limits.set(Plan, { concurrency: 9 }))).rejects.toThrow('every worker');
+      await expect(as('', () => limits.pause(Book))).rejects.toThrow('INVALID_TENANT');
+      expect(await as('', () => limits.get('plan'))).toMatchObject({ concurrency: 2 });
+    });
+
+    it('is ignored by a shared limit, and by an operator', async () => {
+      const { app, limits, book, waitOf } = await boot({ limits: [Plan, Api] }, () => 0);
+      const operator = app.get(Operator);
+      await as('north', async () => {
+        await limits.set(Api, { concurrency: 5 });
+        await limits.hold(Api, '1h');
+        await operator.act(readAction({ kind: 'set_limit', limit: 'plan', concurrency: 4 }), {
+          actor: 'test',
+          via: 'cli',
+        });
+      });
+      expect(await waitOf(await book('south'))).toMatchObject({ cause: 'hold', limit: 'api' });
+      expect(await limits.list()).toMatchObject([{ concurrency: 5 }, { concurrency: 4 }]);
+      expect(await as('north', () => operator.limits())).toMatchObject([{}, { waiting: 1 }]);
+      expect((await as('north', () => operator.limit('plan'))).keys).toMatchObject([{ tenant: 'south' }]);
+    });
+
+    it("is not blocked by another tenant's job that failed while the limit was shared", async () => {
+      const old = await boot({ ...HELD, limitPerTenant: false }, failIfNegative);
+      await expect((await old.book('north', -1)).result()).rejects.toThrow('invalid');
+      const first = await old.book('north', 1);
+      await old.app.close();
+      const { scheduler, limits, Book, book, waitOf } = await boot(HELD, failIfNegative);
+      const second = await book('north', 2);
+      expect(await (await book('south', 3)).result()).toBe(3);
+      await until(async () => (await waitOf(second))?.cause === 'blocked');
+      expect(await as('south', () => limits.unblock(Book, 'k'))).toBe(false);
+      expect(await as('north', () => limits.unblock(Book, 'k'))).toBe(true);
+      await allEnded([scheduler.handle(first.id), second]);
+    });
   });
 
   describe('during a deploy that changes perTenant', () => {

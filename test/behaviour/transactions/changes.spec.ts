@@ -24,6 +24,7 @@ import { until } from '../../support/until.js';
 const apps = new HandlerApps();
 const Tenant = defineLimit<string>('tenant', {
   concurrency: { limit: 1, key: (tenant) => tenant },
+  perTenant: false,
   rateLimit: { max: 1_000, duration: '1s', key: (tenant) => tenant },
 });
 const Api = defineLimit('api', { concurrency: 5 });
@@ -78,6 +79,24 @@ describeWithTransactions('a change of a limit in a transaction', () => {
       await until(() => events.length > 0);
       expect(events.splice(0)).toEqual(['limit.changed']);
     }
+  });
+
+  it("changes a perTenant limit only for the caller's tenant", async () => {
+    const Plan = defineLimit('plan', { perTenant: true, concurrency: 1 });
+    const data = await apps.testStore.appData();
+    const context = { capture: () => ({ shop: 'north' }), run: () => undefined, tenant: 'shop' };
+    const { app } = await apps.boot(
+      { planned: [defineJob('planned', { limits: [Plan] }), run] },
+      { context },
+    );
+    const limits = app.get(RatchetLimits);
+    const { handle: transaction, commit } = await data.begin();
+    await limits.set(Plan, { concurrency: 9 }, { transaction });
+    await commit();
+    expect([await limits.get(Plan), await limits.get(Plan, { tenant: 'south' })]).toMatchObject([
+      { concurrency: 9 },
+      { concurrency: 1 },
+    ]);
   });
 
   it('applies several changes in their order, and before a later change without a transaction', async () => {

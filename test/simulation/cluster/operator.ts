@@ -73,7 +73,15 @@ export class Operator {
       case 'setLimit': {
         const { limit, concurrency, key } = action;
         const scope = this.#scopeOf(limit, key);
-        await this.#send(action, (app) => app.get(RatchetLimits).set(limit, { concurrency }, scope));
+        // The change takes its tenant from the request, and the reversal from the option.
+        await this.#send(action, (app) => {
+          const limits = app.get(RatchetLimits);
+          return asTenant(scope?.tenant ?? 'admin', () =>
+            scope
+              ? limits.set(limit, { concurrency }, { key: scope.key })
+              : limits.forAllTenants().set(limit, { concurrency }),
+          );
+        });
         return this.#reverse(action, (app) => app.get(RatchetLimits).clear(limit, scope));
       }
     }

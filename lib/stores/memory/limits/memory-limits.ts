@@ -37,7 +37,8 @@ import type { MemorySession } from '../memory-session.js';
 import { admit } from './admission.js';
 import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
-import { scopedKey } from '../../../jobs/rules/tenants.js';
+import type { MemoryJob } from '../memory-job.js';
+import { areOtherTenants, scopedKey } from '../../../jobs/rules/tenants.js';
 
 export class MemoryLimits extends LimitStore {
   readonly #table: LimitTable;
@@ -162,14 +163,20 @@ export class MemoryLimits extends LimitStore {
     });
   }
 
-  override queueFronts(queues: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]> {
+  override queueFronts(
+    queues: readonly Pick<Permit, 'limit' | 'key'>[],
+    tenant?: string,
+  ): Promise<readonly QueuedEntry[]> {
+    const isShown = (job: MemoryJob): boolean => !areOtherTenants(job.tenant, tenant);
     return this.session.run((now) =>
       queues.flatMap(({ limit, key }) => {
         const queue = this.#table.queues.ordered(limit, key);
-        const first = queue && (blockerOf(queue) ?? queue.jobs.first?.job);
+        const first =
+          queue?.failed.values().find(isShown) ??
+          queue?.jobs[Symbol.iterator]().find(({ job }) => isShown(job))?.job;
         const running = this.#table.holdersOf(limit, key).map((id) => this.session.data.jobs.get(id));
         return [first, ...running].flatMap((one) =>
-          one ? queuedEntry({ ...one.job, createdAt: one.createdAt }, one.state, now) : [],
+          one && isShown(one) ? queuedEntry({ ...one.job, createdAt: one.createdAt }, one.state, now) : [],
         );
       }),
     );

@@ -98,9 +98,9 @@ export async function readFirstJobs(
 }
 
 /** Returns the pipeline for the first job of each of these queues, or of all queues. */
-export function headsOf(queueIds?: readonly string[]): Document[] {
+export function headsOf(queueIds?: readonly string[], filter: Document = {}): Document[] {
   return [
-    { $match: { keyQueue: queueIds ? { $in: queueIds } : { $gte: '' } } },
+    { $match: { keyQueue: queueIds ? { $in: queueIds } : { $gte: '' }, ...filter } },
     { $sort: IN_QUEUE_ORDER },
     { $group: { _id: '$keyQueue', first: { $first: '$$ROOT' } } },
     { $replaceWith: '$first' },

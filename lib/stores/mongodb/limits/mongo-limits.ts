@@ -204,12 +204,13 @@ export class MongoLimits extends LimitStore {
     return limit ? { ...limit.declared, jobs: limit.jobNames } : undefined;
   }
 
-  override queueFronts(queues: readonly LimitKey[]): Promise<readonly QueuedEntry[]> {
+  override queueFronts(queues: readonly LimitKey[], tenant?: string): Promise<readonly QueuedEntry[]> {
     const { database } = this;
     const ids = queues.map(limitKeyId);
-    const pipeline = [{ $match: { 'seats.permit': { $in: ids }, status: 'running' } }];
+    const shown = tenant === undefined ? {} : { tenant: { $in: [tenant, null] } };
+    const pipeline = [{ $match: { 'seats.permit': { $in: ids }, status: 'running', ...shown } }];
     const stages = [
-      ...headsOf(ids),
+      ...headsOf(ids, shown),
       { $unionWith: { coll: database.nameOf('job'), pipeline } },
       { $project: HEAD },
     ];

@@ -2,6 +2,7 @@
  * Reads what operators see of limits: why a job waits, which jobs could start, and how busy each limit and key is. These
  * reads use the jobs themselves, because no admission may have refreshed the hints. Each reads a bounded number of jobs.
  */
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { JobPermits, Permit } from '../../../jobs/rules/permits.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
@@ -143,11 +144,14 @@ export async function listKeys(database: Database, limit: string, which: WhichKe
   const declared = states.declared(limit);
   const { groups, countsOf } = await countJobs(database, (permit) => countedKeysOf(limit, permit));
   const prefix = limitKeyId({ limit, key: '' });
+  const { tenant } = which;
+  const ranges = tenant === undefined ? undefined : idRangesOf(prefix, tenant);
+  const ofTenant = ranges && { $or: ranges.map((_id) => ({ _id })) };
   const keysWhere = async (filter: object): Promise<string[]> => {
     const options = { ...ONE_BATCH, projection: { key: 1 }, limit: MAX_QUEUES };
     return (
       await limitKeysOf(database)
-        .find({ limit, ...filter }, options)
+        .find({ limit, ...filter, ...ofTenant }, options)
         .toArray()
     ).map(({ key }) => key);
   };
@@ -156,12 +160,12 @@ export async function listKeys(database: Database, limit: string, which: WhichKe
     declared?.breaker ? keysWhere({ 'breaker.isOpen': true, key: { $ne: '' } }) : ([] as string[]),
     keysWhere({ changed: { $exists: true } }),
     // The character after the tab is the line feed.
-    readBlockers(database, { $gte: prefix, $lt: `${limit}\n` }),
+    Promise.all((ranges ?? [{ $gte: prefix, $lt: `${limit}\n` }]).map((ids) => readBlockers(database, ids))),
   ]);
   const needAttention = new Set([
     ...held,
     ...open,
-    ...blocked.map((job) => job.keyQueue.slice(prefix.length)),
+    ...blocked.flat().map((job) => job.keyQueue.slice(prefix.length)),
   ]);
   const busiest = rankLimitKeys({ needAttention, others: [...groups(), ...changed] }, which, countsOf);
   const permits = busiest.map(({ key }) => states.permitOf(limit, key));
@@ -170,6 +174,16 @@ export async function listKeys(database: Database, limit: string, which: WhichKe
     states.load(permits),
   ]);
   return busiest.map((use) => states.keyInfo(limit, use, blockerOf(heads.get(prefix + use.key))));
+}
+
+/** Returns the ranges of the ids that start with `prefix`, and whose key equals the tenant or is scoped to it. */
+function idRangesOf(prefix: string, tenant: string): { $gte: string; $lt: string }[] {
+  const scoped = prefix + scopedKey(tenant);
+  // No key contains U+0000, and the character after the separator of a scoped key is the space.
+  return [
+    { $gte: prefix + tenant, $lt: `${prefix}${tenant}\u0001` },
+    { $gte: scoped, $lt: `${scoped.slice(0, -1)} ` },
+  ];
 }
 
 /** Returns the failed jobs that block the key queues in a range of ids. */

@@ -38,7 +38,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     waitingNames: (names) => waitingNames(session, names),
     hold: (name, key, forMs) => holdLimit(session, name, key, forMs),
     declarationOf: (name) => findDeclared(session, name),
-    queueFronts: (queues) => queueFronts(session, queues),
+    queueFronts: (queues, tenant) => queueFronts(session, queues, tenant),
     successorsOf: (ids) => successorsOf(session, ids),
     removeTenant: (tenant) => removeTenant(session, tenant),
     names: () => limitNames(session),

@@ -33,6 +33,8 @@ import {
 } from '../sql/limit-facts.js';
 import { orderedQueueId, orderedQueueIdOf, permitText } from '../sql/stored-permits.js';
 import type { Permit } from '../../../jobs/rules/permits.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
+import { tenantIn } from '../sql/job-columns.js';
 import { STATUS } from '../sql/job-codes.js';
 
 /** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */
@@ -208,34 +210,41 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
 /**
  * Lists the `$3` busiest keys of the limit `$2`, or only the key `$4` if that is not null. `$1` is the clock offset. A
  * job counts under both its concurrency key and its rate key. Keys that are stopped or have their own numbers are
- * listed even if they have no live jobs. Among keys without jobs, the stopped keys come first.
+ * listed even if they have no live jobs. Among keys without jobs, the stopped keys come first. If `$5` is not null,
+ * only the keys of that tenant are listed. Its scoped keys start with `$6`.
  */
 const selectKeys: MakeStatement = (schema) => {
   const shared = sharedPermit('$2::text');
   const asked = `(${shared} || $4::text)`;
+  const isListed = (permit: string): string =>
+    `($5::text is null or ${permit} = ${shared} || $5::text or starts_with(${permit}, ${shared} || $6::text))`;
   const subjects = `
     select k.turn from unnest(j.turns, j.rate_turns) as t (turn, rate_turn),
            unnest(array[t.turn, nullif(nullif(t.rate_turn, t.turn), ${shared})]) as k (turn)
-     where starts_with(k.turn, ${shared})`;
+     where starts_with(k.turn, ${shared}) and ${isListed('k.turn')}`;
   const ratePermit = `case when ${isKeyed('concurrency')} and not ${isKeyed('rateLimit')} and r.declared -> 'perTenant' is null then ${shared} else k.turn end`;
   return {
     text: `
 with recursive ${counting(schema, subjects, orderedQueueIdOf(asked))},
 stopped (turn) as (
-  (select d.turns[1] from ${schema}.dead_letter d where ${blocksKeyQueue('d')} order by d.line limit ${MAX_STOPPED_KEYS})
+  (select d.turns[1] from ${schema}.dead_letter d where ${blocksKeyQueue('d')} and ${isListed('d.turns[1]')}
+    order by d.line limit ${MAX_STOPPED_KEYS})
   union
   (select h.turn from ${schema}.limit_hold h
-    where starts_with(h.turn, ${shared}) and h.turn <> ${shared} and h.until > ${NOW} order by h.turn limit ${MAX_STOPPED_KEYS})
+    where starts_with(h.turn, ${shared}) and h.turn <> ${shared} and h.until > ${NOW} and ${isListed('h.turn')}
+    order by h.turn limit ${MAX_STOPPED_KEYS})
   union
   (select b.turn from ${schema}.limit_breaker b
-    where b.is_open and ${isOfLimit('b.turn', '$2::text')} and b.turn <> ${shared} order by b.turn limit ${MAX_STOPPED_KEYS})
+    where b.is_open and ${isOfLimit('b.turn', '$2::text')} and b.turn <> ${shared} and ${isListed('b.turn')}
+    order by b.turn limit ${MAX_STOPPED_KEYS})
 ),
 chosen as materialized (
   select k.turn, ${COUNTED},
          coalesce(c.running + c.waiting, 0) = 0 and k.turn not in (select turn collate "C" from stopped) as is_idle from (
     select subject collate "C" as turn from counts where $4::text is null and running + waiting > 0
     union select turn collate "C" from stopped where $4::text is null and starts_with(turn, ${shared})
-    union (select turn from ${schema}.limit_key where $4::text is null and ${isOfLimit('turn', '$2::text')} order by turn limit $3::int)
+    union (select turn from ${schema}.limit_key where $4::text is null and ${isOfLimit('turn', '$2::text')} and ${isListed('turn')}
+            order by turn limit $3::int)
     union select ${asked} where $4::text is not null
   ) k left join counts c on c.subject collate "C" = k.turn
    order by coalesce(c.running + c.waiting, 0) desc, is_idle, k.turn limit $3::int
@@ -258,6 +267,8 @@ export async function limitKeys(
     name,
     which.maxKeys,
     which.key ?? null,
+    which.tenant ?? null,
+    scopedKey(which.tenant ?? ''),
   ]);
   return rows.map((row) => ({
     key: row.key,
@@ -291,7 +302,10 @@ export async function fullPermits(
   return rows.flatMap(({ no }) => permits[Number(no) - 1] ?? []);
 }
 
-/** Lists the running, first and blocking jobs of the ordered queues `$2`. `$1` is the clock offset. */
+const isOfNoOtherTenant = (alias: string): string =>
+  `($3::text is null or coalesce(${tenantIn(alias)} = $3::text, true))`;
+
+/** Lists the running, first and blocking jobs of the ordered queues `$2`. `$1` is the clock offset, and `$3` a tenant or null. */
 const selectQueueFronts: MakeStatement = (schema) => ({
   text: `
 select json_strip_nulls(json_build_object('queue', turn, 'id', id, 'atMs', date_part('epoch', place) * 1000, 'limitKey', limit_key,
@@ -299,23 +313,24 @@ select json_strip_nulls(json_build_object('queue', turn, 'id', id, 'atMs', date_
   select j.turns[1] as turn, j.id, j.limit_key, true as is_running, false as is_released,
          greatest(j.created_at, case when j.executions = (j.begun_at is not null)::int then j.scheduled_at end) as place
     from (select * from ${schema}.job r where r.status = ${STATUS.running} and r.line is not null order by r.bucket offset 0) j
-   where j.line = any ($2::uuid[])
+   where j.line = any ($2::uuid[]) and ${isOfNoOtherTenant('j')}
   union all
   select f.* from unnest($2::uuid[]) as l (line) cross join lateral (
     (select j.turns[1], j.id, j.limit_key, false, j.claim_seq > 0 and ${isWaiting('j', NOW)}, ${positionOf('j')} from ${schema}.job j
-      where j.line = l.line and ${isInKeyQueue('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
+      where j.line = l.line and ${isInKeyQueue('j')} and ${isOfNoOtherTenant('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
     union all
     (select d.turns[1], d.id, d.limit_key, false, false, to_timestamp(0) from ${schema}.dead_letter d
-      where d.line = l.line and ${blocksKeyQueue('d')} order by d.line limit 1)) f
+      where d.line = l.line and ${blocksKeyQueue('d')} and ${isOfNoOtherTenant('d')} order by d.line limit 1)) f
 ) e`,
 });
 
 export async function queueFronts(
   session: PostgresSession,
   queues: readonly Pick<Permit, 'limit' | 'key'>[],
+  tenant?: string,
 ): Promise<QueuedEntry[]> {
   const queueIds = queues.map(({ limit, key }) => orderedQueueId(limit, key));
-  const rows = await session.byWorker(selectQueueFronts, [session.offsetMs, queueIds]);
+  const rows = await session.byWorker(selectQueueFronts, [session.offsetMs, queueIds, tenant ?? null]);
   return rows.map(({ row }) => JSON.parse(row as string) as QueuedEntry);
 }
 

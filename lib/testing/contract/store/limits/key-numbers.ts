@@ -1,4 +1,5 @@
 /** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
+import { withExtras } from '../../../../jobs/values/job-extras.js';
 import { statedPermits, tenantKey } from '../../../../jobs/rules/permits.js';
 import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
 import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
@@ -43,6 +44,33 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
       const keys = await limits.keys(LIMIT, { maxKeys: 9 });
       expect(keys.map(({ key }) => key)).toEqual(perTenant ? [otherKey] : [otherKey, 'a']);
     }
+  });
+
+  it('keys with a tenant lists only the keys of that tenant', async (scene) => {
+    const { limits } = scene;
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    for (const tenant of ['a', 'ab']) {
+      await limited.insert(tenant.length, tenantKey(tenant, 'busy'));
+      await limits.hold(LIMIT, tenantKey(tenant, 'held'), HOUR_MS);
+      await setKey(scene, tenant, { concurrency: 2 });
+    }
+    const keysOf = async (maxKeys: number) =>
+      (await limits.keys(LIMIT, { maxKeys, tenant: 'a' })).map(({ key }) => key);
+    expect(await keysOf(9)).toEqual([tenantKey('a', 'busy'), tenantKey('a', 'held'), 'a']);
+    expect(await keysOf(1)).toEqual([tenantKey('a', 'busy')]);
+  });
+
+  it("queueFronts with a tenant skips other tenants' jobs", async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, order: 'kept' });
+    const insert = (tenant: string, count: number) =>
+      limited.insert(count, '', { metadata: withExtras(undefined, JSON.stringify({ tenant })) });
+    await insert('a', 2);
+    const [ofB] = await insert('b', 2);
+    const [ofNobody] = await limited.insert(1);
+    await limited.admitIds();
+    const idsOf = async (tenant: string) =>
+      (await scene.limits.queueFronts([{ limit: LIMIT, key: '' }], tenant)).map(({ id }) => id);
+    expect([await idsOf('b'), await idsOf('c')]).toEqual([[ofB], [ofNobody]]);
   });
 
   it('queueFronts lists the running job and the first job of a queue', async (scene) => {
