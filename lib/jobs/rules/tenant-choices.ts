@@ -7,14 +7,18 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
-import type { JobDefinition } from '../definition/job-definition.js';
 import { isInternalLimit, isKeyed, type LimitDefinition } from '../definition/limits.js';
+import type { RoutedJob } from './instance-route.js';
 
 export interface MissingChoice {
   /** Names the definition, and the option that it lacks. */
   readonly text: string;
   /** The instance or group that uses the definition. */
   readonly instance?: string | undefined;
+}
+
+interface LimitedJob extends RoutedJob {
+  readonly limits?: readonly LimitDefinition[] | undefined;
 }
 
 /** An app can define signals for ever, for example one for each order, and no later boot may come to take them. */
@@ -37,7 +41,7 @@ export function signalChoice(name: string, instance?: string): MissingChoice {
   return { text: `The signal ${showValue(name)} needs perTenant in the options of defineSignal.`, instance };
 }
 
-export function limitChoice(job: JobDefinition, limit: LimitDefinition): MissingChoice {
+export function limitChoice(job: LimitedJob, limit: LimitDefinition): MissingChoice {
   const { name } = limit;
   const keys = isKeyed(limit) ? 'has a key' : 'gets keys from the enqueue option limitKey';
   const text =
@@ -51,7 +55,7 @@ export function lacksChoice({ name, perTenant }: LimitDefinition): boolean {
   return perTenant === undefined && !isInternalLimit(name);
 }
 
-export function missingChoicesOf(job: JobDefinition): MissingChoice[] {
+export function missingChoicesOf(job: LimitedJob): MissingChoice[] {
   return (job.limits ?? []).flatMap((limit) =>
     lacksChoice(limit) && isKeyed(limit) ? limitChoice(job, limit) : [],
   );
