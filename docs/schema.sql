@@ -604,6 +604,25 @@ create trigger features_checked before insert on "ratchet".node
   for each row
   execute function "ratchet".check_node_features();
 
+-- Updates the dormancy of schedules when a node registers, starts to drain, leaves or is declared dead. A trigger does
+-- this, so that it also happens for nodes of 0.4.0, and before the jobs of a dead node are rescued.
+create or replace function "ratchet".follow_nodes()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  -- The heartbeats have the store's time, which a test may have moved.
+  perform update_dormancy(greatest(clock_timestamp(), (select max(n.heartbeat_at) from node n)), false);
+  return null;
+exception when insufficient_privilege or lock_not_available or deadlock_detected then
+  -- The nodes repeat the update. Were it to fail the statement, no node could start or be declared dead.
+  raise warning 'the dormancy of schedules is not updated: %', sqlerrm;
+  return null;
+end
+$ratchet$;
+
+create trigger nodes_changed after insert or delete or update of state, epoch on "ratchet".node
+  for each row
+  execute function "ratchet".follow_nodes();
+
 -- The nodes that have left or died, so that a diagnosis can say which node last had a handler.
 create table "ratchet".departure (
   node_epoch bigint not null,
@@ -743,7 +762,8 @@ create table "ratchet".schedule (
   untold bigint not null default 0,
   created_at timestamptz not null,
   updated_at timestamptz not null,
-  -- Since when no node declares the schedule.
+  -- Infinite while the schedule is dormant, so that no node of 0.4.0 removes it. A removed schedule has a time here
+  -- until its jobs are canceled.
   orphaned_at timestamptz,
   removed_at timestamptz,
   from_at timestamptz,
@@ -754,6 +774,10 @@ create table "ratchet".schedule (
   features text[],
   -- The order of the keys in the payload and the context, if jsonb changes that order.
   key_orders jsonb,
+  -- Since when no live node declares the schedule.
+  dormant_at timestamptz,
+  -- The due time of a dormant schedule, whose next_at is null.
+  dormant_next_at timestamptz,
   constraint schedule_pkey primary key (id),
   constraint schedule_finite check (isfinite(anchor_at) and isfinite(next_at)),
   constraint schedule_misfire_check check (misfire = any (array['skip'::text, 'once'::text, 'catchUp'::text])),
@@ -785,6 +809,45 @@ $ratchet$;
 create trigger dates_changed after update of from_at, until_at on "ratchet".schedule
   for each row when (new.from_at is distinct from old.from_at or new.until_at is distinct from old.until_at)
   execute function "ratchet".skip_waiting_out_of_range();
+
+-- Keeps the due time of a dormant schedule in dormant_next_at, where no node looks for due schedules, and restores that
+-- time when the schedule wakes. A trigger does this, because nodes of 0.4.0 change schedules without knowing these columns.
+-- Those nodes remove a schedule five minutes after its orphaned_at, so that time is infinite while the schedule is dormant.
+create or replace function "ratchet".keep_dormant()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  due_at constant timestamptz := case when new.enabled and not new.paused and new.scope = 'cluster' and new.fault is null and new.removed_at is null
+                                      then coalesce(new.next_at, new.dormant_next_at) end;
+begin
+  if new.dormant_at is null then
+    new.next_at := due_at;
+    new.dormant_next_at := null;
+    new.orphaned_at := new.removed_at;
+  else
+    new.next_at := null;
+    new.dormant_next_at := due_at;
+    new.orphaned_at := 'infinity';
+  end if;
+  return new;
+end
+$ratchet$;
+
+create trigger dormant_changed before update on "ratchet".schedule
+  for each row when (new.dormant_at is not null or old.dormant_at is not null)
+  execute function "ratchet".keep_dormant();
+
+-- Pauses a job that a dormant schedule has just created, because it was triggered or a node of 0.4.0 has started a queued run.
+create or replace function "ratchet".hold_new_jobs()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  perform hold_schedule_jobs(array[new.id]);
+  return null;
+end
+$ratchet$;
+
+create trigger dormant_fired after update of job_seq on "ratchet".schedule
+  for each row when (new.dormant_at is not null)
+  execute function "ratchet".hold_new_jobs();
 
 -- Removes the order of the keys in a payload or a context of a schedule or an occurrence, when that value is erased or
 -- encrypted. A trigger does this, because nodes of 0.4.0 change those values without knowing the column key_orders.
@@ -2804,6 +2867,21 @@ returns table(turn text) language sql stable as $ratchet$
      order by k.job_id) k
 $ratchet$;
 
+-- Pauses the jobs of dormant schedules, and marks them, so that update_dormancy resumes no job that an operator has
+-- paused. A running job finishes its execution first. The rule must match needsHold in store/rules/dormancy.ts.
+create or replace function "ratchet".hold_schedule_jobs(schedule_ids text[])
+returns void language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  update job j
+     set status = case j.status when 1 then 1 else 2 end, pause_requested = (j.status = 1), was_paused = true,
+         metadata = j.metadata || '{"ratchet:hold": "dormant"}'
+   where j.id = any (array(
+    select h.id from job h
+     where h.metadata ->> 'ratchet:schedule' = any (schedule_ids) and h.status <> 2 and not h.pause_requested and h.undo is distinct from 2
+       for update skip locked));
+end
+$ratchet$;
+
 -- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
@@ -4237,6 +4315,43 @@ begin
   if a.pending_at <= a.clock and a.reserved_until > a.clock then a.pending_at := a.reserved_until; end if;
   update contender c set slots = a.reported_slots, offered_at = a.offered_at, reserved_until = a.reserved_until
    where c.bucket = a.bucket_id and (c.slots, c.offered_at, c.reserved_until) is distinct from (a.reported_slots, a.offered_at, a.reserved_until);
+end
+$ratchet$;
+
+-- Marks the schedules that no live node declares as dormant, and wakes the others. The rules must match
+-- store/rules/dormancy.ts. With is_forced, schedules are marked even if no worker is alive.
+--
+-- The advisory lock lasts until the commit, so of two nodes that come and go at once, the later one sees both changes.
+-- Locked rows are skipped, because the app's transaction must not delay a node. The next call handles them.
+create or replace function "ratchet".update_dormancy(marked_at timestamptz, is_forced boolean)
+returns void language plpgsql set search_path to "ratchet", pg_temp set lock_timeout to '1s' set enable_seqscan to 'off' set jit to 'off' as $ratchet$
+declare
+  decorated constant text[] := array(select s.id from schedule s where s.origin = 'annotation' and s.removed_at is null);
+  declared text[];
+  undeclared text[];
+  has_worker boolean;
+begin
+  if decorated = '{}' then return; end if;
+  perform pg_advisory_xact_lock(hashtext('nestjs-ratchet dormancy'), 'schedule'::regclass::oid::integer);
+  with live as (
+    select n.schedules, n.grace_ms from node n
+     where n.state = 'running' and (coalesce(n.grace_ms, 0) = 0
+           or n.heartbeat_at >= (select max(o.started_at) from node o) - n.grace_ms * interval '1 millisecond')
+  )
+  select array(select unnest(schedules) from live intersect select unnest(decorated)), exists (select from live where grace_ms > 0)
+    into declared, has_worker;
+  update schedule set dormant_at = null where id = any (array(
+    select s.id from schedule s where s.id = any (declared) and s.dormant_at is not null for update skip locked));
+  update job j
+     set status = case j.status when 2 then 0 else j.status end, pause_requested = false, metadata = j.metadata - 'ratchet:hold'
+   where j.id = any (array(
+    select h.id from job h where h.metadata ->> 'ratchet:schedule' = any (declared) and h.metadata ->> 'ratchet:hold' = 'dormant'
+       for update skip locked));
+  if not (has_worker or is_forced) then return; end if;
+  undeclared := array(select unnest(decorated) except select unnest(declared));
+  update schedule set dormant_at = date_trunc('milliseconds', marked_at) where id = any (array(
+    select s.id from schedule s where s.id = any (undeclared) and s.dormant_at is null and s.removed_at is null for update skip locked));
+  perform hold_schedule_jobs(undeclared);
 end
 $ratchet$;
 

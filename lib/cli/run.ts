@@ -13,6 +13,7 @@ import type { CommandResult, Command } from './command.js';
 import {
   abandon,
   cancel,
+  deleteSchedule,
   discard,
   drain,
   move,
@@ -67,6 +68,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     dashboard,
     enqueue,
     trigger,
+    'delete-schedule': deleteSchedule,
     cancel,
     abandon,
     redrive,

@@ -35,6 +35,7 @@ export interface DashboardAction {
     | 'pause_schedule'
     | 'resume_schedule'
     | 'run_schedule'
+    | 'delete_schedule'
     | 'pause_lane'
     | 'resume_lane'
     | 'drain_lane'

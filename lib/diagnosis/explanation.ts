@@ -94,6 +94,8 @@ export interface ReasonData extends ObstacleData {
   /** `error` is set if the handler called `ctx.cancel`, and holds the reason. */
   canceled: End & { error?: string | undefined };
   paused: { dueAt: Date };
+  /** No live node declares the `@Recurring` schedule that has created the job. */
+  schedule_dormant: { schedule: string; dueAt: Date };
   node_lost: { node?: string | undefined };
   node_silent: { node: string; silentMs: number };
   /** `runningMs` is absent if the node claimed the job in advance and has not yet reported that the job started. */

@@ -74,6 +74,7 @@ const OBSTACLES = [lanePaused, noNode, noHandler, lacksFeatures, versionTooNew, 
 
 const REASONS: readonly ((context: JobCase) => Because | undefined)[] = [
   ended,
+  dormant,
   paused,
   claimed,
   atStep,
@@ -179,6 +180,19 @@ const FAILURE_CODES: readonly string[] = [
 function manualEntry(error = ''): string {
   const code = error.match(/(?<=^\[|^\w+: )\w+(?=[\]:])/gm)?.find((word) => FAILURE_CODES.includes(word));
   return code ? ` See node_modules/nestjs-ratchet/docs/errors.md#${code.toLowerCase()}` : '';
+}
+
+function dormant({ job, dormantSchedule: schedule }: JobCase): Because | undefined {
+  if (job.status !== 'paused' || schedule === undefined) return undefined;
+  return {
+    reason: 'schedule_dormant',
+    sentence: `The job waits, because its schedule ${quoted(schedule)} is dormant: no live node declares that schedule.`,
+    fix:
+      "The job continues when a worker with the schedule's decorator starts. " +
+      `If the schedule is no longer needed, run ${command('delete-schedule', ...asPositional(schedule))}.`,
+    schedule,
+    dueAt: job.scheduledAt,
+  };
 }
 
 function paused({ job }: JobCase): Because | undefined {

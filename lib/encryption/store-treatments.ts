@@ -125,6 +125,8 @@ export const STORE_TREATMENTS = {
     promote: 'has no values',
     occurrences: 'has no values',
     liveJobId: 'has no values',
+    updateDormancy: 'has no values',
+    cancelLeftJobs: 'has no values',
     sweep: 'has no values',
     forget: 'has no values',
   },

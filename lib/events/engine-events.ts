@@ -253,6 +253,8 @@ export interface EngineEventMap {
   schedule_broken: { readonly scheduleId: string; readonly fault: string };
   /** A job of a schedule has ended on this node. */
   schedule_job_ended: { readonly scheduleId: string; readonly jobId: string };
+  /** An execution of a schedule's job has ended on this node, but the job has not, for example because of a retry. */
+  schedule_job_requeued: { readonly scheduleId: string; readonly jobId: string };
   /** This process is about to create, change or trigger a schedule. The call may turn out to change nothing. */
   schedule_used: { readonly scheduleId: string };
   /**

@@ -520,12 +520,12 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          */
         timeZone?: string | undefined;
         /**
-         * A schedule is removed once no live node has had its `@Recurring` for this long (up to 30d). See
+         * A `@Recurring` schedule is removed after it has been dormant for this long (up to 30d). See
          * docs/recurring/deploys.md#removal.
          *
-         * Choose a time that is longer than a rolling deploy, in which old and new nodes run side by side.
+         * The shortest value of all services on the schema applies, so it must be longer than any of them is down.
          *
-         * @defaultValue `'5m'`
+         * @defaultValue `'30d'`
          */
         convergence?: Duration | undefined;
       }

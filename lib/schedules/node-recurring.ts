@@ -13,6 +13,7 @@ import { RecurringRunner } from './recurring-runner.js';
 import { ScheduleAgreement, type ScheduleAgreementParts } from './schedule-agreement.js';
 import { requireExpressions } from './schedule-overrides.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts } from './schedule-registration.js';
+import { DormancyWatch } from './schedule-upkeep.js';
 import { RuleCache } from './time/recurrence-rule.js';
 
 export interface NodeRecurringParts extends Omit<ScheduleAgreementParts, 'rules'> {
@@ -37,6 +38,7 @@ export class NodeRecurring {
   readonly #parts: NodeRecurringParts & Pick<ScheduleRegistrationParts, 'rules' | 'yielded'>;
   readonly #agreement: ScheduleAgreement;
   readonly #postponed: PostponedSchedules;
+  readonly #dormancy: DormancyWatch;
   #runner: RecurringRunner | undefined;
   #nodeScopeRunner: NodeScopeRunner | undefined;
   #unregister: () => void = () => {};
@@ -52,6 +54,7 @@ export class NodeRecurring {
     this.#agreement = new ScheduleAgreement({ ...parts, rules });
     this.#parts = { ...parts, rules, yielded: this.#agreement.yielded };
     this.#postponed = new PostponedSchedules(this.#parts, () => this.dueIn(0));
+    this.#dormancy = new DormancyWatch(parts);
   }
 
   /** The number of handlers of schedules with the scope `node` that are still running. */
@@ -74,13 +77,15 @@ export class NodeRecurring {
   }
 
   /**
-   * Restores schedules that were removed while this node was unregistered. Call this after the node has registered
-   * again.
+   * Wakes this node's schedules, and restores those that were removed or deleted. Call this after the node has registered
+   * again, or after its heartbeats have resumed.
    *
    * @throws The errors of {@link ScheduleRegistration.restore}.
    */
   async restore(until: ScheduleRegistrationParts['until']): Promise<void> {
     const registration = new ScheduleRegistration({ ...this.#parts, until });
+    if (this.#parts.annotated.length > 0)
+      await until('registration of schedules', () => this.#parts.store.updateDormancy());
     await registration.restore(this.#parts.annotated);
     this.#postponed.add(registration.postponed);
     this.dueIn(0);
@@ -91,6 +96,8 @@ export class NodeRecurring {
     if (this.#stopped) return;
     this.#postponed.startAs(node);
     this.#agreement.startAs(node);
+    this.#dormancy.start();
+    this.#dormancy.nodesChanged();
     if (this.#runner) {
       this.#runner.rename(node);
       return;
@@ -98,7 +105,10 @@ export class NodeRecurring {
     const parts = this.#parts;
     this.#runner = new RecurringRunner(node, {
       ...parts,
-      beforeFiring: (due) => this.#agreement.beforeFiring(due),
+      beforeFiring: async (due) => {
+        await this.#dormancy.beforeFiring(due);
+        await this.#agreement.beforeFiring(due);
+      },
     });
     this.#runner.hold(this.#held);
     this.#runner.start(this.#yieldMs);
@@ -138,7 +148,7 @@ export class NodeRecurring {
     this.#unregister();
     this.#postponed.stop();
     this.#nodeScopeRunner?.stop();
-    await Promise.all([this.#runner?.stop(), this.#agreement.stop()]);
+    await Promise.all([this.#runner?.stop(), this.#agreement.stop(), this.#dormancy.stop()]);
   }
 
   /** Resolves when no handler of a schedule with the scope `node` is running. */

@@ -1,7 +1,6 @@
 /**
  * Keeps the stored `@Recurring` schedules ("annotated" schedules) in line with the code. `NodeRecurring` saves them
- * when a node starts, and a maintenance task removes them once no node declares them. Neither ever changes a schedule
- * that was made by `RecurringScheduler.create`.
+ * when a node starts. It never changes a schedule that was made by `RecurringScheduler.create`.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -29,7 +28,11 @@ import type { RecurringParts } from './recurring-parts.js';
  * Nodes with the same code agree after the first write.
  */
 const MAX_ATTEMPTS = 20;
-const PAGE = 500;
+/**
+ * A suspended schedule catches up only if a node enables it again within this time, as after a restart of the only
+ * enabling node. A longer suspension means that the schedule was meant to be disabled.
+ */
+const MAX_RESTART_MS = 5 * 60_000;
 /** The maximum number of schedule ids that a log line lists. */
 const MAX_LISTED_IDS = 10;
 
@@ -74,11 +77,10 @@ export class ScheduleRegistration {
       left = await this.#write(left);
     }
     if (annotated.length > this.#postponed.size) this.#report(annotated.length - this.#postponed.size);
-    await this.#warnIfRenamed(annotated);
   }
 
   /**
-   * Restores the schedules that were removed while this node was unregistered. They start from their next due time. All
+   * Restores the schedules that were removed or deleted while this node was silent. They start from their next due time. All
    * other schedules are left unchanged, because nodes with newer code may have updated them.
    *
    * @throws The errors of {@link ScheduleRegistration.register}.
@@ -174,26 +176,6 @@ export class ScheduleRegistration {
     logger.log(`This node registered ${counted(count, 'recurring schedule')}.${news}`);
     events.emit('schedules_registered', { created, changed, unchanged });
   }
-
-  async #warnIfRenamed(annotated: readonly AnnotatedSchedule[]): Promise<void> {
-    const { store, logger, until } = this.parts;
-    const created = annotated.filter(({ spec }) => this.#created.has(spec.id) && hasDefaultId(spec));
-    if (created.length === 0) return;
-    const own = new Set(annotated.map(({ spec }) => spec.id));
-    const others: ScheduleRow[] = [];
-    for (let after: string | undefined; ;) {
-      const page = await until('registration of schedules', () =>
-        store.list({ after, limit: PAGE, origin: 'annotation' }),
-      );
-      others.push(...page.filter(({ id }) => !own.has(id)));
-      after = page.at(-1)?.id;
-      if (page.length < PAGE) break;
-    }
-    for (const schedule of created) {
-      const old = others.find((row) => looksRenamed(row, schedule));
-      if (old) logger.warn('SCHEDULE_RENAMED', { id: schedule.spec.id, oldId: old.id });
-    }
-  }
 }
 
 function listed(what: string, ids: readonly string[]): string {
@@ -259,7 +241,7 @@ export function resumingWrite(
   const old = row && beforeSuspension(row, rules);
   if (!old) return annotatedWrite(spec, row, now, rules);
   // Any write renews `updatedAt`, so it must end a lasting suspension.
-  if (now.getTime() - old.updatedAt.getTime() >= convergenceMs)
+  if (now.getTime() - old.updatedAt.getTime() >= Math.min(convergenceMs, MAX_RESTART_MS))
     return annotatedWrite(spec, { ...row, anchor: now }, now, rules);
   // The saved due time belongs to the stored times, so a disabling node changes everything but those.
   const { expression, timeZone, from, until } = row;
@@ -305,45 +287,3 @@ function comparable(spec: ScheduleSpec): unknown {
 /** True if `ScheduleAgreement` may change the schedule. Any write revives a broken or removed schedule. */
 export const isComparable = ({ origin, scope, fault, removedAt }: ScheduleRow): boolean =>
   origin === 'annotation' && scope === 'cluster' && fault === undefined && !removedAt;
-
-/** True if the schedule has the default id `Class.method`. */
-const hasDefaultId = ({ id, owner }: ScheduleSpec): boolean => id === owner;
-
-/**
- * True if `old` is probably the same schedule under an earlier class name. Renaming or minifying a class changes the
- * default ids of its schedules, so the old schedule seems removed and a new schedule starts.
- */
-function looksRenamed(old: ScheduleRow, { spec, method }: AnnotatedSchedule): boolean {
-  const hasSameTimes = old.expression === spec.expression && old.timeZone === spec.timeZone;
-  return hasDefaultId(old) && hasSameTimes && old.id.split('.').at(-1) === method;
-}
-
-export interface ScheduleSweepParts {
-  readonly store: Pick<ScheduleStore, 'sweep' | 'forget'>;
-  /** A `@Recurring` schedule is removed after no node has declared it for this many milliseconds. */
-  readonly convergenceMs: number;
-  /** How long occurrences are kept, in milliseconds. This is the retention time of the job history. */
-  readonly historyMs: number;
-  readonly logger: EngineLogger;
-}
-
-/**
- * Cleans up recurring schedules and their old occurrences. One node of the cluster runs this at a time. A `@Recurring`
- * schedule is only removed after no node has declared it for a while, because nodes with old and new code run side by
- * side during a deploy. Schedules made by `RecurringScheduler.create` are never removed.
- */
-export class ScheduleSweep {
-  constructor(private readonly parts: ScheduleSweepParts) {}
-
-  async run(): Promise<void> {
-    const { store, convergenceMs, logger } = this.parts;
-    const removed = await store.sweep(convergenceMs);
-    if (removed.length === 0) return;
-    const [seconds, their] = [Math.round(convergenceMs / 1_000), removed.length === 1 ? 'Its' : 'Their'];
-    logger.warn('SCHEDULES_REMOVED', { count: removed.length, seconds, ids: shownIds(removed), their });
-  }
-
-  async forget(signal?: AbortSignal): Promise<void> {
-    await this.parts.store.forget(this.parts.historyMs, signal);
-  }
-}

@@ -49,7 +49,7 @@ export const DEFAULTS = Object.freeze({
   pool: Object.freeze({ exchange: 1, client: 4, clientWithoutWorker: 2 }),
   enhancers: Object.freeze({ interceptors: false, guards: false }),
   adoptCron: false,
-  recurring: Object.freeze({ timeZone: 'UTC', convergence: '5m' }),
+  recurring: Object.freeze({ timeZone: 'UTC', convergence: '30d' }),
   startup: Object.freeze({ onDatabaseDown: 'wait', timeout: '60s' }),
   embedded: Object.freeze({ dataDir: '.ratchet/postgres' }),
 } as const);

@@ -184,12 +184,12 @@ function withoutDurations(write: StepWrite): StepWrite {
 }
 
 /**
- * Makes the store report that a node can run a schedule if this app has a handler for its job. This applies even before
- * the tester has registered as a node.
+ * Makes the store report that a node can run a schedule if this app has a handler for its job, and that no schedule is
+ * dormant. This applies even before the tester has registered as a node.
  */
 function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleStore {
   const marked = (rows: readonly ScheduleRow[]): ScheduleRow[] =>
-    rows.map((row) => ({ ...row, served: handlers.find(row.template.name) !== undefined }));
+    rows.map((row) => ({ ...row, served: handlers.find(row.template.name) !== undefined, dormant: false }));
   return withTreatments(store, {
     list: async (request) => marked(await store.list(request)),
     async byIds(ids) {
@@ -207,6 +207,8 @@ function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleSt
     trigger: 'returns no rows',
     occurrences: 'returns no rows',
     liveJobId: 'returns no rows',
+    updateDormancy: 'returns no rows',
+    cancelLeftJobs: 'returns no rows',
     sweep: 'returns no rows',
     forget: 'returns no rows',
   } satisfies Treatments<ScheduleStore, 'returns no rows'>);

@@ -32,12 +32,18 @@ export class SharedSchedules {
     // A test lists its marks from before it stores a schedule until it has removed that schedule. So the nodes are read
     // both before and after the schedules, in case a parallel test starts or ends meanwhile.
     const before = await store.nodes.nodes();
-    const stored = new Set((await schedules.byIds(ids)).schedules.map(({ id }) => id));
+    const rows = (await schedules.byIds(ids)).schedules;
+    const stored = new Set(rows.map(({ id }) => id));
     const listed = new Set([...before, ...(await store.nodes.nodes())].flatMap((other) => other.schedules));
     this.#removableIds = ids.filter((id) => !stored.has(id) || listed.has(markOf(id)));
     if (this.#removableIds.length > 0) await this.#listWithMarks((this.#holder = await node()), []);
     await register();
     await this.#rewind(ids, [], 0);
+    // A worker without these decorators would keep the schedules dormant, and their jobs paused.
+    const hasWorker = before.some(
+      ({ graceMs, schedules: own }) => graceMs && ids.some((id) => !own.includes(id)),
+    );
+    if (hasWorker || rows.some(({ dormantSince }) => dormantSince)) await this.hold(node);
   }
 
   /** Prevents other tests from resetting the due times of the schedules while this test uses them. */
@@ -45,6 +51,7 @@ export class SharedSchedules {
     const ids = [...new Set([...this.#declaredIds, ...this.usedIds])];
     if (ids.length === 0 || !this.#isSupported) return;
     const other = await this.#listWithMarks((this.#holder = await node()), ids);
+    await this.parts.schedules.updateDormancy();
     // A test that only lists the same mark does not use the schedule.
     if (other && ids.includes(other.scheduleId))
       this.parts.events.logger.named('RatchetTester').warn('TEST_SCHEDULE_SHARED', other);

@@ -12,6 +12,7 @@ import { type Recurrence, recurrenceMetadata } from '../jobs/definition/recurren
 import { jitterOf, maxJitterMs } from '../schedules/occurrence-planner.js';
 import { whyNotStored } from '../schedules/schedule-overrides.js';
 import { OccurrenceReport } from '../schedules/schedule-reports.js';
+import { cancelLeftJobs } from '../schedules/schedule-upkeep.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { Firing, PlannedRun, ScheduleRow, ScheduleStore } from '../store/schedules/schedule-store.js';
@@ -85,12 +86,14 @@ export class TestSchedules {
 
   /**
    * Creates the next job of each schedule with `overlap: 'queue'`, if the previous job has ended and a run is queued.
+   * Also cancels a job whose schedule was deleted during its last execution.
    */
   async promote(): Promise<void> {
     const { schedules, handlers } = this.parts;
     // Skip the query if this app has no `@Recurring` method and has not fired a schedule yet. No run can be queued
     // then.
     if (this.#scheduleOfJob.size === 0 && handlers.schedules().length === 0) return;
+    await cancelLeftJobs({ ...this.parts, store: schedules });
     this.#report.fired(await schedules.promote(LIMIT, (held) => this.#report.held(held)));
   }
 

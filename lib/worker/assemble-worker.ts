@@ -11,7 +11,7 @@ import { failureHandlersOf } from '../jobs/definition/job-failure.js';
 import { rankOf } from '../jobs/definition/priority.js';
 import type { AnnotatedSchedule } from '../jobs/definition/recurrence.js';
 import { NodeRecurring } from '../schedules/node-recurring.js';
-import { ScheduleSweep } from '../schedules/schedule-registration.js';
+import { ScheduleSweep } from '../schedules/schedule-upkeep.js';
 import type { BucketStore } from '../store/buckets/bucket-store.js';
 import { FaultLog } from '../store/faults/fault-log.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
@@ -480,7 +480,7 @@ function assembleBackground(
 
 /** Builds the maintenance for one identity of the node, because the leases of its tasks name that identity. */
 function assembleMaintenance(
-  { store, locks, buckets, schedules, archive, settings, clock, events }: WorkerInput,
+  { store, locks, buckets, schedules, archive, settings, clock, events, messages }: WorkerInput,
   { logger, faults }: NodePlan,
   node: NodeRef,
   upkeep: StoreUpkeep | undefined,
@@ -515,7 +515,7 @@ function assembleMaintenance(
     upkeep,
     buckets,
     lanes,
-    schedules: new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger }),
+    schedules: new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger, events, messages }),
     retention,
     archiver,
     reasons: store.reasons,

@@ -65,6 +65,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   pause_schedule: ['Pause', 'schedule'],
   resume_schedule: ['Resume', 'schedule'],
   run_schedule: ['Run now', 'schedule'],
+  delete_schedule: ['Delete', 'schedule'],
   pause_limit: ['Pause', 'limit'],
   resume_limit: ['Resume', 'limit'],
   hold_limit: ['Hold', 'limit'],
@@ -77,6 +78,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
 const WARNINGS: Partial<Record<Action['kind'], string>> = {
   cancel: 'A canceled job cannot be restored.',
   discard: 'This cannot be undone.',
+  delete_schedule: 'A deleted schedule and its canceled jobs cannot be restored.',
   abandon: 'An abandoned job cannot be restored.',
 };
 export const SIGNAL_FIELDS = [

@@ -27,6 +27,7 @@ const TONES = {
     'breaker open',
   ],
   amber: [
+    'dormant',
     'waiting',
     'changed',
     'retried',

@@ -61,7 +61,7 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
         {
           title: 'Schedule',
           kind: 'main',
-          cell: ({ id, name, owner, job, liveJobs, fault }) => (
+          cell: ({ id, name, owner, job, liveJobs, fault, dormant, dormantSince }) => (
             <>
               <a href={linkTo('schedule', { id })}>
                 <Name text={id} />
@@ -77,6 +77,17 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
                 {liveJobs > 0 &&
                   ` · ${liveJobs >= MAX_LIVE_COUNTED ? 'at least ' : ''}${counted(liveJobs, 'live job')}`}
               </small>
+              {dormant && (
+                <small>
+                  No live node declares this schedule
+                  {dormantSince && (
+                    <>
+                      {' · last declared '}
+                      <Time at={dormantSince} />
+                    </>
+                  )}
+                </small>
+              )}
               {fault && (
                 <p class="red toned">{fault === HIDDEN ? <Hidden what="Error" /> : headline(fault)}</p>
               )}
@@ -107,17 +118,20 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
         {
           title: 'Next occurrence',
           kind: 'number',
-          cell: ({ nextOccurrence, paused }) => <Time at={paused ? undefined : nextOccurrence} />,
+          cell: ({ nextOccurrence, paused, dormant }) => (
+            <Time at={paused || dormant ? undefined : nextOccurrence} />
+          ),
         },
         {
           title: 'Actions',
           kind: 'buttons',
-          cell: ({ id, paused, fault, scope, ended }) => (
+          cell: ({ id, paused, fault, scope, ended, dormant }) => (
             <>
-              {scope !== 'node' && <ActionButton action={{ kind: 'run_schedule', id }} />}
+              {scope !== 'node' && !dormant && <ActionButton action={{ kind: 'run_schedule', id }} />}
               {(paused || !ended) && (
                 <ActionButton action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
               )}
+              {dormant && <ActionButton action={{ kind: 'delete_schedule', id }} />}
             </>
           ),
         },
@@ -152,12 +166,14 @@ function Dates({ from, until }: Answer<'schedule-dates'>) {
 }
 
 function statusOf({
+  dormant,
   ended,
   fault,
   paused,
   enabled,
   handlerMissing,
 }: Answer<'schedules'>['schedules'][number]): string {
+  if (dormant) return 'dormant';
   if (ended) return 'ended';
   if (fault) return 'broken';
   if (!enabled) return 'disabled';

@@ -27,6 +27,7 @@ const ID_KINDS = [
   'pause_schedule',
   'resume_schedule',
   'run_schedule',
+  'delete_schedule',
 ] as const;
 
 export type JobActionKind = (typeof JOB_KINDS)[number];

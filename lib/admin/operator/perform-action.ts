@@ -99,6 +99,12 @@ export const WORDING: Readonly<Record<Action['kind'], Wording>> = {
   },
   resume_schedule: { verb: 'resume', past: 'Resumed', thing: 'schedule' },
   run_schedule: { verb: 'trigger', past: 'Triggered', thing: 'schedule' },
+  delete_schedule: {
+    verb: 'delete',
+    past: 'Deleted',
+    thing: 'schedule',
+    effect: 'This deletes a dormant schedule with its occurrences, and cancels its jobs.',
+  },
   pause_lane: {
     verb: 'pause',
     past: 'Paused',
@@ -518,6 +524,13 @@ async function actOnTarget(
       return (await recurring.pause(action.id)) || 'is already paused';
     case 'resume_schedule':
       return (await recurring.resume(action.id)) || 'is not paused';
+    case 'delete_schedule': {
+      // A schedule that was made at run time is the app's data, so only the app deletes it.
+      if ((await recurring.get(action.id))?.origin === 'api')
+        return 'was created at run time, and is never dormant';
+      const { canceledJobs } = await recurring.delete(action.id);
+      return { sentence: `${counted(canceledJobs, 'job was', 'jobs were')} canceled.` };
+    }
     case 'run_schedule': {
       const overlap = 'overlap' in action ? action.overlap : undefined;
       const { outcome, heldBy, job } = await recurring.trigger(action.id, { overlap, transaction: false });

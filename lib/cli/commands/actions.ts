@@ -1,6 +1,6 @@
 /**
- * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `move`, `pause`, `resume`, `drain` and `trigger`,
- * which run.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
+ * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `move`, `pause`, `resume`, `drain`, `trigger` and
+ * `delete-schedule`, which run.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
  * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
  */
 import { showValue } from '../../errors/wording.js';
@@ -58,11 +58,26 @@ export const trigger: Command = {
     const overlap = call.flags.read('overlap', accept.oneOf(['skip', 'queue', 'allow']));
     const app = await call.session.app(ACTION_APP_OPTIONS);
     const id = await scheduleIdOf(app, typed);
-    const { paused, enabled, handlerMissing, fault } = (await app.get(RecurringScheduler).get(id)) ?? {};
+    const { paused, enabled, dormant, handlerMissing, fault } =
+      (await app.get(RecurringScheduler).get(id)) ?? {};
     const hints = handlerMissing ? ["No live node has a handler for the schedule's jobs, so they wait."] : [];
+    if (dormant) hints.push('The schedule is dormant, so its jobs wait until a node declares it again.');
     if (fault) hints.push(`The schedule is broken. For the cause, run: ${call.session.suggest('diagnose')}`);
     if (paused || enabled === false) hints.push(`The schedule stays ${enabled ? 'paused' : 'disabled'}.`);
     return { ...(await act(call, app, { kind: 'run_schedule', id, overlap })), hints };
+  },
+};
+
+export const deleteSchedule: Command = {
+  summary: 'Delete a dormant schedule, and cancel its jobs',
+  usages: [['ID', 'delete a @Recurring schedule that no live node declares']],
+  flags: ['yes'],
+  maxWords: 1,
+  lookup: ({ exactWords: [id] }) => (id ? lookupOf('schedule', id) : undefined),
+  async run(call) {
+    const typed = call.exactWords[0] || call.throwUsageError('Specify the id of the schedule.');
+    const app = await call.session.app(ACTION_APP_OPTIONS);
+    return act(call, app, readAction({ kind: 'delete_schedule', id: await scheduleIdOf(app, typed) }));
   },
 };
 

@@ -29,7 +29,7 @@ const SCHEDULE_LIST: List<RecurringScheduleInfo> = {
   show: ({ rows, cursor }) => ({
     json: { schedules: rows, cursor },
     lines: rows.length > 0 ? scheduleTable(rows) : ['No schedules found.'],
-    hints: nextPage(cursor),
+    hints: [...dormantHints(rows), ...nextPage(cursor)],
   }),
 };
 
@@ -69,7 +69,15 @@ async function showSchedule(
       section('Job', facts({ name, lane, priority, payload: jsonCell(payload) })),
       section('Occurrences', history),
     ),
+    hints: dormantHints(schedule ? [schedule] : []),
   };
+}
+
+function dormantHints(listed: readonly RecurringScheduleInfo[]): string[] {
+  if (!listed.some(({ dormant }) => dormant)) return [];
+  return [
+    'No live node declares a dormant schedule, so it creates no jobs. If it is no longer needed, use the command "delete-schedule ID".',
+  ];
 }
 
 /**
@@ -98,13 +106,14 @@ function scheduleTable(
       until: (schedule: RecurringScheduleInfo) => schedule.until ?? '-',
     }),
     'last occurrence': (schedule) => schedule.lastOccurrence ?? 'never',
-    'next occurrence': (schedule) => schedule.nextOccurrence ?? '-',
+    'next occurrence': (schedule) => (schedule.dormant ? undefined : schedule.nextOccurrence) ?? '-',
     state: stateOf,
   });
 }
 
 function stateOf({
   removedAt,
+  dormant,
   ended,
   enabled,
   paused,
@@ -112,8 +121,7 @@ function stateOf({
   handlerMissing,
 }: RecurringScheduleInfo): string {
   if (removedAt) return 'removed';
-  if (ended) return 'ended';
-  if (!enabled) return 'disabled';
-  if (paused) return 'paused';
-  return fault ?? (handlerMissing ? 'no running node has a handler for its job' : 'active');
+  const state = ended ? 'ended' : !enabled ? 'disabled' : paused ? 'paused' : fault;
+  if (dormant) return state ? `dormant, ${state}` : 'dormant';
+  return state ?? (handlerMissing ? 'no running node has a handler for its job' : 'active');
 }

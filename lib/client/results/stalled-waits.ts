@@ -14,6 +14,7 @@ const OBSTACLES = new Set([
   'version_too_new',
   'node_drained',
   'paused',
+  'schedule_dormant',
   'lane_paused',
 ]);
 

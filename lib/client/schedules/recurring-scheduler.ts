@@ -249,11 +249,11 @@ export class RecurringScheduler {
   }
 
   /**
-   * Deletes a schedule that was made with `create`, together with its recorded occurrences. Jobs of the schedule that
-   * are not running are canceled.
+   * Deletes a schedule that was made with `create` or is dormant, together with its recorded occurrences. Its jobs are
+   * canceled. A running job finishes its attempt, and is canceled if it would have to start again.
    *
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
-   * @throws `RECURRING_SCHEDULE_ANNOTATED` if the schedule was declared with `@Recurring`.
+   * @throws `RECURRING_SCHEDULE_ANNOTATED` if a live node declares the schedule with `@Recurring`.
    *
    * @example
    * await recurring.delete('digest:7');
@@ -317,7 +317,7 @@ export class RecurringScheduler {
 
   /**
    * Returns one page of schedules, sorted by id. Each schedule includes its next and last occurrence, and the fields
-   * that show why it may not run: `paused`, `fault`, `handlerMissing` and `liveJobs`.
+   * that show why it may not run: `paused`, `dormant`, `fault`, `handlerMissing` and `liveJobs`.
    *
    * @throws `INVALID_RECURRING_OPTION`
    *

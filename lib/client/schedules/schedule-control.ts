@@ -281,7 +281,7 @@ export class ScheduleControl {
   /** Deletes a schedule, and returns the number of its jobs that were canceled. */
   async delete(id: string): Promise<number> {
     const { row } = await this.#existing('delete', id);
-    if (row.origin === 'annotation')
+    if (row.origin === 'annotation' && !row.dormant)
       throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'delete', id, row.owner ?? id);
     const deleted = await this.#delete([row]);
     const canceled = deleted.get(id);

@@ -52,13 +52,17 @@ export interface RecurringScheduleInfo {
    */
   readonly fault: string | undefined;
   /**
-   * When the schedule was removed, because no live node had its `@Recurring` decorator for longer than
-   * `recurring.convergence`.
+   * True if no live node declares this `@Recurring` schedule. The schedule then creates no jobs, and its jobs wait until
+   * a node declares it again. The value is `undefined` for a schedule that was made with `create`, which is never dormant.
    */
+  readonly dormant?: boolean | undefined;
+  /** Since when the schedule is dormant. The value is `undefined` until some worker has been alive without the schedule. */
+  readonly dormantSince?: Date | undefined;
+  /** When the schedule was removed, because it had been dormant for `recurring.convergence`. */
   readonly removedAt: Date | undefined;
   /**
    * The next due time, without jitter. It is `undefined` if the schedule is never due, or if each node keeps its own
-   * time (`scope: 'node'`).
+   * time (`scope: 'node'`). A dormant schedule continues from this time, which may lie in the past.
    */
   readonly nextOccurrence: Date | undefined;
   /** The time of the latest occurrence that became a job. */
@@ -155,6 +159,8 @@ export function scheduleInfo(
     enabled: row.enabled,
     paused: row.paused,
     fault: row.fault ?? (row.switchedOff && !ended ? switchedOff(template) : undefined),
+    dormant: row.origin === 'annotation' ? row.dormant : undefined,
+    dormantSince: row.dormant ? row.dormantSince : undefined,
     removedAt: row.removedAt,
     nextOccurrence,
     lastOccurrence: row.lastAt,

@@ -211,7 +211,7 @@ export const SCHEDULE_ERRORS = {
       const fix = {
         update: 'Change the decorator and deploy. You can still call pause() and resume() for this schedule.',
         delete:
-          'Remove the decorator, or set enabled: false in it, and deploy. ' +
+          'Remove the decorator, which makes the schedule dormant and deletable, and deploy. ' +
           'Until then, call pause() to stop the schedule on all nodes.',
       }[call];
       return {

@@ -182,11 +182,6 @@ export const NO_EXPRESSION = '';
 export interface AnnotatedSchedule {
   readonly spec: ScheduleSpec;
   /**
-   * The method name without its class. Ratchet uses this name to recognize the stored schedule if the class is renamed
-   * or minified.
-   */
-  readonly method: string;
-  /**
    * The name under which the method's handler is registered. A schedule with scope `node` calls that handler directly.
    */
   readonly jobName: string;

@@ -35,7 +35,6 @@ const HANDLER_KEYS = ['keepLogs', 'encrypted', 'limits', 'transactional'] as con
 interface DeclaredOn {
   /** The class of the instance and the method, such as `ReportJobs.daily`. */
   readonly owner: string;
-  readonly method: string;
   /** The definition of the `@Job` on the same method, if there is one. */
   readonly job: JobDefinition | undefined;
 }
@@ -60,7 +59,7 @@ export interface FoundSchedule {
  */
 export function buildSchedule(
   declaration: RecurringDeclaration,
-  { owner, method, job }: DeclaredOn,
+  { owner, job }: DeclaredOn,
   defaults: ScheduleDefaults,
 ): FoundSchedule {
   const { source, options, scope, payload } = declaration;
@@ -117,7 +116,7 @@ export function buildSchedule(
     { ...options, ...jobOptions, enabled: override?.enabled ?? options.enabled },
   );
   const takesPayload = job !== undefined || payload !== undefined;
-  const schedule = { spec, method, jobName: definition.name, takesPayload, ...(override && { override }) };
+  const schedule = { spec, jobName: definition.name, takesPayload, ...(override && { override }) };
   return {
     schedule,
     definition,

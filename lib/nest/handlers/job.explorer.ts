@@ -184,7 +184,7 @@ export class JobExplorer {
         'Use a separate method.';
       throw ratchetError('JOB_DECORATOR_MISPLACED', location.owner, '@Recurring', problem);
     }
-    const on = { owner: location.owner, method: String(location.key), job: mark?.definition };
+    const on = { owner: location.owner, job: mark?.definition };
     const found = declarations.map((declaration) => ({
       ...location,
       ...buildSchedule(declaration, on, this.defaults),
@@ -218,7 +218,7 @@ export class JobExplorer {
     }
     const { owner, key } = location;
     const { declaration, ...adopted } = translateCron(owner, cron);
-    const found = buildSchedule(declaration, { owner, method: String(key), job: undefined }, this.defaults);
+    const found = buildSchedule(declaration, { owner, job: undefined }, this.defaults);
     const schedule = { ...found.schedule, adopted };
     const call = directCall(wrapper, location);
     const invoke: RegisteredHandler['invoke'] = (_, context) => call([], context);

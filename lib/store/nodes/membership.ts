@@ -29,9 +29,7 @@ export interface NodeRegistration {
    * and `lane` is the lane of that job.
    */
   readonly failureHandlers?: readonly { readonly jobName: string; readonly lane: string }[];
-  /**
-   * The ids of the node's `@Recurring` schedules. A schedule that no node declares any more is removed after a while.
-   */
+  /** The ids of the node's `@Recurring` schedules. A schedule that no live node declares is dormant. */
   readonly schedules?: readonly string[];
   /** The priorities that the node has disabled, by lane. */
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;

@@ -111,6 +111,8 @@ export interface JobFacts {
   readonly debounceKey?: string | undefined;
   /** Only set for a live debounced job. True if another job of its key is pending or paused. */
   readonly sharesDebounceKey?: boolean | undefined;
+  /** The id of the job's schedule, if that schedule has paused the job because it is dormant. */
+  readonly dormantSchedule?: string | undefined;
   /** True if the job has finished an undo that had compensations to run. */
   readonly isUndone?: boolean | undefined;
   /** True if the job has failed, and has compensations that have not run. */
@@ -257,7 +259,8 @@ export interface JobsFacts {
    */
   readonly waiting: readonly WaitingJobs[];
   /**
-   * A bounded sample of the due and the paused jobs, in which a job's place in its queue does not affect its chance.
+   * A bounded sample of the due and the paused jobs, in which a job's place in its queue does not affect its chance. The
+   * jobs that a dormant schedule has paused are left out.
    * Only needed if 1,000 jobs are paused, or if a node is alive and some job has been due for 10 seconds.
    */
   readonly sample?: readonly SampledJobs[];

@@ -5,11 +5,13 @@ import { extrasOf, tenantOf } from '../../jobs/values/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import { statedKeyOf } from '../../jobs/rules/permits.js';
 import { claimOrder, MAX_BOOSTS } from '../../jobs/definition/priority.js';
+import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
 import { debounceKeyIn } from '../jobs/new-job.js';
 import type { ClusterFacts, JobFacts, JobsFacts, Work } from '../operations/reason-store.js';
+import type { ScheduleHold } from './dormancy.js';
 import { isLive, type JobState } from './job-state.js';
 
 /** Crashes and failures are reported for this long. */
@@ -67,6 +69,7 @@ export function ownFactsOf(
   state: JobState,
   now: Date,
   sharesDebounceKey: boolean,
+  hold: ScheduleHold | undefined,
 ): Omit<JobFacts, 'cluster'> {
   const isDebounced = isLive(state) && debounceKeyIn(state.limits) !== undefined;
   const permits = statedKeyOf(view.id, state.limits?.turns) === undefined ? state.limits?.turns : undefined;
@@ -75,6 +78,7 @@ export function ownFactsOf(
     job: { ...view, ...workOf(view, state) },
     debounceKey: permits?.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
     sharesDebounceKey: isDebounced ? sharesDebounceKey : undefined,
+    dormantSchedule: hold === 'dormant' ? recurrenceOf(view.metadata)?.scheduleId : undefined,
     outageAt: state.outageSince,
     firstDueAt: isLive(state) ? state.firstDueAt : undefined,
     tenant: tenantOf(view.metadata),

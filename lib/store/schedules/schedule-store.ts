@@ -6,6 +6,7 @@
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/definition/recurrence.js';
 import type { StoreTransaction } from '../transactions/sql-transaction.js';
+import type { ControlledJob } from '../jobs/job-control.js';
 import type { NodeRef } from '../nodes/membership.js';
 
 export type { JobTemplate, ScheduleSpec } from '../../jobs/definition/recurrence.js';
@@ -31,6 +32,10 @@ export const MAX_WAITING_OCCURRENCES = 1_000;
  * The job of an occurrence gets the schedule's business key, unless the schedule has `overlap: 'allow'`. While an
  * unrelated job holds that key, new and waiting occurrences are skipped. An occurrence with `ifBusy: 'run'` runs
  * anyway, without the key.
+ *
+ * A `@Recurring` schedule that no live node declares is dormant. It keeps its due time, but is never due, and its
+ * waiting occurrences stay waiting. Its jobs are paused, also one that `trigger` creates, until a node declares the
+ * schedule again. `store/rules/dormancy.ts` has the rules.
  *
  * Each job gets the `extras` of the schedule's template in its metadata.
  *
@@ -68,7 +73,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean>;
   /**
    * Deletes schedules with their occurrences, and cancels their jobs that are not running. Returns the schedules that
-   * existed. The jobs in `sparedJobIds` are not canceled. The engine never passes that argument inside a transaction.
+   * existed. A running job gets a pause request, so that it cannot start again, and `cancelLeftJobs` ends it. The jobs in
+   * `sparedJobIds` are not changed. The engine never passes that argument inside a transaction.
    */
   abstract delete(
     ids: readonly string[],
@@ -104,10 +110,21 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract liveJobId(scheduleId: string): Promise<string | undefined>;
 
   /**
-   * Cleans up `@Recurring` schedules that no live node declares. Such a schedule is first marked as orphaned, and is
-   * unmarked if a node declares it again. After it has been orphaned for `windowMs`, the schedule is marked as removed
-   * (see {@link ScheduleRow.removedAt}), and its jobs that are not running are canceled. Returns the ids of the removed
-   * schedules.
+   * Marks the schedules that no live node declares as dormant, and wakes the others. The store must also do this by
+   * itself when a node registers, starts to drain or leaves, and before it rescues the jobs of a dead node. It may skip
+   * what is locked, because the engine repeats this call.
+   */
+  abstract updateDormancy(): Promise<void>;
+  /**
+   * Cancels the jobs that were running when their schedule was deleted or removed, and whose execution has ended since.
+   * A job that has begun to undo its steps is resumed instead. Returns the changed jobs.
+   *
+   * @param jobIds - Restricts the search to these jobs.
+   */
+  abstract cancelLeftJobs(jobIds?: readonly string[]): Promise<readonly LeftJob[]>;
+  /**
+   * Marks the schedules that have been dormant for `windowMs` as removed (see {@link ScheduleRow.removedAt}), and treats
+   * their jobs as `delete` does. Then works like `updateDormancy`. Returns the ids of the removed schedules.
    */
   abstract sweep(windowMs: number): Promise<readonly string[]>;
   /**
@@ -116,6 +133,9 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
    */
   abstract forget(ageMs: number, signal?: AbortSignal): Promise<number>;
 }
+
+/** A job that {@link ScheduleStore.cancelLeftJobs} has changed. With `undoing`, the job is due, so that it can undo its steps. */
+export type LeftJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'tenant' | 'undoing'>;
 
 /** The methods that {@link ScheduleStore.within} offers inside a transaction. */
 export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete' | 'trigger'>;
@@ -146,10 +166,11 @@ export interface ScheduleRow extends ScheduleSpec {
   /** The time of the newest occurrence that became a job. */
   readonly lastAt: Date | undefined;
   readonly paused: boolean;
-  /**
-   * When this `@Recurring` schedule was removed, because no node had declared it for longer than
-   * `recurring.convergence`.
-   */
+  /** True if this is a `@Recurring` schedule that no live node declares. `nextAt` is then the time from which it continues. */
+  readonly dormant: boolean;
+  /** When the store marked the schedule as dormant. That happens only while some worker is alive. */
+  readonly dormantSince?: Date | undefined;
+  /** When this `@Recurring` schedule was removed, because it had been dormant for `recurring.convergence`. */
   readonly removedAt: Date | undefined;
   /** The reason why the schedule does not run, if it cannot be read or fired. */
   readonly fault: string | undefined;

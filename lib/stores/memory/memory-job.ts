@@ -9,6 +9,7 @@ import type { ExecutionView, JobView } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import { plainAttributesOf } from '../../store/rules/claims.js';
+import type { ScheduleHold } from '../../store/rules/dormancy.js';
 import {
   type EnqueuedJob,
   type Execution,
@@ -40,6 +41,7 @@ export class MemoryJob {
   executions: StoredExecution[] = [];
   log: LogTail<StoredLogLine> | undefined;
   steps: JobSteps | undefined;
+  scheduleHold: ScheduleHold | undefined;
   /** The id of a later job of the same `debounce` key that succeeded after this job had run or had been paused. */
   supersededBy: string | undefined;
   /** The time and the id of the last debounced call that was merged into this job. */

@@ -39,6 +39,7 @@ import { newId } from '../../support/randomness.js';
 import { ageMs, type ClusterTable, type MemoryBucket, type MemoryNode } from './cluster-table.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemorySession } from './memory-session.js';
+import { updateDormancy } from './schedules/dormancy.js';
 
 export class MemoryNodes implements NodeRegistry {
   readonly #cluster: ClusterTable;
@@ -99,15 +100,17 @@ export class MemoryNodes implements NodeRegistry {
   }
 
   setNodeState(ref: NodeRef, state: 'running' | 'draining'): Promise<void> {
-    return this.session.run(() => {
+    return this.session.run((now) => {
       const node = this.#cluster.node(ref);
       if (node) node.state = state;
+      updateDormancy(this.session.data, now);
     });
   }
 
   removeNode(node: NodeRef): Promise<void> {
     return this.session.run((now) => {
       if (this.#cluster.node(node)) this.#cluster.deleteNode(node.id, now);
+      updateDormancy(this.session.data, now);
       for (const bucket of this.#cluster.bucketsWhere((ref) => isSameNode(ref.node, node))) {
         Object.assign(bucket, { status: 'lost', statusAt: now });
         this.#deleteIfEmpty(bucket.ref);
@@ -264,6 +267,7 @@ export class MemoryNodes implements NodeRegistry {
         .map((other) => nodeViewOf(other, now))
         .map(({ id, epoch, host, pid, heartbeatAgeMs }) => ({ id, epoch, host, pid, heartbeatAgeMs }));
       for (const { id } of dead) this.#cluster.deleteNode(id, now);
+      if (dead.length > 0) updateDormancy(this.session.data, now);
       // A node that has itself been declared dead must not rescue any bucket.
       const drained = (this.#cluster.node(node) ? this.#unownedBuckets() : []).map(
         (bucket): DrainedBucket => {
@@ -304,10 +308,6 @@ export class MemoryNodes implements NodeRegistry {
     cluster.lastEpoch += 1;
     const ref = { id: registration.id, epoch: String(cluster.lastEpoch) };
     this.#declareFailureHandlers(registration, now);
-    for (const id of registration.schedules ?? []) {
-      const schedule = this.session.data.schedules.byId.get(id);
-      if (schedule) schedule.orphanedAt = undefined;
-    }
     // Delete any earlier registration first, so that a node that registers again moves to the end of the list.
     cluster.deleteNode(ref.id, now);
     cluster.nodes.set(ref.id, {
@@ -320,6 +320,7 @@ export class MemoryNodes implements NodeRegistry {
       lastHeartbeat: undefined,
       notices: [],
     });
+    updateDormancy(this.session.data, now);
     return ref;
   }
 

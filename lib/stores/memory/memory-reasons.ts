@@ -70,7 +70,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
       const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
       const nodes = this.#clusterFacts([job.job.name], now);
       return defined({
-        ...ownFactsOf(view, job.state, now, jobs.sharesDebounceKey(job)),
+        ...ownFactsOf(view, job.state, now, jobs.sharesDebounceKey(job), job.scheduleHold),
         isUndone: job.steps && isUndone(job.steps.records),
         owesUndo: status === 'failed' && owesUndo(job.steps?.records ?? []),
         steps: this.#stepFacts(job, view),
@@ -225,8 +225,8 @@ export class MemoryReasons extends ReasonStore implements Examination {
 
   #sample(now: Date): SampledJobs[] {
     const all = [...this.#data.jobs.live].filter(
-      ({ state: { status }, scheduledAt }) =>
-        status === 'paused' || (status === 'pending' && scheduledAt <= now),
+      ({ state: { status }, scheduledAt, scheduleHold }) =>
+        (status === 'paused' && !scheduleHold) || (status === 'pending' && scheduledAt <= now),
     );
     // A prime number does not fall into step with tenants that take turns.
     const weight = all.length > MAX_EXACT_JOBS ? 101 : 1;

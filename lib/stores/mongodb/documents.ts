@@ -3,6 +3,7 @@
  * keeps its name and meaning. A field whose value is `undefined` is absent, because partial indexes depend on that.
  * Users' text is only ever a value, and never the name of a field.
  */
+import type { ScheduleHold } from '../../store/rules/dormancy.js';
 import type { PlainAttributes } from '../../jobs/definition/job-attributes.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type {
@@ -94,6 +95,8 @@ interface JobInput extends Pick<
   readonly bareKey?: string | undefined;
   /** The schedule that created the job. */
   readonly scheduleId?: string | undefined;
+  /** Set if the job was paused because of its schedule. */
+  readonly scheduleHold?: ScheduleHold | undefined;
   /** Set if the job is debounced. `debounceNo` rises with each call for that key, so the last job has the highest number. */
   readonly debounceKey?: string | undefined;
   readonly debounceNo?: number | undefined;

@@ -48,7 +48,7 @@ export const NOTICES = {
   SCHEDULES_MISSED: `[every 10s] Recurring schedules missed <occurrences>, because no node was able to fire the
     schedules in time (misfire). The option misfire of each schedule decides whether a job runs in their place. Affected
     schedules: <schedules>.`,
-  SCHEDULES_REMOVED: `Removed <count#recurring schedule> that no node has declared with @Recurring for <seconds> s:
+  SCHEDULES_REMOVED: `Removed <count#recurring schedule> that no node has declared with @Recurring for <period>:
     <ids>. <their> waiting jobs were canceled.`,
   SCHEDULES_POSTPONED: `These @Recurring schedules cannot be registered yet, because a data key is unavailable: <ids>.
     New schedules and changes take effect when the key is back.`,

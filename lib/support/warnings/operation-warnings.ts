@@ -51,11 +51,11 @@ export const OPERATION_WARNINGS = {
     counting them has already taken <seconds> s. The schedule will run when the count is done. To drop the missed
     occurrences instead, pause the schedule and then resume it.`,
   SCHEDULE_RETURNED: `The recurring schedule <schedule:value> is back, and has missed <count#run>. It was removed at
-    <removedAt>, because no running node declared it. That removal also canceled its queued runs. If another service
-    uses the same schema, give each service its own schema, or raise recurring.convergence in all services.`,
+    <removedAt>, because no live node had declared it for recurring.convergence. That removal also canceled its queued
+    runs. To run the schedule once, call trigger().`,
   SCHEDULE_RUNS_LEFT_OUT: `The recurring schedule <schedule:value> has left out <count#run> since <since>, because no
-    live node enabled it. The option misfire only applies if a node enables the same times again within
-    recurring.convergence. To run the schedule once, call trigger().`,
+    live node enabled it. The option misfire only applies if a node enables the same times again within five minutes.
+    To run the schedule once, call trigger().`,
 
   DATABASE_UNREACHABLE: `The database is not available, so the app starts without it. Ratchet keeps trying to connect.
     Until then, no jobs run and calls that need the database fail. <spool?> <cause> (${RUNBOOK}#database_unreachable)`,

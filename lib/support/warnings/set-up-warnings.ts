@@ -30,9 +30,6 @@ export const SET_UP_WARNINGS = {
     does with @nestjs/schedule. A step that is larger than the range of its field matches only the first value, and a
     month or weekday name in the wrong field or place is read as its number. Write the second expression, or the one
     that you intended. For an interval of any length, use @Recurring({ every: "90m" }).`,
-  SCHEDULE_RENAMED: `The new recurring schedule <id:value> has the same method name and times as <oldId:value>, which
-    this node does not declare. If the class was renamed or minified, both schedules run until no node declares the old
-    one. To continue the old schedule instead, set id: <oldId:value> in the @Recurring decorator.`,
   /** The live nodes have different settings for one schedule. See docs/operations.md#schedule_disputed. */
   SCHEDULE_DISPUTED: `<sentence> <fix> (runbook: ${DOCS}/operations.md#schedule_disputed)`,
   GROUP_MEMBERS_DIFFER: `The group <group:value> has the members <own> in this process, but <other> on node

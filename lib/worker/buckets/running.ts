@@ -382,9 +382,10 @@ export function emitSettled(
     else events.emit('job_canceled', { ...canceled, running: false });
   } else if (beginsUndo)
     events.emit('undoing', withTenant({ jobId, name, lane, cause: 'failed', error: error ?? '' }, tenant));
-  if (!job.metadata || beginsUndo || (outcome !== 'succeeded' && outcome !== 'failed' && !isCancel)) return;
-  const scheduleId = recurrenceOf(job.metadata)?.scheduleId;
-  if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId });
+  const scheduleId = job.metadata ? recurrenceOf(job.metadata)?.scheduleId : undefined;
+  if (scheduleId === undefined) return;
+  const hasEnded = !beginsUndo && (outcome === 'succeeded' || outcome === 'failed' || isCancel);
+  events.emit(hasEnded ? 'schedule_job_ended' : 'schedule_job_requeued', { scheduleId, jobId });
 }
 
 function eventOf(

@@ -63,7 +63,7 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
  * - Every hour: retention, and the removal of failure handlers that no node has any more.
  * - Every hour, with the option `retention.archive`: archiving, which is followed by retention.
  * - Every minute: the sweeps. They check for jobs in lanes that no node serves, running jobs whose bucket is missing,
- *   priorities that all nodes of a lane have disabled, and recurring schedules that no node declares any more.
+ *   priorities that all nodes of a lane have disabled, and recurring schedules that have long been dormant.
  *   Every tenth sweep also checks for waiting workflows that block an ordered key.
  */
 export class Maintenance {

@@ -98,7 +98,8 @@ export class SkippedRuns {
     const waitsForPermit = cause !== undefined && cause !== 'paused' && cause !== 'blocked';
     if (status === 'pending' ? job.scheduledAt <= now : waitsForPermit) return undefined;
     const [row] = schedules;
-    if (!row?.nextAt || row.fault || now.getTime() - createdAt.getTime() < READ_EVERY_MS) return undefined;
+    if (!row?.nextAt || row.fault || row.dormant || now.getTime() - createdAt.getTime() < READ_EVERY_MS)
+      return undefined;
     // The due times are counted, because retention deletes the earlier skips of a weekly or monthly schedule.
     let at: Date | undefined = new Date(Math.max(...[createdAt, row.createdAt, row.lastAt ?? 0].map(Number)));
     for (let count = 0; at && count < MIN_SKIPS; count += 1) at = this.#rules.of(row).next(at, row.anchor);

@@ -366,6 +366,7 @@ export class WorkerNode {
   async #startHeartbeat(node: NodeRef): Promise<void> {
     const { settings, clock, events, logger, faults, rescuer, recurring, buckets } = this.parts;
     const vitals = this.parts.createStatsCollector();
+    let wasSilent = false;
     this.#beater = await this.parts.createBeater();
     this.#heartbeat = new Heartbeat(node, {
       beater: this.#beater,
@@ -400,6 +401,8 @@ export class WorkerNode {
         lease: (acknowledged) => {
           buckets.hold(!acknowledged);
           recurring?.hold(!acknowledged);
+          if (acknowledged && wasSilent && this.#state === 'serving') this.#restoreSchedules();
+          wasSilent = !acknowledged;
         },
       },
     });

@@ -11,10 +11,12 @@ import {
   type JobContext,
   NoCoordinator,
   type Reason,
+  RecurringScheduler,
 } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { ContractNode } from '../../../lib/testing/contract/store/jobs/bench.js';
 import { registrationOf } from '../../../lib/testing/contract/store/scene.js';
+import { specOf } from '../../../lib/testing/contract/store/schedules/bench.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
@@ -361,6 +363,20 @@ export const REASON_CASES: AdviceTable<Reason> = {
         await scene.scheduler.pause(id);
         await scene.worker();
         return { id };
+      },
+    },
+  ],
+  schedule_dormant: [
+    {
+      of: 'a job of a schedule that no node declares',
+      run: 'delete-schedule',
+      async arrange(scene) {
+        const id = awkward('schedule');
+        const spec = specOf(id, 'default', { origin: 'annotation' });
+        const { schedules } = connectionOf(scene.client);
+        await schedules.write([{ spec, revision: undefined, anchor: new Date(nowMs()), nextAt: undefined }]);
+        await scene.worker();
+        return { id: (await scene.client.get(RecurringScheduler).trigger(id)).job!.id, ends: 'canceled' };
       },
     },
   ],

@@ -18,7 +18,6 @@ function annotated(spec: Partial<ScheduleSpec> & { readonly id: string }): Annot
   const owner = full.owner ?? '';
   return {
     spec: full,
-    method: owner.slice(owner.lastIndexOf('.') + 1),
     jobName: full.template.name,
     takesPayload: false,
   };

@@ -3,7 +3,7 @@ import { Maintenance } from '../../../lib/worker/maintenance/maintenance.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
-import { ScheduleSweep } from '../../../lib/schedules/schedule-registration.js';
+import { ScheduleSweep } from '../../../lib/schedules/schedule-upkeep.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { testLogger } from '../../support/test-logger.js';
 import { registerTestNode } from '../../support/store.js';
@@ -36,6 +36,8 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
         convergenceMs: CONVERGENCE_MS,
         historyMs: HOUR_MS,
         logger: testLogger(logger),
+        events: node.events,
+        messages: node.messages,
       }),
     };
   }
@@ -54,11 +56,12 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
     };
     expect(await look(0)).toBeUndefined();
     expect(await look(HOUR_MS)).toBeUndefined();
+    after.real.travel(0);
     await before.runtime.close();
     // From now on it has no node: the window begins.
-    expect(await look(HOUR_MS)).toBeUndefined();
-    expect(await look(HOUR_MS + CONVERGENCE_MS - 1_000)).toBeUndefined();
-    expect(await look(HOUR_MS + CONVERGENCE_MS + 1_000)).toBeInstanceOf(Date);
+    expect(await look(0)).toBeUndefined();
+    expect(await look(CONVERGENCE_MS - 10_000)).toBeUndefined();
+    expect(await look(CONVERGENCE_MS + 1_000)).toBeInstanceOf(Date);
     expect(lines).toEqual([
       expect.stringMatching(
         /^Removed 1 recurring schedule .*: "old"\. Its waiting jobs were canceled\. \[SCHEDULES_REMOVED\]$/,

@@ -48,7 +48,7 @@ export function annotated(
   template: Parameters<typeof jobTemplate>[0] = {},
 ): AnnotatedSchedule {
   const full = scheduleSpec({ template: jobTemplate(template), ...spec });
-  return { spec: full, method: full.id, jobName: full.template.name, takesPayload: false };
+  return { spec: full, jobName: full.template.name, takesPayload: false };
 }
 
 /** Nodes with recurring schedules, on the store that `RATCHET_TEST_STORE` names. */

@@ -176,7 +176,10 @@ export const SECTIONS: Sections = {
         job_seq:
           'Increases with each job and each waiting occurrence. A node that has read the jobs of the schedule under a lower number must read them again.',
         untold: 'The number of missed occurrences that no run has reported yet.',
-        orphaned_at: 'Since when no node declares the schedule.',
+        orphaned_at:
+          'Infinite while the schedule is dormant, so that no node of 0.4.0 removes it. A removed schedule has a time here until its jobs are canceled.',
+        dormant_at: 'Since when no live node declares the schedule.',
+        dormant_next_at: 'The due time of a dormant schedule, whose next_at is null.',
         extras: 'What each job gets under the key ratchet:extras of its metadata.',
         features: 'Only nodes of 0.4.0 write and read this column.',
         key_orders: 'The order of the keys in the payload and the context, if jsonb changes that order.',

@@ -108,7 +108,7 @@ describe('resolveOptions', () => {
         heartbeat: { baseMs: 10_000, graceMs: 30_000, stallMs: 300_000 },
         fallbackAfterMs: 150_000,
         maxCrashRedeliveries: 3,
-        recurring: { convergenceMs: 300_000 },
+        recurring: { convergenceMs: 2_592_000_000 },
         drainTimeoutMs: 25_000,
         permitGraceMs: 60_000,
         shutdownSignals: true,

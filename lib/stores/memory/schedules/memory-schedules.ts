@@ -6,6 +6,7 @@
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import type { ScheduleDates } from '../../../jobs/definition/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
+import { isDormant } from '../../../store/rules/dormancy.js';
 import {
   type FiringPlan,
   isOutsideDates,
@@ -32,6 +33,7 @@ import {
   type FiredJob,
   type Firing,
   type FiringOutcome,
+  type LeftJob,
   type ListSchedules,
   type OccurrenceOutcome,
   type OccurrenceRow,
@@ -48,6 +50,7 @@ import {
 import { actOn } from '../job-actions.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
+import { cancelLeftJobs, declaringNodes, holdJobs, updateDormancy } from './dormancy.js';
 import type { MemorySchedule, ScheduleTable } from './schedule-table.js';
 
 export class MemorySchedules extends ScheduleStore<unknown> {
@@ -63,7 +66,10 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 
   override byIds(ids: readonly string[]): ReturnType<ScheduleStore['byIds']> {
-    return this.session.run((now) => ({ now, schedules: this.#findByIds(ids).map((one) => this.#row(one)) }));
+    return this.session.run((now) => ({
+      now,
+      schedules: this.#findByIds(ids).map((one) => this.#row(one, now)),
+    }));
   }
 
   override list({
@@ -75,7 +81,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     search = '',
     removed,
   }: ListSchedules): Promise<readonly ScheduleRow[]> {
-    return this.session.run(() =>
+    return this.session.run((now) =>
       [...this.#table.byId.values()]
         .filter(
           ({ spec, removedAt }) =>
@@ -90,7 +96,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         )
         .sort((one, other) => compareIds(one.spec, other.spec))
         .slice(0, limit)
-        .map((one) => this.#row(one)),
+        .map((one) => this.#row(one, now)),
     );
   }
 
@@ -127,8 +133,8 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     return this.session.run((now) => {
       const { leases } = this.session.data;
       const all = [...this.#table.byId.values()].flatMap(
-        ({ spec, revision, anchor, nextAt, lastAt, untold }) =>
-          nextAt && nextAt <= now ? { ...spec, revision, anchor, nextAt, lastAt, untold } : [],
+        ({ spec, revision, anchor, nextAt, lastAt, untold, dormantAt }) =>
+          nextAt && nextAt <= now && !dormantAt ? { ...spec, revision, anchor, nextAt, lastAt, untold } : [],
       );
       const isHeld = all.length > 0 && !leases.take(RECURRING_LEASE, ownerOf(node), leaseMs, now);
       const due = isHeld ? [] : all.filter(({ id }) => !except.includes(id));
@@ -178,7 +184,9 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       if (nodes.length > 0) return { outcome: 'disabled', lane, priority, nodes };
       const atMs = triggerTimeMs(now.getTime(), schedule.nextAt, (ms) => schedule.occurrences.has(ms));
       const run = triggeredRun(deepCopy(request), schedule.spec, atMs, now);
-      return triggerOutcomeOf(run, this.#decide(schedule, [run], now));
+      const plan = this.#decide(schedule, [run], now);
+      if (schedule.dormantAt) holdJobs(this.session.data, this.#table.liveJobs(schedule), 'dormant', now);
+      return triggerOutcomeOf(run, plan);
     });
   }
 
@@ -203,23 +211,31 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     );
   }
 
+  override updateDormancy(): Promise<void> {
+    return this.session.run((now) => updateDormancy(this.session.data, now));
+  }
+
+  override cancelLeftJobs(jobIds?: readonly string[]): Promise<readonly LeftJob[]> {
+    return this.session.run((now) => cancelLeftJobs(this.session.data, now, jobIds));
+  }
+
   override sweep(windowMs: number): Promise<readonly string[]> {
     return this.session.run((now) => {
       const annotated = new Set(this.#nodes().flatMap(({ schedules = [] }) => schedules));
       const removed: string[] = [];
       for (const [id, schedule] of this.#table.byId) {
-        const { spec, orphanedAt, removedAt } = schedule;
-        if (spec.origin !== 'annotation' || removedAt) continue;
-        schedule.orphanedAt = annotated.has(id) ? undefined : (orphanedAt ?? now);
-        if (annotated.has(id) || !orphanedAt || ageMs(orphanedAt, now) < windowMs) continue;
+        const { dormantAt } = schedule;
+        if (annotated.has(id) || !dormantAt || ageMs(dormantAt, now) < windowMs) continue;
         Object.assign(schedule, this.#nextRevision(schedule.updatedAt), {
           removedAt: now,
+          dormantAt: undefined,
           nextAt: undefined,
         });
         this.#cancelJobs(schedule, now);
         for (const run of schedule.waiting.splice(0)) skip(schedule, run, now);
         removed.push(id);
       }
+      updateDormancy(this.session.data, now, true);
       return removed;
     });
   }
@@ -258,7 +274,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       anchor,
       nextAt: nextAt === 'keep' ? known?.nextAt : nextAt,
       fault: undefined,
-      orphanedAt: undefined,
+      dormantAt: known?.dormantAt,
       removedAt: undefined,
     });
     if (known) skipOutsideDates(known, spec, now);
@@ -267,7 +283,11 @@ export class MemorySchedules extends ScheduleStore<unknown> {
 
   #fire({ id, revision, nextAt, advanceTo, runs, missed }: Firing, now: Date): FiringOutcome {
     const schedule = this.#table.byId.get(id);
-    if (schedule?.revision !== revision || schedule.nextAt?.getTime() !== nextAt.getTime())
+    if (
+      schedule?.revision !== revision ||
+      schedule.dormantAt ||
+      schedule.nextAt?.getTime() !== nextAt.getTime()
+    )
       return { id, outcome: 'superseded' };
     schedule.nextAt = advanceTo;
     const plan = this.#decide(schedule, runs, now);
@@ -303,11 +323,15 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     return plan;
   }
 
-  /** Cancels the schedule's live jobs, except for running jobs, and returns the ids of the canceled jobs. */
+  /** Cancels the schedule's live jobs, and returns their ids. A running job is held instead. */
   #cancelJobs(schedule: MemorySchedule, now: Date, sparedJobIds: readonly string[] = []): string[] {
-    return [...this.#table.liveJobs(schedule)]
-      .filter(({ id, state }) => state.status !== 'running' && !sparedJobIds.includes(id))
-      .flatMap((job) => actOn(this.session.data, job, { kind: 'cancel' }, now)?.id ?? []);
+    const { data } = this.session;
+    const live = () => [...this.#table.liveJobs(schedule)].filter(({ id }) => !sparedJobIds.includes(id));
+    const canceled = live()
+      .filter(({ state }) => state.status !== 'running')
+      .flatMap((job) => actOn(data, job, { kind: 'cancel' }, now)?.id ?? []);
+    holdJobs(data, live(), 'deleted', now);
+    return canceled;
   }
 
   #findByIds(ids: readonly string[]): MemorySchedule[] {
@@ -322,7 +346,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     return [...this.session.data.cluster.nodes.values()].map(({ registration }) => registration);
   }
 
-  #row(schedule: MemorySchedule): ScheduleRow {
+  #row(schedule: MemorySchedule, now: Date): ScheduleRow {
     const { spec, revision, anchor, nextAt, lastAt, paused, fault, createdAt, updatedAt, removedAt } =
       schedule;
     const { waiting, isSwitchedOff: switchedOff } = this.#table.stateOf(schedule);
@@ -341,6 +365,8 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       waiting,
       switchedOff,
       served: isServed(spec, this.#nodes()),
+      dormant: isDormant({ ...spec, removedAt }, declaringNodes(this.session.data), now),
+      ...(schedule.dormantAt && { dormantSince: schedule.dormantAt }),
     };
   }
 }

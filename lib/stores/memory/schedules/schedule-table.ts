@@ -29,8 +29,8 @@ export interface MemorySchedule {
   fault: string | undefined;
   /** The number of runs that the schedule has missed, and that no job has been told about yet in `ctx.missed`. */
   untold: number;
-  /** The time at which a periodic cleanup first found that no node declares this schedule with a decorator any more. */
-  orphanedAt: Date | undefined;
+  /** Since when no live node declares this `@Recurring` schedule. */
+  dormantAt: Date | undefined;
   removedAt: Date | undefined;
 }
 
@@ -62,6 +62,10 @@ export class ScheduleTable {
     return this.#liveJobs.get(spec.id) ?? new Set();
   }
 
+  allLiveJobs(): MemoryJob[] {
+    return [...this.#liveJobs.values()].flatMap((jobs) => [...jobs]);
+  }
+
   /** Returns the state that decides whether the schedule's next run becomes a job, waits or is skipped. */
   stateOf(schedule: MemorySchedule): FiringState {
     const { spec, waiting } = schedule;
@@ -85,6 +89,7 @@ export class ScheduleTable {
       (schedule) =>
         schedule.waiting.length > 0 &&
         schedule.fault === undefined &&
+        !schedule.dormantAt &&
         decidePromotion(this.stateOf(schedule)),
     );
   }
@@ -95,8 +100,8 @@ export class ScheduleTable {
    */
   nextInMs(now: Date, afterMs = -Infinity): number | undefined {
     let nextMs = Infinity;
-    for (const { nextAt } of this.byId.values())
-      if (nextAt && nextAt.getTime() > afterMs) nextMs = Math.min(nextMs, nextAt.getTime());
+    for (const { nextAt, dormantAt } of this.byId.values())
+      if (nextAt && !dormantAt && nextAt.getTime() > afterMs) nextMs = Math.min(nextMs, nextAt.getTime());
     return nextMs === Infinity ? undefined : Math.max(0, nextMs - now.getTime());
   }
 }

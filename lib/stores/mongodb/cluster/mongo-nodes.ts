@@ -6,6 +6,7 @@ import type { NodeRegistry } from '../../../store/nodes/node-registry.js';
 import { defined } from '../../../support/collections/defined.js';
 import { newId } from '../../../support/randomness.js';
 import type { Database } from '../database.js';
+import { followNodes } from '../schedules/dormancy.js';
 import { abandonBuckets, openBucket, openFallback, setBucketStatus } from './bucket-documents.js';
 import { activateFeatures, findReservations } from './cluster-state.js';
 import type { Heartbeats } from './heartbeats.js';
@@ -30,9 +31,11 @@ export function mongoNodes(database: Database, heartbeats: Heartbeats): NodeRegi
     updateNode: (ref, node) => service(() => updateNode(database, ref, node)),
     beat: (request) => heartbeats.send(request),
     nodes: () => database.request('app', () => listNodes(database)),
-    async setNodeState(node, state) {
-      await service(() => database.nodes.updateOne(filterOfNode(node), { $set: { state } }));
-    },
+    setNodeState: (node, state) =>
+      service(async () => {
+        await database.nodes.updateOne(filterOfNode(node), { $set: { state } });
+        await followNodes(database);
+      }),
     removeNode: (node) =>
       service(async () => {
         await deleteNode(database, filterOfNode(node));

@@ -15,7 +15,7 @@ import type { Database } from '../database.js';
 import type { JobDocument, NodeDocument } from '../documents.js';
 import { CODE } from '../faults.js';
 import { failureHandlers, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { setOrphanedAt } from '../schedules/write-schedules.js';
+import { followNodes } from '../schedules/dormancy.js';
 import { countUp } from './cluster-state.js';
 
 /** A node that has left, for `explain` and `diagnose`. The id is the node's epoch. Only the latest are kept. */
@@ -113,7 +113,7 @@ async function confirm(database: Database, node: NodeRegistration, epoch: string
     await database.nodes.deleteOne({ _id: node.id, epoch });
     throw error;
   }
-  await setOrphanedAt(database, node.schedules ?? [], undefined);
+  await followNodes(database);
   return { id: node.id, epoch };
 }
 
@@ -123,7 +123,9 @@ export async function deleteNode(
   filter: Filter<NodeDocument>,
 ): Promise<NodeDocument | null> {
   const node = await database.nodes.findOneAndDelete(filter);
-  if (node) await recordDeparture(database, node);
+  if (!node) return null;
+  await followNodes(database);
+  await recordDeparture(database, node);
   return node;
 }
 

@@ -111,7 +111,9 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
 async function sampleJobs(database: Database, range: JobFilter): Promise<SampledJobs[]> {
   const { ids, weight } = await sampleOf(database, [range]);
   const options = { projection: { _id: 0, lane: 1, name: 1, tenant: 1, queue: 1 }, hint: '_id_' };
-  const jobs = await database.jobs.find({ _id: { $in: ids }, ...range }, options).toArray();
+  const jobs = await database.jobs
+    .find({ _id: { $in: ids }, scheduleHold: { $exists: false }, ...range }, options)
+    .toArray();
   return jobs.map(({ lane, name, tenant, queue }) => {
     return {
       lane,

@@ -100,7 +100,7 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
   const cluster = isLive(job) ? await readCluster(database, [job.name], isDue) : NO_CLUSTER;
   const records = isLive(job) ? [] : await readWithoutResults(database, job);
   return defined({
-    ...ownFactsOf(view, job, now, isLive(job) && (await sharesDebounceKey(database, job))),
+    ...ownFactsOf(view, job, now, isLive(job) && (await sharesDebounceKey(database, job)), job.scheduleHold),
     steps: await readStepFacts(database, job, view),
     isUndone: isUndone(records) || undefined,
     owesUndo: job.status === 'failed' && owesUndo(records),

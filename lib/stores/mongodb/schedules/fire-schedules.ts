@@ -40,6 +40,8 @@ import { toStoreError } from '../faults.js';
 import { readDisabled } from '../insert/disabled.js';
 import { requireFittingJobs } from '../insert/job-size.js';
 import { newJobDocument } from '../jobs/job-document.js';
+import { holdJobsWithin } from './dormancy.js';
+import { dormantSince, withRealTimes } from './dormant-document.js';
 import { successFields, withSuccesses } from './last-success.js';
 import { promotableStages } from './next-due.js';
 import {
@@ -63,7 +65,11 @@ const MAX_PROMOTED = 100;
 /** A transaction that would write more payload text than this is split. */
 const MAX_PAYLOAD_LENGTH = 32_000_000;
 
-const CREATES_JOBS = { fault: { $exists: false }, removedAt: { $exists: false } } as const;
+const CREATES_JOBS = {
+  fault: { $exists: false },
+  dormantAt: { $exists: false },
+  removedAt: { $exists: false },
+} as const;
 
 interface Change {
   readonly schedule: ScheduleDocument;
@@ -206,7 +212,7 @@ export async function triggerWithin(
     { _id: request.id, removedAt: { $exists: false } },
     { session },
   );
-  const [schedule] = await withSuccesses(database, session, stored ? [stored] : []);
+  const [schedule] = await withSuccesses(database, session, stored ? [withRealTimes(stored)] : []);
   if (!schedule) return undefined;
   if (request.payload) requireFittingJobs([{ name: schedule.template.name, payload: request.payload }]);
   const state = (await readStates(database, session, [schedule]))(schedule);
@@ -226,6 +232,7 @@ export async function triggerWithin(
   );
   const plan = planFiring({ spec, lastAt: schedule.lastAt }, decideOccurrences([run], state), state, now);
   await writeChanges(database, session, [{ schedule, plan }], now);
+  if (dormantSince(schedule)) await holdJobsWithin(database, session, [schedule], 'dormant');
   return triggerOutcomeOf(run, plan);
 }
 

@@ -12,6 +12,7 @@ import {
   type FiredJob,
   type Firing,
   type FiringOutcome,
+  type LeftJob,
   type ListSchedules,
   type OccurrenceOutcome,
   type OccurrenceRow,
@@ -31,17 +32,13 @@ import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import { leases, takeLease } from '../cluster/mongo-locks.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { cancelLeftJobs, updateDormancy } from './dormancy.js';
+import { dormantSince } from './dormant-document.js';
 import { fireSchedules, promoteSchedules, triggerWithin } from './fire-schedules.js';
 import { heartbeatStages, nextDueStages, type NextDueRow } from './next-due.js';
 import { listFilterOf, readOccurrences, readRows } from './read-schedules.js';
 import { faultOf, occurrencesOf, schedulesOf, specOf } from './schedule-documents.js';
-import {
-  deleteSchedules,
-  markSchedule,
-  removeOrphan,
-  setOrphanedAt,
-  writeSchedules,
-} from './write-schedules.js';
+import { deleteSchedules, markSchedule, removeDormant, writeSchedules } from './write-schedules.js';
 
 /** The list of due schedules ends after the schedule with which the payloads exceed this length. */
 const MAX_PAYLOAD_LENGTH = 8_000_000;
@@ -140,34 +137,34 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
     return (await this.database.request('service', read))?._id;
   }
 
-  /** A node that registers clears `orphanedAt`. So either the removal is dropped, or that node finds the schedule removed. */
+  override updateDormancy(): Promise<void> {
+    return this.database.request('service', () => updateDormancy(this.database));
+  }
+
+  override cancelLeftJobs(jobIds?: readonly string[]): Promise<readonly LeftJob[]> {
+    return this.database.request('service', () => cancelLeftJobs(this.database, jobIds));
+  }
+
+  /** A node that registers wakes its schedules. So either the removal is dropped, or that node finds the schedule removed. */
   override sweep(windowMs: number): Promise<readonly string[]> {
     const { database } = this;
-    const schedules = schedulesOf(database);
     return database.request('service', async () => {
-      const projection = { orphanedAt: 1, removedAt: 1 };
-      const annotated = await schedules
+      const projection = { dormantAt: 1, orphanedAt: 1, removedAt: 1 };
+      const annotated = await schedulesOf(database)
         .find({ origin: 'annotation' }, { projection, batchSize: 10_000 })
         .toArray();
       if (annotated.length === 0) return [];
       const declared = new Set<unknown>(await database.nodes.distinct('schedules'));
-      const { now } = database;
-      const kept = annotated.filter(({ removedAt }) => !removedAt);
-      const found = kept
-        .filter(({ _id, orphanedAt }) => orphanedAt && declared.has(_id))
-        .map(({ _id }) => _id);
-      const lost = kept
-        .filter(({ _id, orphanedAt }) => !orphanedAt && !declared.has(_id))
-        .map(({ _id }) => _id);
-      await setOrphanedAt(database, found, undefined);
-      await setOrphanedAt(database, lost, now);
       const removed: string[] = [];
-      for (const { _id, orphanedAt, removedAt } of annotated) {
-        if (!orphanedAt || (!removedAt && (declared.has(_id) || ageMs(orphanedAt, now) < windowMs))) continue;
+      for (const schedule of annotated) {
+        const { _id, orphanedAt, removedAt } = schedule;
+        const since = dormantSince(schedule);
+        const isExpired = since && !declared.has(_id) && ageMs(since, database.now) >= windowMs;
+        if (!(removedAt ? orphanedAt : isExpired)) continue;
         try {
           for (let isDone = false; !isDone;) {
             const step = await database.transaction(
-              (session) => removeOrphan(database, session, _id, orphanedAt),
+              (session) => removeDormant(database, session, schedule),
               LOCK_WAIT_MS,
             );
             if (step.isNewlyRemoved) removed.push(_id);
@@ -177,6 +174,7 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
           if (!isLockTimeout(error)) throw error;
         }
       }
+      await updateDormancy(database, true);
       return removed;
     });
   }

@@ -14,7 +14,7 @@ const LISTS = 8;
 export function promotableStages(database: Database, limit: number): Document[] {
   const live = [{ $match: { liveScheduleId: { $exists: true } } }, { $group: { _id: '$liveScheduleId' } }];
   return [
-    { $match: { waiting: { $gt: 0 }, fault: { $exists: false } } },
+    { $match: { waiting: { $gt: 0 }, fault: { $exists: false }, dormantAt: { $exists: false } } },
     // One lookup for a list of schedules costs far less than one for each schedule.
     { $group: { _id: { $mod: [{ $toHashedIndexKey: '$_id' }, LISTS] }, ids: { $push: '$_id' } } },
     {

@@ -1,6 +1,7 @@
 /** Reads schedules and their occurrences for `MongoSchedules`, without a command for each schedule. */
 import type { ClientSession, Filter, FindOptions } from 'mongodb';
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
+import { isDormant } from '../../../store/rules/dormancy.js';
 import { isServed } from '../../../store/rules/firings.js';
 import { statusAt } from '../../../store/rules/job-state.js';
 import type {
@@ -9,10 +10,13 @@ import type {
   OccurrencesRequest,
   ScheduleRow,
 } from '../../../store/schedules/schedule-store.js';
+import { defined } from '../../../support/collections/defined.js';
 import { pick } from '../../../support/collections/pick.js';
 import type { Database } from '../database.js';
 import { readDisabled } from '../insert/disabled.js';
 import { readHeads } from '../jobs/change-jobs.js';
+import { readDeclaringNodes } from './dormancy.js';
+import { dormantSince, withRealTimes } from './dormant-document.js';
 import {
   faultOf,
   historyOf,
@@ -58,6 +62,7 @@ export async function readRows(
 ): Promise<ScheduleRow[]> {
   const schedules = await schedulesOf(database)
     .find(filter, { ...options, batchSize: 10_000 })
+    .map(withRealTimes)
     .toArray();
   if (schedules.length === 0) return [];
   const specs = schedules.map(specOf);
@@ -67,7 +72,7 @@ export async function readRows(
       specs.map(({ id }) => id),
       options.session,
     ),
-    database.nodes.find({}, { projection: { schedules: 1, handlers: 1 } }).toArray(),
+    readDeclaringNodes(database),
     readDisabled(
       database,
       specs.map(({ template }) => template),
@@ -83,6 +88,8 @@ export async function readRows(
       fault: schedule.fault ?? faultOf(schedule),
       liveJobs: liveJobs.get(spec.id) ?? 0,
       served: isServed(spec, nodes),
+      dormant: isDormant({ ...spec, removedAt: schedule.removedAt }, nodes, database.now),
+      ...defined({ dormantSince: dormantSince(schedule) }),
       switchedOff: nodesThatDisable(spec.template).length > 0,
     };
   });

@@ -34,7 +34,10 @@ export interface ScheduleDocument extends Omit<ScheduleSpec, 'id'> {
   readonly untold: number;
   /** The number of waiting occurrences. Absent if there are none. */
   readonly waiting?: number | undefined;
-  /** Since when no node declares the schedule. A removed schedule keeps this field until its jobs are canceled. */
+  /** Since when no live node declares the schedule. `dormant-document.ts` explains this field and `awake`. */
+  readonly dormantAt?: Date | undefined;
+  readonly awake?: { readonly anchor: Date; readonly updatedAt: Date } | undefined;
+  /** Far in the future while the schedule is dormant. A removed schedule keeps this field until its jobs are canceled. */
   readonly orphanedAt?: Date | undefined;
   readonly removedAt?: Date | undefined;
   readonly createdAt: Date;

@@ -11,13 +11,13 @@ import type {
   ScheduleWrite,
   WriteOutcome,
 } from '../../../store/schedules/schedule-store.js';
-import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE } from '../faults.js';
 import { requireFittingJobs } from '../insert/job-size.js';
-import { changeWithin, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { changeWithin } from '../jobs/change-jobs.js';
 import { ruleOf } from '../jobs/job-actions.js';
 import { HEAD } from '../jobs/job-document.js';
+import { holdJobsWithin } from './dormancy.js';
+import { dormantSince, storedTimes, withRealTimes } from './dormant-document.js';
 import {
   historyOf,
   nextRevision,
@@ -61,17 +61,20 @@ export async function writeSchedules(
     const known = byId.get(_id);
     if (known?.revision !== revision) return 'conflict';
     const hasDates = (spec.from ?? spec.until) !== undefined;
+    const times = {
+      enabled: spec.enabled,
+      anchor,
+      nextAt: nextAt === 'keep' ? known?.nextAt : nextAt,
+      updatedAt: now,
+    };
     const fields = {
       ...settingsOf(spec),
-      ...(nextAt !== 'keep' && { nextAt }),
+      ...storedTimes(times, known && dormantSince(known)),
       ...(known?.waiting &&
         hasDates &&
         (await skipWaiting(database, session, known, (run) => isOutsideDates(run, spec)))),
       revision: nextRevision(known, now),
-      anchor,
-      updatedAt: now,
       fault: undefined,
-      orphanedAt: undefined,
       removedAt: undefined,
     };
     const fresh = {
@@ -107,14 +110,16 @@ export async function markSchedule(
   mark: ScheduleMark,
 ): Promise<boolean> {
   const { now } = database;
+  const filter = { _id: id, revision, removedAt: { $exists: false } };
+  const [schedule] = await readSchedules(database, session, filter);
+  if (!schedule) return false;
+  const nextAt = mark.kind === 'resumed' ? mark.nextAt : undefined;
   const update = scheduleUpdate({
     ...(mark.kind !== 'broken' && { paused: mark.kind === 'paused' }),
     ...(mark.kind !== 'paused' && { fault: mark.kind === 'broken' ? mark.fault : undefined }),
-    nextAt: mark.kind === 'resumed' ? mark.nextAt : undefined,
+    ...storedTimes({ ...schedule, nextAt, updatedAt: now }, dormantSince(schedule)),
     revision: nextRevision({ revision }, now),
-    updatedAt: now,
   });
-  const filter = { _id: id, revision, removedAt: { $exists: false } };
   return (await schedulesOf(database).updateOne(filter, update, { session })).matchedCount > 0;
 }
 
@@ -141,6 +146,7 @@ export async function deleteSchedules(
       const found = await readSchedules(database, session, { _id: { $in: ids } });
       const jobs = await cancelJobs(database, session, found, sparedJobIds);
       const isLast = found.length > 0 && jobs.length < CANCEL_CHUNK;
+      if (isLast) await holdJobsWithin(database, session, found, 'deleted', sparedJobIds);
       return {
         schedules: found,
         canceled: jobs,
@@ -186,37 +192,29 @@ async function deleteDocuments(
   return found.length === MAX_DELETED_OCCURRENCES;
 }
 
-/** Starts or ends the time for which no node has declared the schedules. A sweep repeats what a lock has prevented. */
-export async function setOrphanedAt(
-  database: Database,
-  ids: readonly string[],
-  orphanedAt: Date | undefined,
-): Promise<void> {
-  if (ids.length === 0) return;
-  const filter = { _id: { $in: ids }, orphanedAt: { $exists: !orphanedAt }, removedAt: { $exists: false } };
-  const update = scheduleUpdate({ orphanedAt });
-  const options = { maxTimeMS: LOCK_WAIT_MS + ids.length };
-  await tolerate(CODE.timeLimit, schedulesOf(database).updateMany(filter, update, options));
-}
-
 /**
- * Marks an orphaned schedule as removed, or continues its removal, and cancels some of its jobs. `orphanedAt` stays until
+ * Marks a dormant schedule as removed, or continues its removal, and cancels some of its jobs. `orphanedAt` stays until
  * the last job is canceled, so that the next sweep completes an interrupted removal.
+ *
+ * Nothing happens if the schedule has woken since the caller read its `dormantAt`.
  */
-export async function removeOrphan(
+export async function removeDormant(
   database: Database,
   session: ClientSession,
-  _id: string,
-  orphanedAt: Date,
+  { _id, dormantAt }: Pick<ScheduleDocument, '_id' | 'dormantAt'>,
 ): Promise<{ readonly isNewlyRemoved: boolean; readonly isDone: boolean }> {
-  const [schedule] = await readSchedules(database, session, { _id, orphanedAt });
-  if (!schedule) return { isNewlyRemoved: false, isDone: true };
+  const [schedule] = await readSchedules(database, session, { _id });
+  const isStillDormant = schedule && Number(dormantSince(schedule)) === Number(dormantAt);
+  if (!schedule?.orphanedAt || !(schedule.removedAt ?? isStillDormant))
+    return { isNewlyRemoved: false, isDone: true };
   const { now } = database;
   const isDone = (await cancelJobs(database, session, [schedule])).length < CANCEL_CHUNK;
+  if (isDone) await holdJobsWithin(database, session, [schedule], 'deleted');
   const update = scheduleUpdate({
-    ...(!schedule.removedAt && { removedAt: now, nextAt: undefined, revision: nextRevision(schedule, now) }),
+    ...storedTimes({ ...schedule, nextAt: undefined }, undefined),
+    ...(!schedule.removedAt && { removedAt: now, revision: nextRevision(schedule, now) }),
     ...(schedule.waiting && (await skipWaiting(database, session, schedule, () => true))),
-    ...(isDone && { orphanedAt: undefined }),
+    orphanedAt: isDone ? undefined : now,
   });
   await schedulesOf(database).updateOne({ _id }, update, { session });
   return { isNewlyRemoved: !schedule.removedAt, isDone };
@@ -230,6 +228,7 @@ function readSchedules(
 ): Promise<ScheduleDocument[]> {
   return schedulesOf(database)
     .find(filter, { projection: WITHOUT_PAYLOAD, batchSize: 10_000, hint, session })
+    .map(withRealTimes)
     .toArray();
 }
 

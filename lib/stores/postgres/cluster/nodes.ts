@@ -46,9 +46,9 @@ export function returnNode(session: PostgresSession, node: NodeRegistration): Pr
 
 /**
  * Builds the statement that registers a node. The statement also clears `orphaned_at` on the schedules that the node
- * declares, so that they are not removed as unused.
+ * declares, and a trigger then wakes those that are dormant.
  *
- * This statement and the cleanup of unused schedules both lock the schedule's row. So either the cleanup sees the new
+ * This statement and the cleanup of dormant schedules both lock the schedule's row. So either the cleanup sees the new
  * node and keeps the schedule, or the node later sees that the schedule was removed.
  */
 const registerText = (schema: string, onConflict: string): string => `

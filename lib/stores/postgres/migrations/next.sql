@@ -8,7 +8,7 @@
 delete from "ratchet".notice t using "ratchet".node n
  where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
 
--- Adds the columns key_orders, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
+-- Adds the columns key_orders and those of dormant schedules, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
 -- and heartbeat, so none of them can return. Transactions use these tables in any order, so this takes all locks or none. After a failed
 -- attempt, the next attempt first waits for the table that was in use, and holds no other lock.
 create function "ratchet".lock_for_migration() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
@@ -18,7 +18,8 @@ declare
   step_ms constant integer := ceil(coalesce(nullif(extract(epoch from given_timeout::interval), 0), 0.5) * 1000 / max_attempts);
   changes text[] := array[
     'drop trigger if exists reserved_job_failed on dead_letter',
-    'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb',
+    'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb, '
+      'add column if not exists dormant_at timestamptz, add column if not exists dormant_next_at timestamptz',
     'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
@@ -83,3 +84,9 @@ create or replace trigger values_changed before update of payload, extras on "ra
   for each row when (new.key_orders is not null) execute function "ratchet".forget_key_orders();
 create or replace trigger values_changed before update of payload, extras on "ratchet".occurrence
   for each row when (new.key_orders is not null) execute function "ratchet".forget_key_orders();
+create or replace trigger nodes_changed after insert or delete or update of state, epoch on "ratchet".node
+  for each row execute function "ratchet".follow_nodes();
+create or replace trigger dormant_changed before update on "ratchet".schedule
+  for each row when (new.dormant_at is not null or old.dormant_at is not null) execute function "ratchet".keep_dormant();
+create or replace trigger dormant_fired after update of job_seq on "ratchet".schedule
+  for each row when (new.dormant_at is not null) execute function "ratchet".hold_new_jobs();

@@ -7,7 +7,7 @@ import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { HOLD_PACE } from '../../../jobs/rules/outage.js';
 import { MAX_BOOSTS } from '../../../jobs/definition/priority.js';
 import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
-import { tenantIn } from '../sql/job-columns.js';
+import { HOLD_KEY, tenantIn } from '../sql/job-columns.js';
 import { RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
@@ -90,6 +90,7 @@ select ${NOW} as now,
           from ${schema}.job j where j.id = v.id and ${isForDebounce('j.turns[1]')}) as "sharesDebounceKey",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        (select j.first_due_at from ${schema}.job j where j.id = v.id) as "firstDueAt",
+       case when v.metadata ->> '${HOLD_KEY}' = 'dormant' then v.metadata ->> '${RECURRENCE_KEYS.schedule}' end as "dormantSchedule",
        v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs", ${tenantIn('v')} as tenant,
        case when shown.status = 'pending' and v.executions > 0 then ${jsonObject(`
          select e.outcome, e.node from ${schema}.execution e
@@ -283,7 +284,7 @@ select case when $2::boolean or (select true from ${schema}.job j where ${PAUSED
   select j.lane, j.name, ${tenantIn('j')} as tenant, s.stride as weight,
          case when ${PAUSED} then 'paused' when ${WAITING} then 'limited' else 'due' end as state, count(*)
     from (${strideOf(schema, 'live', SAMPLED_PAGES)}) s, ${sampledRows(schema, 'live')}
-   where ${PAUSED} or (j.status <> ${STATUS.running} and j.scheduled_at <= ${NOW}) group by 1, 2, 3, 4, 5`)} end as sample`)}`,
+   where (${PAUSED} or (j.status <> ${STATUS.running} and j.scheduled_at <= ${NOW})) and j.metadata ->> '${HOLD_KEY}' is null group by 1, 2, 3, 4, 5`)} end as sample`)}`,
 });
 
 /** Selects the result of `Examination.kept`. `$2` to `$4` are its times for the history, the dead letter and signals. */

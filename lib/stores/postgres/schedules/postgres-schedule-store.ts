@@ -6,8 +6,10 @@
 import type { ScheduleStore, SchedulesWithin } from '../../../store/schedules/schedule-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { withCommitGuard } from '../callers-transaction.js';
+import { updateDormancy } from './dormancy.js';
 import { dueSchedules } from './due.js';
 import { fireSchedules } from './fire.js';
+import { cancelLeftJobs } from './left-jobs.js';
 import { Promotion } from './promote.js';
 import { listOccurrences, listSchedules, schedulesByIds, selectLiveJob } from './read.js';
 import { ScheduleRemoval } from './remove.js';
@@ -41,6 +43,8 @@ export function postgresScheduleStore(session: PostgresSession): Required<Schedu
     promote: (limit, onHeld) => promotion.promote(limit, onHeld),
     occurrences: (request) => listOccurrences(session, request),
     liveJobId: async (id) => (await session.service(selectLiveJob, [id]))[0]?.['id'] as string | undefined,
+    updateDormancy: () => updateDormancy(session),
+    cancelLeftJobs: (jobIds) => cancelLeftJobs(session, jobIds),
     sweep: (windowMs) => removal.sweep(windowMs),
     forget: (ageMs, signal) => removal.forget(ageMs, signal),
   };

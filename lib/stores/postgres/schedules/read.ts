@@ -35,15 +35,21 @@ export const SCHEDULE_COLUMNS = `
        s.priority, coalesce(s.payload::text, 'null') as payload${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms, s.tags, s.misfire,
        s.catch_up, s.overlap, s.jitter_ms, s.scope, s.business_key, s.enabled, s.paused, s.fault, s.untold,
        s.extras::text as extras, s.key_orders, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
-       ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('s.next_at')} as next_at, ${epochMs('s.last_at')} as last_at,
+       ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('coalesce(s.next_at, s.dormant_next_at)')} as next_at, ${epochMs('s.last_at')} as last_at,
        ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
-       ${epochMs('s.removed_at')} as removed_at`;
+       ${epochMs('s.removed_at')} as removed_at, ${epochMs('s.dormant_at')} as dormant_at`;
+
+/** SQL for the rule `isDormant` in store/rules/dormancy.ts, for the schedule `s`. */
+const isDormant = (schema: string, now: string): string => `
+         (s.origin = 'annotation' and s.removed_at is null and not exists (
+            select from ${schema}.node n where s.id = any (n.schedules) and n.state = 'running'
+               and (coalesce(n.grace_ms, 0) = 0 or n.heartbeat_at >= ${now} - n.grace_ms * interval '1 millisecond')))`;
 
 /**
  * Wraps a query for schedules, so that each schedule is returned as a JSON string with its job counts and current
- * status.
+ * status. `offset` is the placeholder of the clock offset.
  */
-const shown = (schema: string, schedules: string): string => `
+const shown = (schema: string, offset: string, schedules: string): string => `
 select v.id, to_json(v)::text as row from (
   select ${SCHEDULE_COLUMNS},
          (select count(*) from (
@@ -52,7 +58,7 @@ select v.id, to_json(v)::text as row from (
          (select count(*) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting') as waiting,
          case s.scope when 'node' then exists (select from ${schema}.node n where s.id = any (n.schedules))
                       else exists (select from ${schema}.node n where s.job_name = any (n.handlers)) end as served,
-         ${isSwitchedOff(schema)} as switched_off
+         ${isDormant(schema, askedAt(offset))} as dormant, ${isSwitchedOff(schema)} as switched_off
     from (${schedules}) s
 ) v`;
 
@@ -62,7 +68,7 @@ select v.id, to_json(v)::text as row from (
  */
 const selectByIds: MakeStatement = (schema) => ({
   text: `
-${shown(schema, `select * from ${schema}.schedule where id = any ($2::text[])`)}
+${shown(schema, '$1', `select * from ${schema}.schedule where id = any ($2::text[])`)}
 union all select null, ${epochMs(`date_trunc('milliseconds', ${storeClock('$1')})`)}::text`,
 });
 
@@ -82,12 +88,13 @@ export async function schedulesByIds(
 /**
  * Selects one page of schedules, sorted by id. `$1` is the last id of the previous page, and `$2` is the page size.
  * `$3` to `$5` filter by tag, business key and origin unless they are null. `$6` includes removed schedules, and `$7`
- * is the text to search for, or null. `$8` is `ListSchedules.tenant`, or null.
+ * is the text to search for, or null. `$8` is `ListSchedules.tenant`, or null. `$9` is the clock offset.
  */
 const selectPage: MakeStatement = (schema) => ({
   text: `
 ${shown(
   schema,
+  '$9',
   `select * from ${schema}.schedule
     where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
       and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
@@ -114,6 +121,7 @@ export async function listSchedules(
     removed,
     search,
     request.tenant ?? null,
+    session.offsetMs,
   ];
   const rows = await (transaction
     ? session.app(selectPage, parameters, transaction)
@@ -127,10 +135,11 @@ function decodeSchedule(row: Row): ScheduleRow {
     live_jobs: number;
     waiting: number;
     served: boolean;
+    dormant: boolean;
     switched_off: boolean;
   };
-  const { live_jobs: liveJobs, waiting, served, switched_off: switchedOff } = shown;
-  return { ...readSchedule(text).schedule, liveJobs, waiting, served, switchedOff };
+  const { live_jobs: liveJobs, waiting, served, dormant, switched_off: switchedOff } = shown;
+  return { ...readSchedule(text).schedule, liveJobs, waiting, served, dormant, switchedOff };
 }
 
 /**
@@ -180,7 +189,7 @@ function decodeOccurrence(row: Row): OccurrenceRow {
 }
 
 /** The stored fields of a schedule, without the fields that are computed when the schedule is read. */
-type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'switchedOff'> & {
+type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'dormant' | 'switchedOff'> & {
   readonly untold: number;
 };
 
@@ -218,6 +227,7 @@ export function readSchedule(text: string): ReadSchedule {
     nextAt: columns.date('next_at'),
     lastAt: columns.date('last_at'),
     paused: columns.flag('paused'),
+    ...defined({ dormantSince: columns.date('dormant_at') }),
     removedAt: columns.date('removed_at'),
     fault: columns.optional('fault', String),
     createdAt: columns.date('created_at') ?? new Date(0),

@@ -11,6 +11,8 @@ import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
+import { updateDormancy } from './dormancy.js';
+import { holdingLeftJobs } from './left-jobs.js';
 import { nextRevision } from './write.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 
@@ -33,10 +35,14 @@ with gone as (
 select count(*)::text as deleted from gone`,
 });
 
-/** Deletes the schedules with the ids in `$1`, and their noted successes, because an id may name a tenant. */
+/**
+ * Deletes the schedules with the ids in `$1`, and their noted successes, because an id may name a tenant. Holds their
+ * remaining jobs, except those in `$2`.
+ */
 const deleteSchedules: MakeStatement = (schema) => ({
   text: `
-with notes as (delete from ${schema}.schedule_success where schedule_id = any ($1::text[]))
+with notes as (delete from ${schema}.schedule_success where schedule_id = any ($1::text[])),
+held as (${holdingLeftJobs(schema, '$1::text[]', 'j.id <> all ($2::uuid[])')})
 delete from ${schema}.schedule where id = any ($1::text[])`,
 });
 
@@ -109,9 +115,8 @@ const cancelJobsOfRemoved: MakeStatement = (schema) => ({
 });
 
 /**
- * Marks a schedule as removed when its decorator is gone from the code. A schedule that no node declares first gets an
- * `orphaned_at` time, which is cleared if a node declares the schedule again. After `$2` ms, the schedule is marked as
- * removed. `$1` is the clock offset.
+ * Marks the schedules that have been dormant for `$2` ms as removed, unless some node lists them. `$1` is the clock
+ * offset. A trigger gives them an `orphaned_at`, which stays until their jobs are canceled.
  *
  * The update locks each row and then checks it again. A node that is starting locks the same row (see
  * cluster/nodes.ts).
@@ -119,44 +124,38 @@ const cancelJobsOfRemoved: MakeStatement = (schema) => ({
  * Newly removed schedules are returned with the tag `removed`. Schedules that were removed earlier, but whose jobs
  * still have to be canceled, are returned with the tag `left`.
  */
-export const sweepSchedules: MakeStatement = (schema) => {
-  const isPast = `s.orphaned_at <= c.now - $2::float8 * interval '1 millisecond'`;
-  return {
-    name: 'ratchet-schedules-sweep',
-    text: `
+export const sweepSchedules: MakeStatement = (schema) => ({
+  name: 'ratchet-schedules-sweep',
+  text: `
 with clock as materialized (select date_trunc('milliseconds', ${storeClock('$1')}) as now),
-looked as materialized (
-  select s.id, s.orphaned_at, s.id in (select unnest(n.schedules) from ${schema}.node n) as is_had
-    from ${schema}.schedule s where s.origin = 'annotation' and s.removed_at is null order by s.id
+undeclared as materialized (
+  select s.id from ${schema}.schedule s
+   where s.origin = 'annotation' and s.removed_at is null and s.id not in (select unnest(n.schedules) from ${schema}.node n)
+   order by s.id
 ),
 left_over as materialized (
   select id from ${schema}.schedule where removed_at is not null and orphaned_at is not null
 ),
 swept as (
-  update ${schema}.schedule s
-     set orphaned_at = case when l.is_had then null else coalesce(s.orphaned_at, c.now) end,
-         removed_at = case when not l.is_had and ${isPast} then c.now end,
-         next_at = case when l.is_had or not coalesce(${isPast}, false) then s.next_at end,
-         revision = case when not l.is_had and ${isPast} then ${nextRevision(schema)} else s.revision end
-    from looked l cross join clock c
-   where s.id = any (array[l.id]) and s.removed_at is null
-     and case when l.is_had then s.orphaned_at is not null else s.orphaned_at is null or ${isPast} end
-  returning s.id, s.removed_at
+  update ${schema}.schedule s set removed_at = c.now, dormant_at = null, revision = ${nextRevision(schema)}
+    from undeclared u cross join clock c
+   where s.id = any (array[u.id]) and s.dormant_at <= c.now - $2::float8 * interval '1 millisecond'
+  returning s.id
 )
-select 'removed' as tag, id from swept where removed_at is not null
+select 'removed' as tag, id from swept
 union all select 'left', id from left_over`,
-  };
-};
+});
 
 /**
- * Completes the removal of schedules: skips their waiting occurrences and clears `orphaned_at`. `$1` is the clock
- * offset, and `$2` lists the schedule ids.
+ * Completes the removal of schedules: skips their waiting occurrences, holds their running jobs and clears
+ * `orphaned_at`. `$1` is the clock offset, and `$2` lists the schedule ids.
  */
 const completeRemoval: MakeStatement = (schema) => ({
   text: `
 with completed as (
   update ${schema}.schedule set orphaned_at = null where id = any ($2::text[]) and removed_at is not null returning id
-)
+),
+held as (${holdingLeftJobs(schema, 'array(select id from completed)')})
 update ${schema}.occurrence o set outcome = 'skipped', job_id = null, payload = null, decided_at = ${storeClock('$1')}
   from completed c where o.schedule_id = c.id and o.outcome = 'waiting'`,
 });
@@ -202,8 +201,8 @@ interface DeleteStep {
 }
 
 /**
- * Ends schedules in three ways. `delete` deletes schedules on request, `sweep` removes schedules whose decorator is
- * gone, and `forget` deletes old occurrences and removed schedules.
+ * Ends schedules in three ways. `delete` deletes schedules on request, `sweep` removes schedules that have long
+ * been dormant, and `forget` deletes old occurrences and removed schedules.
  */
 export class ScheduleRemoval {
   constructor(private readonly session: PostgresSession) {}
@@ -247,7 +246,7 @@ export class ScheduleRemoval {
     );
     const [occurrences] = await writeInside(session, deleteOccurrencesOf, [ids], 1, inside);
     const complete = canceled.complete && Number(occurrences?.['deleted']) < DELETE_CHUNK;
-    if (complete) await writeInside(session, deleteSchedules, [ids], 1, inside);
+    if (complete) await writeInside(session, deleteSchedules, [ids, sparedJobIds], 1, inside);
     return { found: found.map((row) => row['id'] as string), jobs: canceled.jobs, complete };
   }
 
@@ -256,6 +255,7 @@ export class ScheduleRemoval {
     const rows = await retryOnRollback(() => session.service(sweepSchedules, [session.offsetMs, windowMs]));
     const ids = rows.map((row) => row['id'] as string);
     if (ids.length > 0) await this.#complete(ids);
+    await updateDormancy(session, true);
     return rows.filter((row) => row['tag'] === 'removed').map((row) => row['id'] as string);
   }
 

@@ -52,7 +52,7 @@ with clock as materialized (
   select date_trunc('milliseconds', ${storeClock('$1')}) as now
 ),
 seen as materialized (
-  select s.id, s.revision, s.job_seq, s.lane, s.priority, ${isSwitchedOff(schema)} as off, date_trunc('milliseconds', s.next_at) as planned_at, ${hasLiveJob(schema, 's.id')} as live,
+  select s.id, s.revision, s.job_seq, s.lane, s.priority, ${isSwitchedOff(schema)} as off, date_trunc('milliseconds', coalesce(s.next_at, s.dormant_next_at)) as planned_at, ${hasLiveJob(schema, 's.id')} as live,
          coalesce($4::text, case s.overlap when 'allow' then 'run' when 'queue' then 'wait' else 'skip' end) as if_busy,
          ${keyHeldBy(schema)} as held_by,
          (select count(*) from (

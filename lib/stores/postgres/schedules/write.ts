@@ -56,7 +56,7 @@ const COLUMNS = [
 
 /**
  * Inserts or updates schedules. `$1` is the clock offset, and `$2` holds the schedules as JSON. After a write, a
- * schedule no longer counts as broken, orphaned or removed. Rows are locked and inserted in id order, so nodes that
+ * schedule no longer counts as broken or removed. Rows are locked and inserted in id order, so nodes that
  * start together cannot deadlock.
  *
  * Returns a row with the tag `written` for each written schedule. The tag `held` means that another schedule (`holder`)

@@ -106,3 +106,6 @@ export const LIMIT_COLUMNS = 'line, line_order, turns, rate_turns, limit_key';
 
 /** The columns that are copied unchanged when a job moves to the dead letter, and back when the job is redriven. */
 export const KEPT_FOR_REDRIVE = `${KEPT}, idempotency_key, ${LIMIT_COLUMNS}, ${Object.keys(RUN_FIELDS).join(', ')}`;
+
+/** The key of a job's metadata that has its `ScheduleHold`. The SQL functions of dormant schedules use it too. */
+export const HOLD_KEY = 'ratchet:hold';

@@ -13,10 +13,10 @@ export const hasLiveJob = (schema: string, id: string): string =>
   `((select true from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = ${id} limit 1) is not null)`;
 
 /**
- * SQL condition: the schedule `s` may create jobs, because it is neither broken nor removed. A paused schedule
+ * SQL condition: the schedule `s` may create jobs, because it is not broken, dormant or removed. A paused schedule
  * qualifies too. It may still have queued runs that became due before the pause, or that were triggered manually.
  */
-export const MAKES_JOBS = 's.fault is null and s.removed_at is null';
+export const MAKES_JOBS = 's.fault is null and s.dormant_at is null and s.removed_at is null';
 
 /** SQL condition: every node that serves the lane of the schedule `s` has disabled the schedule's priority. */
 export const isSwitchedOff = (schema: string): string =>

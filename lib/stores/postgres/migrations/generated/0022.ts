@@ -4,7 +4,7 @@ export default { version: 22, name: 'recent nodes', oldestNode: 21, sql: String.
 delete from $schema$.notice t using $schema$.node n
  where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
 
--- Adds the columns key_orders, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
+-- Adds the columns key_orders and those of dormant schedules, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
 -- and heartbeat, so none of them can return. Transactions use these tables in any order, so this takes all locks or none. After a failed
 -- attempt, the next attempt first waits for the table that was in use, and holds no other lock.
 create function $schema$.lock_for_migration() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
@@ -14,7 +14,8 @@ declare
   step_ms constant integer := ceil(coalesce(nullif(extract(epoch from given_timeout::interval), 0), 0.5) * 1000 / max_attempts);
   changes text[] := array[
     'drop trigger if exists reserved_job_failed on dead_letter',
-    'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb',
+    'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb, '
+      'add column if not exists dormant_at timestamptz, add column if not exists dormant_next_at timestamptz',
     'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
@@ -549,6 +550,18 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.follow_nodes() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+begin
+  -- The heartbeats have the store's time, which a test may have moved.
+  perform update_dormancy(greatest(clock_timestamp(), (select max(n.heartbeat_at) from node n)), false);
+  return null;
+exception when insufficient_privilege or lock_not_available or deadlock_detected then
+  -- The nodes repeat the update. Were it to fail the statement, no node could start or be declared dead.
+  raise warning 'the dormancy of schedules is not updated: %', sqlerrm;
+  return null;
+end
+$ratchet$;
+
 create or replace function $schema$.forget_key_orders() returns trigger language plpgsql
 set search_path = $schema$, pg_temp as $ratchet$
 begin
@@ -556,6 +569,76 @@ begin
   if new.extras -> 'context' is null then new.key_orders := new.key_orders - 'contextOrder'; end if;
   new.key_orders := nullif(new.key_orders, '{}');
   return new;
+end
+$ratchet$;
+
+create or replace function $schema$.hold_new_jobs() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+begin
+  perform hold_schedule_jobs(array[new.id]);
+  return null;
+end
+$ratchet$;
+
+create or replace function $schema$.hold_schedule_jobs(schedule_ids text[]) returns void language plpgsql
+set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
+begin
+  update job j
+     set status = case j.status when 1 then 1 else 2 end, pause_requested = (j.status = 1), was_paused = true,
+         metadata = j.metadata || '{"ratchet:hold": "dormant"}'
+   where j.id = any (array(
+    select h.id from job h
+     where h.metadata ->> 'ratchet:schedule' = any (schedule_ids) and h.status <> 2 and not h.pause_requested and h.undo is distinct from 2
+       for update skip locked));
+end
+$ratchet$;
+
+create or replace function $schema$.keep_dormant() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  due_at constant timestamptz := case when new.enabled and not new.paused and new.scope = 'cluster' and new.fault is null and new.removed_at is null
+                                      then coalesce(new.next_at, new.dormant_next_at) end;
+begin
+  if new.dormant_at is null then
+    new.next_at := due_at;
+    new.dormant_next_at := null;
+    new.orphaned_at := new.removed_at;
+  else
+    new.next_at := null;
+    new.dormant_next_at := due_at;
+    new.orphaned_at := 'infinity';
+  end if;
+  return new;
+end
+$ratchet$;
+
+create or replace function $schema$.update_dormancy(marked_at timestamptz, is_sweep boolean) returns void language plpgsql
+set search_path = $schema$, pg_temp set lock_timeout = '1s' set enable_seqscan = off set jit = off as $ratchet$
+declare
+  decorated constant text[] := array(select s.id from schedule s where s.origin = 'annotation' and s.removed_at is null);
+  declared text[];
+  undeclared text[];
+  has_worker boolean;
+begin
+  if decorated = '{}' then return; end if;
+  perform pg_advisory_xact_lock(hashtext('nestjs-ratchet dormancy'), 'schedule'::regclass::oid::integer);
+  with live as (
+    select n.schedules, n.grace_ms from node n
+     where n.state = 'running' and (coalesce(n.grace_ms, 0) = 0
+           or n.heartbeat_at >= (select max(o.started_at) from node o) - n.grace_ms * interval '1 millisecond')
+  )
+  select array(select unnest(schedules) from live intersect select unnest(decorated)), exists (select from live where grace_ms > 0)
+    into declared, has_worker;
+  update schedule set dormant_at = null where id = any (array(
+    select s.id from schedule s where s.id = any (declared) and s.dormant_at is not null for update skip locked));
+  update job j
+     set status = case j.status when 2 then 0 else j.status end, pause_requested = false, metadata = j.metadata - 'ratchet:hold'
+   where j.id = any (array(
+    select h.id from job h where h.metadata ->> 'ratchet:schedule' = any (declared) and h.metadata ->> 'ratchet:hold' = 'dormant'
+       for update skip locked));
+  if not (has_worker or is_sweep and not exists (select from node n where n.state <> 'running')) then return; end if;
+  undeclared := array(select unnest(decorated) except select unnest(declared));
+  update schedule set dormant_at = date_trunc('milliseconds', marked_at) where id = any (array(
+    select s.id from schedule s where s.id = any (undeclared) and s.dormant_at is null and s.removed_at is null for update skip locked));
+  perform hold_schedule_jobs(undeclared);
 end
 $ratchet$;
 
@@ -572,7 +655,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,forget_key_orders}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
@@ -584,6 +667,12 @@ create or replace trigger values_changed before update of payload, extras on $sc
   for each row when (new.key_orders is not null) execute function $schema$.forget_key_orders();
 create or replace trigger values_changed before update of payload, extras on $schema$.occurrence
   for each row when (new.key_orders is not null) execute function $schema$.forget_key_orders();
+create or replace trigger nodes_changed after insert or delete or update of state, epoch on $schema$.node
+  for each row execute function $schema$.follow_nodes();
+create or replace trigger dormant_changed before update on $schema$.schedule
+  for each row when (new.dormant_at is not null or old.dormant_at is not null) execute function $schema$.keep_dormant();
+create or replace trigger dormant_fired after update of job_seq on $schema$.schedule
+  for each row when (new.dormant_at is not null) execute function $schema$.hold_new_jobs();
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_22($schema$.job) returns boolean language sql immutable return true;

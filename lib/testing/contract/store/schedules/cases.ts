@@ -4,6 +4,7 @@ import { ScheduleBench } from './bench.js';
 import { describeExtendedSchedules } from './extended.js';
 import { describeFiring } from './firing.js';
 import { describeOverlap } from './overlap.js';
+import { describeDormancy } from './dormancy.js';
 import { describeRemoval } from './removal.js';
 import { describeWriting } from './writing.js';
 
