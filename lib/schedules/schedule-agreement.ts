@@ -11,8 +11,13 @@ import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { ScheduleRow } from '../store/schedules/schedule-store.js';
 import { within } from '../support/timing/clock.js';
 import { notifyScheduleDue, type RecurringParts } from './recurring-parts.js';
-import { isComparable, resumingWrite, type ScheduleRegistrationParts } from './schedule-registration.js';
-import { suspending, warnOfRunsLeftOut } from './schedule-suspension.js';
+import {
+  isComparable,
+  isRecent,
+  resumingWrite,
+  type ScheduleRegistrationParts,
+} from './schedule-registration.js';
+import { beforeSuspension, leavingSuspended, suspending, warnOfRunsLeftOut } from './schedule-suspension.js';
 import {
   AGREE_ON_SCHEDULE,
   decidingVotes,
@@ -47,6 +52,9 @@ export class ScheduleAgreement {
   readonly yielded = new Set<string>();
   readonly #own: ReadonlyMap<string, ScheduleSpec>;
   readonly #disputed = new Set<string>();
+  readonly #suspended = new Set<string>();
+  /** The ids of the schedules that some node has enabled since this node started. */
+  readonly #onceEnabled = new Set<string>();
   /** The disagreement that was last logged, by schedule id. */
   readonly #warned = new Map<string, string>();
   #node: NodeRef | undefined;
@@ -98,7 +106,8 @@ export class ScheduleAgreement {
   /** Hands the disputed schedules over to the remaining nodes. Never rejects. */
   async stop(): Promise<void> {
     this.#unregister?.();
-    if (this.#disputed.size > 0) await within(this.parts.clock, MAX_WAIT_MS, this.#handOver());
+    if (this.#disputed.size + this.#suspended.size > 0)
+      await within(this.parts.clock, MAX_WAIT_MS, this.#handOver());
     this.#stopped = true;
   }
 
@@ -106,6 +115,28 @@ export class ScheduleAgreement {
   async #handOver(): Promise<void> {
     if (this.#node) await this.parts.nodes.setNodeState(this.#node, 'draining');
     await this.#checkAfresh();
+    if (this.#suspended.size > 0) await this.#leaveSuspended();
+  }
+
+  async #leaveSuspended(): Promise<void> {
+    const { store, nodes, rules, graceMs, convergenceMs } = this.parts;
+    const { now, schedules } = await store.byIds([...this.#suspended]);
+    const votes = votesOf(liveNodes(await nodes.nodes(), graceMs));
+    const writes = schedules
+      .filter((row) => !votes.has(row.id) && !row.template.unreadable && isRecent(row, now, convergenceMs))
+      .flatMap(
+        (row) => leavingSuspended(this.#asPlainAsOwn(row), now, rules, this.#onceEnabled.has(row.id)) ?? [],
+      );
+    if (writes.length > 0 && !this.#isStopped()) await store.write(writes);
+  }
+
+  /** A stored template does not say whether its job has `encrypted: false`. */
+  #asPlainAsOwn(row: ScheduleRow): ScheduleRow {
+    const { name, isPlain } = this.#own.get(row.id)?.template ?? {};
+    return {
+      ...row,
+      template: { ...row.template, ...(isPlain && name === row.template.name && { isPlain }) },
+    };
   }
 
   /** A check that is already running may have read the nodes too early, so another check follows it. */
@@ -141,9 +172,7 @@ export class ScheduleAgreement {
       const writes = rows.flatMap((row) => {
         const change = this.#changeOf(row, votes.get(row.id) ?? []);
         if (!change || row.template.unreadable) return [];
-        const { name, isPlain } = this.#own.get(row.id)?.template ?? {};
-        const template = { ...row.template, ...(isPlain && name === row.template.name && { isPlain }) };
-        const write = resumingWrite({ ...row, template, ...change }, row, now, this.parts);
+        const write = resumingWrite({ ...this.#asPlainAsOwn(row), ...change }, row, now, this.parts);
         return write ? { row, write: change.enabled ? write : suspending(write, row, now) } : [];
       });
       if (writes.length === 0) {
@@ -182,7 +211,10 @@ export class ScheduleAgreement {
     const votes = votesOf(nodes);
     this.#nodeCount = nodes.length;
     this.#disputed.clear();
+    this.#suspended.clear();
     for (const row of rows) {
+      if (row.enabled) this.#onceEnabled.add(row.id);
+      else if (beforeSuspension(row, this.parts.rules)) this.#suspended.add(row.id);
       const differs = ({ settings }: Vote): boolean => this.#differs(settings);
       if (this.#differs(row) || votes.get(row.id)?.some(differs)) this.#disputed.add(row.id);
     }

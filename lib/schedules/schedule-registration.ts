@@ -231,6 +231,11 @@ export function annotatedWrite(
   return { spec, revision, anchor, nextAt: rules.of(spec).next(after, anchor) };
 }
 
+/** True if a suspended schedule may still be waiting for the restart of an enabling node. */
+export function isRecent({ updatedAt }: ScheduleRow, now: Date, convergenceMs: number): boolean {
+  return now.getTime() - updatedAt.getTime() < Math.min(convergenceMs, MAX_RESTART_MS);
+}
+
 /** Like `annotatedWrite`, but a schedule that was suspended recently continues as after an outage. */
 export function resumingWrite(
   spec: ScheduleSpec,
@@ -241,8 +246,7 @@ export function resumingWrite(
   const old = row && beforeSuspension(row, rules);
   if (!old) return annotatedWrite(spec, row, now, rules);
   // Any write renews `updatedAt`, so it must end a lasting suspension.
-  if (now.getTime() - old.updatedAt.getTime() >= Math.min(convergenceMs, MAX_RESTART_MS))
-    return annotatedWrite(spec, { ...row, anchor: now }, now, rules);
+  if (!isRecent(old, now, convergenceMs)) return annotatedWrite(spec, { ...row, anchor: now }, now, rules);
   // The saved due time belongs to the stored times, so a disabling node changes everything but those.
   const { expression, timeZone, from, until } = row;
   if (!spec.enabled) return annotatedWrite({ ...spec, expression, timeZone, from, until }, row, now, rules);

@@ -33,6 +33,27 @@ export function droppingOverdue(row: ScheduleRow, now: Date, rules: RuleCache): 
   return suspending(write, { ...row, nextAt: rules.of(old).next(now, old.anchor) }, now);
 }
 
+/**
+ * Returns the write with which the last node leaves a suspended schedule, which then becomes dormant. Its return must not
+ * catch up on the time in which it was disabled, so the suspension ends if a run has become due in that time.
+ *
+ * @param isShutdown - True if an enabling node has only just stopped before this node. The schedule is then enabled again, so
+ * that the order in which a cluster stops does not decide whether `misfire` applies.
+ */
+export function leavingSuspended(
+  row: ScheduleRow,
+  now: Date,
+  rules: RuleCache,
+  isShutdown: boolean,
+): ScheduleWrite | undefined {
+  const old = beforeSuspension(row, rules);
+  if (!old?.nextAt) return undefined;
+  const { revision, anchor, nextAt } = old;
+  const dueSince = rules.of(old).next(row.updatedAt, anchor);
+  if (dueSince && dueSince <= now) return { spec: row, revision, anchor: now, nextAt: undefined };
+  return isShutdown ? { spec: old, revision, anchor, nextAt } : undefined;
+}
+
 /** Warns if `write` has ended a suspension without leaving the overdue runs to `misfire`. */
 export async function warnOfRunsLeftOut(
   { logger, rules, store }: { logger: EngineLogger; rules: RuleCache; store: ScheduleStore },

@@ -18,6 +18,7 @@ import { describeRepairs, describeUnfinishedDeploy } from '../upgrade/features-0
 import { type Fixture, fixtureFiles } from '../upgrade/fixtures.js';
 import { describeJobs } from '../upgrade/job-cases.js';
 import { defineMixedApp } from '../upgrade/mixed-app.mjs';
+import { describeDormancyBesideOldNodes } from '../upgrade/dormant-cases.js';
 import { describeMixedNodes } from '../upgrade/mixed-cases.js';
 import { loadDump } from '../upgrade/mongodb-dump.mjs';
 import { describeOldNodes } from '../upgrade/old-node-cases.js';
@@ -61,6 +62,7 @@ describe.each(fixturesSince(3))(
   describeUnfinishedDeploy,
 );
 describeMixedNodes('MongoDB', createDatabase);
+describeDormancyBesideOldNodes('MongoDB', createDatabase);
 describeOldNodes('MongoDB', createDatabase);
 
 it('the commands in docs/security.md turn encryption off', async () => {

@@ -8,6 +8,7 @@
 import {
   type JobInfo,
   type RecurringOccurrence,
+  type RecurringScheduleInfo,
   type StepInfo,
   type TenantRemoval,
 } from '../../lib/index.js';
@@ -232,6 +233,20 @@ export interface Report extends Span {
   change: BreakerChange['change'] | 'none' | 'unknown';
 }
 
+/** What the schedule `DIGEST` has done. */
+export interface DigestHistory {
+  /** From the boot of each process with the decorator until its drain begins or it is killed. */
+  readonly declarations: (Span & { readonly node: string; readonly process: string })[];
+  readonly startsMs: number[];
+  end?: {
+    readonly atMs: number;
+    readonly schedule: RecurringScheduleInfo;
+    readonly occurrences: readonly RecurringOccurrence[];
+    /** The number of paused jobs. */
+    readonly paused: number;
+  };
+}
+
 export class History {
   readonly originMs = realTime.now().getTime();
   /** The plans of all jobs by label, also of the children that handlers make up. */
@@ -258,6 +273,7 @@ export class History {
   readonly sentReports: (Omit<Report, keyof Span | 'change'> & { readonly atMs: number })[] = [];
   readonly reports: Report[] = [];
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
+  readonly digest: DigestHistory = { declarations: [], startsMs: [] };
   readonly archivedIds = new Set<string>();
   /** The jobs that still exist at the end of the run. */
   readonly remainingIds = new Set<string>();

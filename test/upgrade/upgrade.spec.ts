@@ -6,6 +6,7 @@ import { describeTenants } from './features-0.3.0-cases.js';
 import { describeRepairs, describeUnfinishedDeploy } from './features-0.4.0-cases.js';
 import { fixturesSince, openAsApp } from './fixtures.js';
 import { describeJobs } from './job-cases.js';
+import { describeDormancyBesideOldNodes } from './dormant-cases.js';
 import { describeMixedNodes } from './mixed-cases.js';
 import { describeOldNodes } from './old-node-cases.js';
 import { describeWorkflows } from './workflow-cases.js';
@@ -25,4 +26,5 @@ describe.each(fixturesSince(21))(
 
 const openEmpty = async () => openAsApp(await createTestDatabase());
 describeMixedNodes('PostgreSQL', openEmpty);
+describeDormancyBesideOldNodes('PostgreSQL', openEmpty);
 describeOldNodes('PostgreSQL', openEmpty);

@@ -216,7 +216,7 @@ export class JobExplorer {
         'cannot be combined with @Recurring, because adoptCron turns both into schedules. Remove one of them.';
       throw ratchetError('JOB_DECORATOR_MISPLACED', location.owner, '@Cron', problem);
     }
-    const { owner, key } = location;
+    const { owner } = location;
     const { declaration, ...adopted } = translateCron(owner, cron);
     const found = buildSchedule(declaration, { owner, job: undefined }, this.defaults);
     const schedule = { ...found.schedule, adopted };

@@ -274,6 +274,41 @@ describe('a schedule whose service is down, while another service uses the schem
   });
 });
 
+describe('a dormant schedule that the configuration of its last node had disabled', () => {
+  const EVERY_SECOND = { overrides: { schedules: { purge: { expression: '@every 1s' } } } };
+  const OFF = {
+    overrides: { schedules: { purge: { enabled: false } } },
+    heartbeat: { interval: '1s' },
+  } as const;
+  const provider = () => [purging(() => {}, { misfire: { catchUp: 100 } })];
+
+  it('does not catch up on the time in which it was disabled', async () => {
+    await (await boot(provider(), EVERY_SECOND)).close();
+    const off = await boot(provider(), OFF);
+    const { schedules } = connectionOf(off);
+    const since = await schedules.now();
+    await until(async () => Number(await schedules.now()) - Number(since) > 2_000, 10_000);
+    const before = await schedules.now();
+    await off.close();
+    const on = await boot(provider(), EVERY_SECOND);
+    await afterRound(on);
+    expect(await recurring(on).occurrences('purge', { since, before })).toEqual([]);
+  });
+
+  it('follows misfire if that node was only the last to stop in a shutdown of the cluster', async () => {
+    const on = await boot(provider());
+    const off = await boot(provider(), OFF);
+    await on.close();
+    await until(async () => !(await info(off)).enabled, 10_000);
+    await off.close();
+    const client = await boot([], { worker: false });
+    await makeDue(client, 1.5 * HOUR_MS);
+    expect(await info(client)).toMatchObject({ dormant: true, enabled: true });
+    await boot(provider());
+    await until(async () => (await outcomes(client)).join() === 'enqueued,enqueued', 10_000);
+  });
+});
+
 describe('a schedule that was created at run time', () => {
   it('is never dormant, and fires without any node that has its handler', async () => {
     const app = await boot();

@@ -15,7 +15,6 @@ const HOUR_MS = 3_600_000;
 
 function annotated(spec: Partial<ScheduleSpec> & { readonly id: string }): AnnotatedSchedule {
   const full = scheduleSpec(spec);
-  const owner = full.owner ?? '';
   return {
     spec: full,
     jobName: full.template.name,
@@ -244,27 +243,5 @@ describe('registering @Recurring schedules', () => {
   it('does not query the store in a process without schedules', async () => {
     const nobody = {} as unknown as ScheduleStore;
     expect(await register([], nobody)).toEqual({ lines: [], told: undefined });
-  });
-
-  it('warns once, with the fix, when the class of a schedule seems to have been renamed', async () => {
-    const daily = { expression: '0 6 * * *' };
-    await register([
-      annotated({ id: 'ReportJobs.daily', owner: 'ReportJobs.daily', ...daily }),
-      annotated({ id: 'named', owner: 'ReportJobs.weekly', ...daily }),
-      annotated({ id: 'Other.hourly', owner: 'Other.hourly', expression: '0 7 * * *' }),
-    ]);
-    const { lines } = await register([
-      annotated({ id: 'a.daily', owner: 'a.daily', ...daily }),
-      annotated({ id: 'a.weekly', owner: 'a.weekly', ...daily }),
-      annotated({ id: 'a.hourly', owner: 'a.hourly', ...daily }),
-    ]);
-    expect(lines).toHaveLength(2);
-    expect(lines[1]).toMatch(
-      /new recurring schedule "a.daily" .* as "ReportJobs.daily".*set id: "ReportJobs.daily" in the @Recurring/,
-    );
-    // Said once: from then on it is no news.
-    expect((await register([annotated({ id: 'a.daily', owner: 'a.daily', ...daily })])).lines).toHaveLength(
-      1,
-    );
   });
 });

@@ -6,6 +6,7 @@ import { BATCH_RULES } from './batches.js';
 import { BREAKER_REPORT_RULES } from './breaker-reports.js';
 import { BREAKER_RULES } from './breakers.js';
 import { DATA_RULES } from './data.js';
+import { DORMANCY_RULES } from './dormancy.js';
 import { Facts, type Problem, type Rules } from './facts.js';
 import { FAILURE_RULES } from './failures.js';
 import { FENCING_RULES } from './fencing.js';
@@ -49,6 +50,7 @@ const RULES: Rules = {
   ...REPAIR_RULES,
   ...HABIT_RULES,
   ...SCHEDULE_RULES,
+  ...DORMANCY_RULES,
   ...LIVENESS_RULES,
 };
 

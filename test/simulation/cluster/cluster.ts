@@ -15,7 +15,8 @@ import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { Random } from '../../support/random.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Absence, type Disturbance, type History } from '../history.js';
-import { type Fault, type NodePlan, type Workload } from '../workload/workload.js';
+import { DIGEST, type Fault, type NodePlan, type Workload } from '../workload/workload.js';
+import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
 import { handlersOf, registerHandler, type World } from './handlers.js';
 import { remoteStore } from './remote-store.js';
@@ -190,6 +191,7 @@ export class Cluster {
     const { up } = machine;
     if (!up || (how === 'drain' && up.process.isFrozen)) return;
     machine.up = undefined;
+    endDeclaration(this.history, up.process);
     await this.#disturb(machine.id, how, async () => {
       if (how === 'drain') await this.#drain(up);
       this.#kill(up);
@@ -261,8 +263,8 @@ export class Cluster {
         history.breakerEvents.push({ kind, limit, jobId, atMs: history.nowMs });
       });
     for (const status of ['succeeded', 'failed'] as const)
-      app.get(RatchetEvents).on(`job.${status}`, ({ jobId }) => {
-        if (!process.isKilled) history.endEvents.push({ jobId, status });
+      app.get(RatchetEvents).on(`job.${status}`, ({ jobId, name }) => {
+        if (!process.isKilled && name !== DIGEST) history.endEvents.push({ jobId, status });
       });
     machine.up = { app, process };
     const late = (plan && registersLate ? workload.definitions : []).map(
@@ -277,8 +279,8 @@ export class Cluster {
 
   #workerOptions({ concurrency, serveLanes, mailSlots }: NodePlan): Partial<RatchetModuleOptions> {
     const { settings } = this.workload;
-    const archive = (jobs: readonly { id: string }[]): void => {
-      for (const { id } of jobs) this.history.archivedIds.add(id);
+    const archive = (jobs: readonly { id: string; name: string }[]): void => {
+      for (const { id, name } of jobs) if (name !== DIGEST) this.history.archivedIds.add(id);
     };
     const { handlerTransactions } = this.world.appData ?? {};
     return {
@@ -323,8 +325,13 @@ export class Cluster {
         },
       }),
     } as RatchetModuleOptions;
+    const { decorator } = this.workload.settings;
+    const digests =
+      handlers && process && decorator ? [digestProvider(decorator, this.history, process)] : [];
     class App {}
-    Module({ imports: [RatchetModule.forRoot(options)], providers: handlers ? [handlers] : [] })(App);
+    Module({ imports: [RatchetModule.forRoot(options)], providers: handlers ? [handlers, ...digests] : [] })(
+      App,
+    );
     const app = await NestFactory.createApplicationContext(App, {
       logger: this.#logger(),
       abortOnError: false,

@@ -4,7 +4,8 @@ import { type JobInfo, JobScheduler, RecurringScheduler, type StoreError } from 
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { retry } from '../../../lib/support/timing/retry.js';
 import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
-import { LEFTOVER, type Workload } from '../workload/workload.js';
+import { DIGEST, LEFTOVER, type Workload } from '../workload/workload.js';
+import { noteDigestAtEnd } from './decorated-schedule.js';
 import { type Payload } from './definitions.js';
 import { otherTenant } from '../workload/tenancy.js';
 import { probeAsStranger, probeAtEnd, probeSchedules } from './tenant-probes.js';
@@ -62,6 +63,7 @@ export class Observer {
     for (const [id, schedule] of history.schedules)
       schedule.occurrences = await this.app.get(RecurringScheduler).occurrences(id, { limit: 200 });
     for await (const { id } of this.#scheduler.findAll({ name: LEFTOVER })) history.leftoverIds.add(id);
+    await noteDigestAtEnd(this.app, history);
     const keptIds = remaining.flatMap((info) => (info.endedAt && !this.#isDropped(info) ? info.id : []));
     if (!this.workload.settings.tenancy) return;
     await probeSchedules(this.app.get(RecurringScheduler), history);
@@ -85,7 +87,7 @@ export class Observer {
     return sample;
   }
 
-  /** Leaves out the leftovers, which do not count against the bound on the jobs of a run. */
+  /** Leaves out the leftovers and digests, which do not count against the bound on the jobs of a run. */
   async #find(filter: Parameters<JobScheduler['find']>[0]): Promise<readonly JobInfo[]> {
     const found: JobInfo[] = [];
     let cursor: string | undefined;
@@ -96,7 +98,7 @@ export class Observer {
         delayMs: (error, failures) =>
           failures < 3 && (error as StoreError).sourceCode === SNAPSHOT_TOO_OLD ? 0 : undefined,
       });
-      found.push(...page.jobs.filter(({ name }) => name !== LEFTOVER));
+      found.push(...page.jobs.filter(({ name }) => name !== LEFTOVER && name !== DIGEST));
       if (found.length > 1_000)
         throw new Error('The run has more than 1000 jobs, which no workload explains.');
       cursor = page.cursor;

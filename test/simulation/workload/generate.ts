@@ -3,6 +3,7 @@
  * every feature, frequent events such as cancels would hide the states that need a quiet while to arise.
  */
 import { Random } from '../../support/random.js';
+import { addDecorator, hasDecorator } from './decorator.js';
 import { generateDefinitions } from './generate-definitions.js';
 import { generateEvents } from './generate-events.js';
 import { varyWorkload } from './variations.js';
@@ -93,7 +94,8 @@ export function generateWorkload(seed: number): Workload {
     nodes: choose.some(1, 3, (index) => generateNode(choose, index, lanes)),
     ...generateDefinitions(choose, lanes),
   };
-  return varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose);
+  const workload = varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose);
+  return hasDecorator(seed) ? addDecorator(workload, choose) : workload;
 }
 
 /** Speeds up the service if all jobs together would need more than `MAX_WORK_MS`, as the children of many batches can. */

@@ -13,6 +13,18 @@ export const FLOOD = 'flood';
 /** The name of the jobs that a handler enqueues only for `removeTenant` to delete, or for their ids. No other rule sees these jobs. */
 export const LEFTOVER = 'leftover';
 
+/** The name of a job that every node has, and the id of its `@Recurring` schedule. Only the rules about dormancy see these jobs. */
+export const DIGEST = 'digest';
+
+export interface DecoratorPlan {
+  readonly everyMs: number;
+  readonly untilMs: number;
+  readonly backoffMs: number;
+  readonly misfire: ScheduleEvent['misfire'];
+  /** The processes that have the decorator, such as `n1.2` for the second process of the node `n1`. */
+  readonly declaredBy: readonly string[];
+}
+
 export interface Workload {
   /** Also decides the delays of requests, and the engine's jitter and ids. */
   readonly seed: number;
@@ -37,6 +49,7 @@ export interface Settings {
   /** Sets the module option `context.tenant`. With `perTenant`, the signal and most definitions are separate for each tenant. */
   readonly tenancy?: 'sharedKeys' | 'perTenant';
   readonly isEncrypted?: boolean;
+  readonly decorator?: DecoratorPlan;
   /** Each node starts without handlers, and then registers them one by one with `RatchetHandlers`. */
   readonly registersLate?: boolean;
   /** The definitions have wrong lanes and numbers, which the module option `overrides` corrects. */

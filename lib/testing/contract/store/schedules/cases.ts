@@ -15,5 +15,6 @@ export function describeScheduleCases(suite: StoreSuite): void {
   describe('firing', () => describeFiring(bench));
   describe('overlap', () => describeOverlap(bench));
   describe('removal', () => describeRemoval(bench));
+  describe('dormancy', () => describeDormancy(bench));
   describe('dates, extras and search', () => describeExtendedSchedules(bench));
 }
