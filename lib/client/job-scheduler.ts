@@ -66,7 +66,7 @@ import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/rules/tenants.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenants/tenant-remover.js';
-import { readersOfTenant } from './tenants/tenant-scope.js';
+import { explainUnseen, readersOfTenant } from './tenants/tenant-scope.js';
 import { ActionReach } from './control/action-reach.js';
 import type { JobMaker } from './enqueue/job-maker.js';
 
@@ -375,8 +375,9 @@ export class JobScheduler {
    */
   async explain(id: string): Promise<Explanation> {
     const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
-    const { reasons, spoolReasons, store } = this.#readers();
-    return await explain(reasons, text, spoolReasons, store);
+    const { reasons, spoolReasons, store, scope } = this.#readers();
+    const why = await explain(reasons, text, spoolReasons, store);
+    return scope && why.reason === 'not_found' ? await explainUnseen(scope, why) : why;
   }
 
   /**

@@ -60,21 +60,22 @@ export class JobOrigins {
    */
   of(jobName: string, parent?: JobExtras): JobOrigin | undefined {
     const context = parent?.isInChunk ? undefined : this.#capture(jobName);
-    const origin = this.#withTenant(context, this.options.asTenant);
+    const { asTenant, isForAllTenants, context: hooks } = this.options;
     // A job without a tenant must not keep a tenant's context, because the job would run as that tenant.
-    return this.inherit(this.options.isForAllTenants && origin?.tenant ? undefined : origin, parent);
+    const isDropped = isForAllTenants && tenantField(parsed(context), hooks?.tenant) !== undefined;
+    return this.inherit(isDropped ? undefined : this.#withTenant(context, asTenant), parent);
   }
 
   /**
    * Returns the tenant for which the caller acts, or undefined outside a tenant's context. Unlike `of`, this method does not
    * encode the context, so it also suits calls that store nothing.
    *
-   * @throws `INVALID_TENANT` if the tenant's field has an invalid value, and whatever `capture` throws.
+   * @throws `INVALID_TENANT` if the tenant's field has an invalid value, or if `capture` throws.
    */
   callerTenant(): string | undefined {
     const { context, asTenant, isForAllTenants } = this.options;
     if (context?.tenant === undefined || isForAllTenants) return undefined;
-    const value = asTenant ?? tenantField(context.capture(), context.tenant);
+    const value = asTenant ?? tenantField(captureForTenant(context), context.tenant);
     return value === undefined
       ? undefined
       : requireTenant(`The field ${context.tenant} of context.capture()`, value);
@@ -155,6 +156,19 @@ export class JobOrigins {
         field,
         fields: Object.keys(value).join(', '),
       });
+  }
+}
+
+/** A caller whose tenant is unknown must not count as a caller without a tenant, who sees all jobs. */
+function captureForTenant(context: Pick<JobContextOptions, 'capture'>): unknown {
+  try {
+    return context.capture();
+  } catch (cause) {
+    throw ratchetError(
+      'INVALID_TENANT',
+      `The caller's tenant is unknown, because context.capture() threw: ${describeError(cause).message}. ` +
+        'Outside a request, the function must return undefined.',
+    );
   }
 }
 

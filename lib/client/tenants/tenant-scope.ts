@@ -3,6 +3,7 @@
  * such a job like an unknown id. The parts are listed one by one, so that a new part or store method is never passed on
  * unchecked. A job's tenant never changes, so a check can safely precede a read. `control/action-reach.ts` narrows actions.
  */
+import type { Explanation } from '../../diagnosis/explanation.js';
 import { childId } from '../../jobs/definition/batches.js';
 import { ownerOf } from '../../jobs/rules/tenants.js';
 import { type JobView, ofTenant } from '../../store/jobs/job-control.js';
@@ -46,6 +47,14 @@ export function statisticsOfTenant(
     count: (query, action) => all.count(ofTenant(tenant, query), action),
     deadLetter: () => all.deadLetter(tenant),
   });
+}
+
+/** Says why a tenant does not find a job that has no tenant. Another tenant's job stays like an unknown id. */
+export async function explainUnseen(scope: JobScope, notFound: Explanation): Promise<Explanation> {
+  const owners = isUuid(notFound.id) ? await scope.ownersOf([notFound.id.toLowerCase()]) : undefined;
+  if (![...(owners?.values() ?? [])].includes(undefined)) return notFound;
+  const sentence = "The job has no tenant, so a call in a tenant's context does not find it.";
+  return { ...notFound, sentence, fix: 'Enqueue the job with `forTenant(id)`, or ask `forAllTenants()`.' };
 }
 
 class TenantScope implements JobScope {

@@ -102,9 +102,8 @@ const CALLS: Record<string, readonly [Target, ...Call[]]> = {
   redrive: ['failed', (s, id) => s.redrive(id), (s, id) => s.redrive({ id })],
 };
 
-/** These calls would change a job or wait for it, so they must not pass over a job without a tenant. */
-const isLoud = (name: string): boolean =>
-  !/^(get|batch|steps|executions|logs|explain|find.*|count)$/.test(name);
+/** These calls would change a job, wait for it or explain it, so they must not pass over a job without a tenant. */
+const isLoud = (name: string): boolean => !/^(get|batch|steps|executions|logs|find.*|count)$/.test(name);
 
 /** Each of these enqueues one job with the tag. */
 const ENQUEUES: Record<
@@ -164,7 +163,7 @@ describe('forTenant', () => {
         for (const call of calls) {
           const expected = await outcomeOf(call, scheduler, unknown);
           const seen = await Promise.all([other, none].map((ids) => outcomeOf(call, a, ids[target])));
-          const refusal = expect.stringMatching(/JOB_NOT_FOUND.*has no tenant.*forAllTenants/);
+          const refusal = expect.stringMatching(/(JOB_NOT_FOUND|not_found).*has no tenant.*forAllTenants/);
           const namesTenant = String(call).includes('tenant:');
           expect([name, ...seen]).toEqual([
             name,

@@ -121,6 +121,13 @@ describe("the jobs in a tenant's context", () => {
       await expect(as<Promise<unknown>>('', read)).rejects.toMatchObject({ code: 'INVALID_TENANT' });
   });
 
+  it('are not listed if capture throws', async () => {
+    const capture = () => (storage.getStore() as { user: object }).user;
+    const { scheduler } = await boot(undefined, { context: { ...context, capture } });
+    await expect(scheduler.find()).rejects.toThrow('the function must return undefined');
+    expect(await scheduler.forAllTenants().count()).toBe(0);
+  });
+
   it('are all jobs in an app without context.tenant', async () => {
     const { scheduler, recurring } = await boot(undefined, { context: hooks });
     await enqueueMails(scheduler);

@@ -245,8 +245,8 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
   it.each<[string, unknown, string, string]>([
     [
       'an undefined condition beside a defined one',
-      { lane: 'mail', tag: undefined },
-      'tag',
+      { lane: 'mail', name: undefined },
+      'name',
       'leave the key out',
     ],
     ['only an undefined condition', { status: undefined }, 'status', 'leave the key out'],

@@ -116,7 +116,7 @@ export function describeStatistics({ it, expect }: Cases): void {
     expect(await scene.statistics.deadLetter('a')).toMatchObject({
       total: 1,
       estimated: false,
-      groups: [{ name: JOB_NAME, count: 1, exampleId: own.id, error: 'Error: no order 1' }],
+      groups: [{ name: JOB_NAME, count: 1, exampleId: own.id, error: 'no order 1' }],
     });
     expect(await scene.statistics.deadLetter('b')).toEqual({ total: 0, estimated: false, groups: [] });
   });
