@@ -55,7 +55,7 @@ create table "ratchet".job (
   last_error text,
   -- True if the job was paused while it was running. The pause applies when that execution releases the job.
   pause_requested boolean not null default false,
-  -- A copy for the handler, because the row in the table idempotency_key may expire first.
+  -- The ctx.idempotencyKey of the job, as handler_key has derived it from the key at the enqueue.
   idempotency_key text,
   -- The trace context of the enqueue.
   trace text,
@@ -465,11 +465,25 @@ create table "ratchet".idempotency_key (
   named_until timestamptz,
   -- The tenant of the call that took the key, or else of the job that the key refers to.
   tenant text,
+  -- True if the key stays taken after expires_at, while its job is live. Null if an older release has stored the key.
+  lasts_while_live boolean,
   constraint idempotency_key_pkey primary key (key)
 );
 create index idempotency_key_expiry on "ratchet".idempotency_key (expires_at);
 create index idempotency_key_tenant on "ratchet".idempotency_key (tenant) where tenant is not null;
 create index idempotency_key_twin on "ratchet".idempotency_key (regexp_replace(key, '^tenant[^]*'::text, ''::text)) where strpos(key, 'tenant'::text) = 1;
+
+-- Keeps the retention of 0.4.0 from deleting an idempotency key that its live job still holds.
+create or replace function "ratchet".keep_held_key()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return case when not key_is_held(old, 'infinity', true) then old end;
+end
+$ratchet$;
+
+create trigger held_key_kept before delete on "ratchet".idempotency_key
+  for each row when (old.expires_at <= now() and old.lasts_while_live is not false)
+  execute function "ratchet".keep_held_key();
 
 -- The names of the jobs that have an @OnJobFailure handler. The statement that dead-letters such a job also inserts the
 -- job "<name>#failed" into this lane.
@@ -1043,12 +1057,23 @@ create table "ratchet".schedule_success (
   constraint schedule_success_pkey primary key (schedule_id, due_at)
 );
 
--- The job names that need a tenant, as a worker last declared them. An enqueue without the definition reads this table.
+-- The job names of an app with tenants, as a worker last declared them. An enqueue without the definition reads this
+-- table.
 create table "ratchet".job_scope (
   job_name text not null,
-  -- True if the job is perTenant. False if only one of its limits is perTenant.
-  has_tenant_keys boolean not null,
+  -- Null if the job needs no tenant. Otherwise nodes of 0.4.0 scope the keys if this is true.
+  has_tenant_keys boolean,
+  -- True if the job has perTenant: false.
+  has_global_keys boolean,
   constraint job_scope_pkey primary key (job_name)
+);
+
+-- Lets a call without a tenant and the call of a tenant wait for each other. The function lock_key_scopes explains the
+-- rows.
+create unlogged table "ratchet".key_lock (
+  area box not null,
+  created_at timestamptz not null default clock_timestamp(),
+  constraint key_lock_area exclude using gist (area with &&)
 );
 
 -- Says for each debounced or ordered job name where its jobs wait, as a node last declared it. A job with an orderKey
@@ -2780,6 +2805,15 @@ returns boolean language sql stable as $ratchet$
               then job_version - 2050000000 else job_version % 2100000000 end <= handler_version
 $ratchet$;
 
+-- Returns a job's ctx.idempotencyKey. Must match handlerKeyOf in store/rules/keys.ts.
+create or replace function "ratchet".handler_key(key text)
+returns text language sql stable return case when starts_with(key, 'tenant'::text) then ((overlay(overlay("left"(encode(sha256(convert_to(key, 'UTF8'::name)), 'hex'::text), 32) placing '4'::text from 13) placing '8'::text from 17))::uuid)::text else key end;
+
+-- True if the idempotency key of a job for insert_job lasts while the job is live. A node of 0.4.0 does not say so, and its
+-- default period is one day.
+create or replace function "ratchet".has_default_period(given jsonb)
+returns boolean language sql immutable return coalesce(((given -> 'key_lasts'::text))::boolean, ((given ? 'key'::text) and ((given -> 'key_ms'::text) = '86400000'::jsonb)));
+
 -- True if "features" has every feature for which a job with these permits is reserved.
 create or replace function "ratchet".has_features(features text[], turns text[])
 returns boolean language plpgsql immutable as $ratchet$
@@ -2790,6 +2824,14 @@ begin
     if starts_with(turn, E'#feature\t') and (split_part(turn, E'\t', 2) = any (features)) is not true then return false; end if;
   end loop;
   return true;
+end
+$ratchet$;
+
+-- True if a worker has declared the job with perTenant: false. The function runs as its owner, for a role that may only enqueue.
+create or replace function "ratchet".has_global_keys(name text)
+returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return exists (select from job_scope s where s.job_name = name and s.has_global_keys);
 end
 $ratchet$;
 
@@ -2830,6 +2872,21 @@ create or replace function "ratchet".has_tenant_keys(name text)
 returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp as $ratchet$
 begin
   return (select s.has_tenant_keys from job_scope s where s.job_name = name);
+end
+$ratchet$;
+
+-- True if a worker has the option context.tenant, or if any key is stored in a tenant's scope. Otherwise a call without a
+-- tenant need not look at the scopes. The function runs as its owner, for a role that may only enqueue.
+create or replace function "ratchet".has_tenants()
+returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set enable_sort to 'off' as $ratchet$
+begin
+  -- Each "order by" names a partial index, which is empty in an app without tenants.
+  return coalesce(
+    (select true from job_scope s order by s.job_name limit 1),
+    (select true from idempotency_key k where strpos(k.key, E'\x1ftenant\x1f') = 1 order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') limit 1),
+    (select true from job j where j.business_key is not null and j.metadata #>> '{ratchet:extras,tenant}' is not null
+      order by regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') limit 1),
+    false);
 end
 $ratchet$;
 
@@ -2885,9 +2942,10 @@ $ratchet$;
 -- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
---   existing <id of the job that has the key> <nothing> <nothing> <that job's name, which is not the new job's>
+--   existing <id of the job that has the key> <nothing> <nothing> <that job's name, if an older release has bound the key to another name>
 --   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>
 --   held <id of the job that has the business key> <whether that job is running>
+--   held <id of the job that has the business key> other <that job's name, which is not the new job's>
 --   locked, as from merge_job
 --   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
 --   rejected name <id of the job that has the idempotency key> <the key's job name>
@@ -2901,7 +2959,7 @@ $ratchet$;
 --   is_check   Stops before the job is written, and returns "accepted".
 --   has_key    The caller has already taken the idempotency key for this job.
 --   is_part    The job is one of insert_jobs, which must be able to undo the call. So no job is replaced, and a debounced
---              job is only "accepted". The status is left out.
+--              job is only "accepted". The status is left out, and the caller has called lock_key_scopes.
 --   is_apart   The payload is large, and the caller inserts it into job_payload.
 --   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
@@ -2920,6 +2978,7 @@ declare
   own_tenant text;
   own_key text;
   has_key boolean;
+  checks_scopes boolean;
   is_replacing boolean;
   looks_first boolean;
   twin record;
@@ -2961,11 +3020,15 @@ begin
       if not found then reply := 'rejected fenced'; exit decision; end if;
     end if;
     if given ?| '{key,business_key,is_scope_unknown}' then
-      new_job.idempotency_key := given ->> 'key';
+      new_job.idempotency_key := handler_key(given ->> 'key');
       if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+      checks_scopes := own_tenant is null and (given ?| '{tenant_field,is_part}' or has_tenants());
+      if (checks_scopes or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
+        perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
+      end if;
       -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
       if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
-         or own_tenant is null and is_held_in_scope(new_job.name, new_job.idempotency_key, new_job.business_key, inserted_at) then
+         or checks_scopes and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
         reply := 'rejected missing';
         exit decision;
       end if;
@@ -2974,7 +3037,7 @@ begin
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
         from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
-                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field', has_default_period(given)) k;
       if not has_key then
         reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
@@ -3031,6 +3094,7 @@ begin
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
                         when holder_tenant <> own_tenant then 'rejected businessKey'
+                        when holder_name <> new_job.name then format('held %s other %s', holder_id, holder_name)
                         when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
                         when is_running or not is_replacing then 'held ' || holder_id::text || ' ' || is_running::text
                         when is_disabled then 'rejected disabled' end;
@@ -3069,12 +3133,6 @@ begin
   end;
 
   if starts_with(reply, 'existing') then
-    if holder_name <> new_job.name then
-      -- A key that led to a job of another name would keep the caller's job from ever being created. The key expires
-      -- instead of being deleted, because a role that only enqueues may not delete.
-      if has_key then update idempotency_key k set expires_at = 'epoch' where k.key = own_key; end if;
-      return format('existing %s   %s', holder_id, holder_name);
-    end if;
     -- A repeated call with the same idempotency key must return the existing job too.
     if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
     if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;
@@ -3088,7 +3146,7 @@ $ratchet$;
 -- Inserts several jobs with keys, either all of them or none. Returns {"replies": [...], "statuses": {...}}, with a reply
 -- of insert_job for each job. One statement inserts the jobs whose keys are free, and insert_job decides about the others.
 --
--- Locks are taken in one order: idempotency keys, the jobs to replace, business
+-- Locks are taken in one order: the keys' scopes, idempotency keys, the jobs to replace, business
 -- keys and debounce keys, each sorted by key. The function undoes a rejected call itself, because an exception block
 -- would add a subtransaction to the caller's transaction. So what cannot be undone comes last: cancels and merges.
 create or replace function "ratchet".insert_jobs(given json, offset_ms float8, sent_at_ms float8)
@@ -3120,8 +3178,13 @@ begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
          bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
-         bool_or(i ? 'key' and i @> '{"on_conflict":"return"}') as returns, bool_or(i -> 'name' <> items[1] -> 'name') as names
+         bool_or(i ? 'tenant_field') or has_tenants() as scopes
     into uses from unnest(items) i;
+
+  if uses.scopes or uses.tenant_keys or uses.twins then
+    perform lock_key_scopes(array_agg(i ->> 'name'), array_agg(i ->> 'key'), array_agg(i ->> 'business_key')) from unnest(items) i
+     where uses.scopes and i #>> '{metadata,ratchet:extras,tenant}' is null or starts_with(coalesce(i ->> 'key', i ->> 'business_key'), E'\x1ftenant\x1f');
+  end if;
 
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
   -- One check covers all jobs that have the same lane, priority, parent and scope.
@@ -3130,7 +3193,7 @@ begin
                                      i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
      where insert_job(k.i - '{key,receipt,business_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
   ) and not exists (
-    select from unnest(items) i where i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
+    select from unnest(items) i where uses.scopes and i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
        and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
 
   if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
@@ -3143,15 +3206,16 @@ begin
       from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
              order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
            take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
-                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field') owner;
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field', has_default_period(s.i)) owner;
   elsif uses.keys then
     with taken as (
-      insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
-      select distinct on (e.key) e.key, (i ->> 'id')::uuid, e.at, i ->> 'name', e.at from unnest(items) with ordinality u (i, n),
+      insert into idempotency_key as k (key, job_id, expires_at, name, named_until, lasts_while_live)
+      select distinct on (e.key) e.key, (i ->> 'id')::uuid, e.at, i ->> 'name', e.at, has_default_period(i) from unnest(items) with ordinality u (i, n),
              lateral (select coalesce(i ->> 'key', i ->> 'receipt'), inserted_at + (i ->> 'key_ms')::float8 * interval '1 millisecond') e (key, at)
        where e.key is not null order by e.key, n
-          on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = null
-       where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond'
+          on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = null,
+             lasts_while_live = excluded.lasts_while_live
+       where not key_is_held(k, clock_timestamp() + offset_ms * interval '1 millisecond', excluded.lasts_while_live)
       returning k.job_id)
     select jsonb_object_agg(t.job_id, true) into with_key from taken t;
   end if;
@@ -3164,14 +3228,6 @@ begin
     is_usual := is_usual and not exists (
       select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
   end if;
-  -- A job that gets a holder of another name leaves its idempotency key to the next job with that key.
-  if uses.returns and not keeps_order then
-    keeps_order := exists (
-      select from (select i, count(*) over (partition by i ->> 'key') as job_count
-                     from (select i - 'payload' from unnest(items) i offset 0) u (i) where i ? 'key') s
-       where s.job_count > 1 and s.i @> '{"on_conflict":"return"}'
-         and (uses.names or (select j.name from job j where j.business_key = s.i ->> 'business_key' limit 1) <> s.i ->> 'name'));
-  end if;
   is_usual := is_usual and not keeps_order;
 
   -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
@@ -3182,8 +3238,8 @@ begin
       into successors
       from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
              where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
-           -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
-           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1
+           -- The lock keeps a job from starting before it is replaced. A job of another name or tenant must not be locked.
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1 and (j.name = s.i ->> 'name') is true
                        and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
     if successors is not null then
       replaced_ids := array(select jsonb_object_keys(successors)::uuid);
@@ -3200,7 +3256,7 @@ begin
            coalesce((i ->> 'run_at')::timestamptz, inserted_at + coalesce((i ->> 'delay_ms')::float8, 0) * interval '1 millisecond'),
            least(inserted_at, statement_timestamp() + (offset_ms - sent_at_ms + (i ->> 'called_us')::float8 / 1000) * interval '1 millisecond'),
            case when not i ? 'large' then j.payload end, j.max_retries, j.backoff,
-           j.timeout_ms, j.business_key, i ->> 'key', j.tags, j.metadata, j.parent_id, j.trace, j.line, j.line_order, j.turns, j.rate_turns, j.limit_key
+           j.timeout_ms, j.business_key, handler_key(i ->> 'key'), j.tags, j.metadata, j.parent_id, j.trace, j.line, j.line_order, j.turns, j.rate_turns, j.limit_key
       from unnest(items) with ordinality u (i, n), jsonb_populate_record(null::job, i) j
      where is_usual and not i ? 'debounce' and (with_key ? (i ->> 'id') or not i ?| '{key,receipt}') order by j.business_key, n
         on conflict do nothing
@@ -3218,7 +3274,7 @@ begin
   loop
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
-      exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
+      exit when not (part.item @> '{"on_conflict":"replace"}' and reply ~ '^held [^ ]+ false$') or own_ids ? split_part(reply, ' ', 2);
       -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
       update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
       returning j.id into holder_id;
@@ -3336,13 +3392,10 @@ create or replace function "ratchet".is_held_in_scope(
 )
 returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set enable_sort to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
 begin
-  -- "is true" keeps the planner from choosing another index while a table is empty. So does "order by", without which
-  -- a plan that was made while no job had a business key would read all business keys.
+  -- "is true" keeps the planner from choosing another index while a table is empty.
   return exists (select from idempotency_key k where regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_key and strpos(k.key, E'\x1ftenant\x1f') = 1
-                    and (k.name = job_name and k.expires_at > held_at) is true)
-      or (select true from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_business_key
-                    and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> bare_business_key and (j.name = job_name) is true
-           order by j.metadata #>> '{ratchet:extras,tenant}' limit 1) is not null;
+                    and (k.name = job_name and key_is_held(k, held_at, true)) is true)
+      or bare_business_key is not null and twin_holder(job_name, bare_business_key, null) is not null;
 end
 $ratchet$;
 
@@ -3394,6 +3447,14 @@ begin
   return statuses;
 end
 $ratchet$;
+
+-- True if an idempotency key is taken at the given time. Must match isKeyHeld in store/rules/keys.ts.
+-- has_default_period describes the call that asks for the key, and counts if an older release has stored the key. A key
+-- that expires at 'epoch' was freed on purpose.
+create or replace function "ratchet".key_is_held(
+  k "ratchet".idempotency_key, held_at timestamptz, has_default_period boolean
+)
+returns boolean language sql stable return case when ((k).expires_at > held_at) then true when (((k).expires_at > '1970-01-01 00:00:00+00'::timestamptz) and coalesce((k).lasts_while_live, has_default_period)) then (("ratchet".job_owner((k).job_id)).name is not null) else false end;
 
 -- The numbers that were set for one key of a limit. A function, because a subquery would slow down the start of every
 -- statement that contains it, even where no key has its own numbers.
@@ -3491,6 +3552,75 @@ begin
   -- A queue with another first job, such as a retry, gets a new row version here, and so is left to the next admission.
   lines := array(select distinct c.line from (select o.line from line_change o order by o.at) c where (c.line in (select unnest(lines))) is true);
   if lines <> '{}' then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
+end
+$ratchet$;
+
+-- Makes a call without a tenant and a tenant's call wait for each other if they use the same job name and key. Two tenants
+-- do not wait for each other, and neither do two calls without a tenant. The lock lasts until the end of the transaction.
+-- The arrays have one element for each job. A key that is not in a tenant's scope counts as that of a call without a tenant.
+--
+-- No row lock or advisory lock has these rules, and the server's lock table is too small for the keys of a large call. So the
+-- lock is a row of key_lock, whose boxes must not overlap. Each key has a square of its own. A tenant draws a vertical line
+-- through that square, and a call without a tenant draws a horizontal line. The transaction's id gives the line's position.
+-- A line crosses all lines of the other kind, and none of its own kind. Other transactions wait for a new row even if it is
+-- deleted at once.
+--
+-- A stricter transaction cannot see what was committed after its snapshot. So each call also leaves a point, in one of two further
+-- squares. An insert over a point that the transaction cannot see is a serialization failure. Retention deletes the points.
+-- The function runs as its owner, for a role that may only enqueue.
+create or replace function "ratchet".lock_key_scopes(names text[], keys text[], business_keys text[])
+returns void language plpgsql security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+declare
+  side constant bigint := 1 << 22;
+  own constant bigint := pg_current_xact_id()::text::bigint % side;
+  lines box[];
+  points box[];
+  other_squares box[];
+  square box;
+  drawn tid[];
+begin
+  -- All calls lock in the same order. The coordinates stay below 2^52, and so are exact.
+  select array_agg(case when is_tenant then box(point(x + own, y), point(x + own, y + side - 1)) else box(point(x, y + own), point(x + side - 1, y + own)) end order by hash),
+         array_agg(box(point(x + side * (1 + is_tenant::integer) + own, y))),
+         array_agg(box(point(x + side * (2 - is_tenant::integer), y), point(x + side * (3 - is_tenant::integer) - 1, y)))
+    into lines, points, other_squares
+    from (select distinct hashtextextended(concat_ws(E'\x1f', k.kind, j.name, regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '')), 0) as hash,
+                 starts_with(k.key, E'\x1ftenant\x1f') as is_tenant
+            from unnest(names, keys, business_keys) j (name, key, business_key), lateral (values (1, j.key), (2, j.business_key)) k (kind, key)
+           where k.key is not null) h,
+         lateral (select (hash & 268435455) * side * 4, (hash >> 28 & 268435455) * side) corner (x, y);
+  if lines is null then return; end if;
+  with inserted as (insert into key_lock (area) select unnest(lines) on conflict do nothing returning ctid)
+  select array_agg(ctid) into drawn from inserted;
+  delete from key_lock l where l.ctid = any (drawn);
+  if current_setting('transaction_isolation') <> 'read committed' then
+    begin
+      foreach square in array other_squares loop
+        delete from key_lock l where l.area && square;
+        insert into key_lock (area) values (square) on conflict do nothing;
+      end loop;
+      raise no_data_found;
+    exception when no_data_found then
+      -- The error has undone the check's writes, which would otherwise block the other tenants.
+    end;
+  end if;
+  insert into key_lock (area) select unnest(points) on conflict do nothing;
+end
+$ratchet$;
+
+-- Locks a business key across the scopes, for a schedule or a redrive, and returns true if no twin_holder has the key. The function
+-- is volatile, so that it sees a job which was committed during the wait. With "raises", such a job is a unique violation.
+create or replace function "ratchet".lock_twins(job_name text, key text, tenant text, raises boolean)
+returns boolean language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if starts_with(key, E'\x1ftenant\x1f') or tenant is null and has_tenants() then
+    perform lock_key_scopes(array[job_name], null, array[key]);
+  end if;
+  if twin_holder(job_name, key, tenant) is null then return true; end if;
+  if raises then
+    raise unique_violation using message = 'Another job took the business key at the same time.', constraint = 'job_business_key_twin';
+  end if;
+  return false;
 end
 $ratchet$;
 
@@ -3665,7 +3795,7 @@ begin
   end loop;
 
   call_at := clock_timestamp() + offset_ms * interval '1 millisecond';
-  new_job.idempotency_key := given ->> 'key';
+  new_job.idempotency_key := handler_key(given ->> 'key');
   new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
   -- The trigger line_changed records this update for the next admission.
@@ -3943,7 +4073,8 @@ begin
            select p.turn || j.turns[2:], (p.prefix || j.id) || j.rate_turns[2:],
                   left(encode(sha256(convert_to(p.turn, 'UTF8')), 'hex'), 32)::uuid, case q.rule ->> 'order' when 'held' then 2 else 1 end,
                   j.scheduled_at + case when starts_with(j.turns[1], p.prefix) then 0 else (q.rule ->> 'delayMs')::float8 end * interval '1 millisecond'
-             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null then l.key when l.key = '' and l.tenant <> '' then l.tenant
+             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null and (q.rule -> 'followsTenant' is null or l.tenant = '') then l.key
+                                                     when l.key = '' and l.tenant <> '' then l.tenant
                                                      else E'\x1ftenant\x1f' || l.tenant || E'\x1f' || l.key end as turn
                      from (select (q.rule ->> 'limit') || E'\t' as prefix, coalesce(j.metadata #>> '{ratchet:extras,tenant}', '') as tenant,
                                   case q.rule ->> 'keySource' when 'payload' then regexp_replace(j.turns[1], E'^[^\t]*\t(\x1ftenant\x1f[^\x1f]*\x1f)?', '')
@@ -4235,16 +4366,17 @@ $ratchet$;
 
 -- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
 create or replace function "ratchet".take_key(
-  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
-  tenant_field text default null::text, out id uuid, out name text, out tenant text
+  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8, tenant_field text,
+  has_default_period boolean, out id uuid, out name text, out tenant text
 )
 returns record language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   twin idempotency_key;
 begin
-  insert into idempotency_key as k (key, job_id, expires_at, name, named_until, tenant) values (new_key, new_id, expiry, new_name, expiry, new_tenant)
-      on conflict (key) do update set job_id = new_id, expires_at = expiry, name = new_name, named_until = expiry, tenant = new_tenant
-   where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
+  insert into idempotency_key as k (key, job_id, expires_at, name, named_until, tenant, lasts_while_live)
+  values (new_key, new_id, expiry, new_name, expiry, new_tenant, has_default_period)
+      on conflict (key) do update set job_id = new_id, expires_at = expiry, name = new_name, named_until = expiry, tenant = new_tenant, lasts_while_live = has_default_period
+   where not key_is_held(k, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period);
   if not found then
     -- The insert has locked the key's row, so the row still exists.
     select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
@@ -4261,7 +4393,7 @@ begin
     insert into idempotency_key as k (key, job_id, expires_at, tenant) values (twin_key(new_key, new_tenant), '00000000-0000-0000-0000-000000000000', 'epoch', new_tenant)
         on conflict (key) do update set job_id = k.job_id returning k.* into twin;
   end if;
-  if twin.expires_at > clock_timestamp() + offset_ms * interval '1 millisecond' then
+  if key_is_held(twin, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period) then
     if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
     if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
     -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
@@ -4271,10 +4403,27 @@ begin
 end
 $ratchet$;
 
+-- Returns the live job that holds another form of a business key, as findHolder in store/rules/keys.ts does. That is a job of
+-- the same name that holds the key's twin, or that holds the key in any scope if the taker has no tenant.
+create or replace function "ratchet".twin_holder(job_name text, key text, tenant text)
+returns uuid language plpgsql stable set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set enable_sort to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+begin
+  if tenant is not null then
+    return (select j.id from job j where j.business_key = twin_key(key, tenant)
+               and (j.name = job_name and coalesce(j.metadata #>> '{ratchet:extras,tenant}', tenant) = tenant) is true);
+  end if;
+  -- "is true" keeps the planner from choosing another index while a table is empty. So does "order by", without which
+  -- a plan that was made while no job had a business key would read all business keys.
+  return (select j.id from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = key
+             and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> key and (j.name = job_name) is true
+           order by j.metadata #>> '{ratchet:extras,tenant}' limit 1);
+end
+$ratchet$;
+
 -- Returns the form that a tenant's key would have if perTenant were switched on or off. Returns null without a tenant.
 --
--- A key of a perTenant job is stored as scopedKey in jobs/rules/tenants.ts builds it. While perTenant is being turned on or
--- off, a tenant's calls use both the scoped and the bare form.
+-- A tenant's key is stored as scopedKey in jobs/rules/tenants.ts builds it. The key is bare if the call has no tenant, if the
+-- job has perTenant: false, or if 0.4.0 has stored the key without perTenant: true.
 create or replace function "ratchet".twin_key(key text, tenant text)
 returns text language sql immutable return case when starts_with(key, 'tenant'::text) then substr(key, (length(tenant) + 10)) else ((('tenant'::text || tenant) || ''::text) || key) end;
 
@@ -4319,11 +4468,11 @@ end
 $ratchet$;
 
 -- Marks the schedules that no live node declares as dormant, and wakes the others. The rules must match
--- store/rules/dormancy.ts. With is_forced, schedules are marked even if no worker is alive.
+-- store/rules/dormancy.ts.
 --
 -- The advisory lock lasts until the commit, so of two nodes that come and go at once, the later one sees both changes.
 -- Locked rows are skipped, because the app's transaction must not delay a node. The next call handles them.
-create or replace function "ratchet".update_dormancy(marked_at timestamptz, is_forced boolean)
+create or replace function "ratchet".update_dormancy(marked_at timestamptz, is_sweep boolean)
 returns void language plpgsql set search_path to "ratchet", pg_temp set lock_timeout to '1s' set enable_seqscan to 'off' set jit to 'off' as $ratchet$
 declare
   decorated constant text[] := array(select s.id from schedule s where s.origin = 'annotation' and s.removed_at is null);
@@ -4347,7 +4496,7 @@ begin
    where j.id = any (array(
     select h.id from job h where h.metadata ->> 'ratchet:schedule' = any (declared) and h.metadata ->> 'ratchet:hold' = 'dormant'
        for update skip locked));
-  if not (has_worker or is_forced) then return; end if;
+  if not (has_worker or is_sweep and not exists (select from node n where n.state <> 'running')) then return; end if;
   undeclared := array(select unnest(decorated) except select unnest(declared));
   update schedule set dormant_at = date_trunc('milliseconds', marked_at) where id = any (array(
     select s.id from schedule s where s.id = any (undeclared) and s.dormant_at is null and s.removed_at is null for update skip locked));
@@ -4491,7 +4640,7 @@ declare
   payload_order text;
   metadata_order text;
   own_tenant text;
-  is_scoped constant boolean := has_tenant_keys(job_name);
+  needs_tenant constant boolean := has_tenant_keys(job_name) is not null;
   scope text := '';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
@@ -4566,9 +4715,9 @@ begin
       metadata_order := _enqueue_key_order((options_text::json -> 'metadata')::text, new_job.metadata);
     end if;
   end if;
-  if is_scoped is not null and own_tenant is null then
+  if needs_tenant and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif is_scoped then
+  elsif own_tenant is not null and coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then
     scope := twin_key('', own_tenant);
   end if;
 
@@ -4635,24 +4784,27 @@ begin
       'now', new_job.created_at, 'run_at', new_job.scheduled_at, 'large', nullif(payload_bytes > 1000, false),
       'max_retries', new_job.max_retries, 'timeout_ms', new_job.timeout_ms, 'tags', new_job.tags, 'limit_key', new_job.limit_key,
       'line', new_job.line, 'line_order', new_job.line_order, 'turns', new_job.turns, 'rate_turns', new_job.rate_turns,
-      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000),
+      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000), 'key_lasts', expiry_ms is null, 'is_strict', true,
       'business_key', scope || new_job.business_key, 'on_conflict', on_conflict, 'explains', true, 'is_sql', true)), 0, 0, false);
   end if;
   if not starts_with(reply, 'created') then
     words := string_to_array(reply, ' ');
-    if words[1] = 'repeated' and array_to_string(words[4:], ' ') <> new_job.name then
-      raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
-        to_json(new_job.name), to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[2], to_json(new_job.name || ':' || new_job.idempotency_key);
-    end if;
     if words[1] in ('existing', 'repeated') then
       return words[2];
     elsif words[1] = 'held' then
       perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
-        case when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+        case when words[3] = 'other' then format('That job has another name: %s. onConflict returns or replaces only a job of the same name. '
+                                                 || 'If the two jobs may be live together, start each key with a prefix for its job.', to_json(array_to_string(words[4:], ' ')))
+             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
              else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
         'BUSINESS_KEY_HELD', 'unique_violation');
+    elsif words[2] = 'name' then
+      perform _enqueue_fail(job_name, format(
+        'idempotencyKey %s was already used for %s (job %s). All job names share one set of keys, so start the key with a prefix, as in %s.',
+        to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[3], to_json(new_job.name || ':' || new_job.idempotency_key)),
+        'IDEMPOTENCY_KEY_HELD', 'unique_violation');
     elsif words[2] = 'missing' then
-      perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+      perform _enqueue_fail(job_name, 'A tenant holds the key, but the call has no tenant, and so would take the key for all tenants. Pass the option tenant.', 'TENANT_REQUIRED');
     elsif words[2] = 'disabled' then
       perform _enqueue_fail(job_name, format(
         'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
@@ -4663,7 +4815,7 @@ begin
         options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
     end if;
     perform _enqueue_fail(job_name, format(
-      '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
+      '%s %s is held by another tenant. To give each tenant its own keys, remove perTenant: false from the job''s definition, and start a worker with that definition.',
       words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
   if order_key is not null then

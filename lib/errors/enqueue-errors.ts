@@ -28,12 +28,17 @@ export class BusinessKeyHeldError extends RatchetError {
     /** The id of the job that could not be redriven because of the key. That job stays in the dead letter. */
     readonly redriven?: string,
     isIrreplaceable = running,
+    /** The name of the job that has the key, if an enqueue has found a job of another name. */
+    readonly holderName?: string,
   ) {
     super(
       `BUSINESS_KEY_HELD: businessKey ${showValue(businessKey, 200)} is ` +
         (items
           ? describeDuplicateItems(items)
-          : heldBy(holder) + describeFix(holder, isIrreplaceable, redriven)),
+          : heldBy(holder) +
+            (holderName === undefined
+              ? describeFix(holder, isIrreplaceable, redriven)
+              : describeOtherName(holderName))),
     );
   }
 }
@@ -55,6 +60,14 @@ function describeFix(holder: string | undefined, running: boolean, redriven: str
         'Cancel it or let it finish, and enqueue again when it has ended.'
     : ". To get that job instead of this error, set onConflict to 'return'. " +
         "To cancel that job and enqueue yours, set onConflict to 'replace'.";
+}
+
+function describeOtherName(holderName: string): string {
+  return (
+    `, which has another name: ${showValue(holderName, 200)}. onConflict returns or replaces only a job of the same name. ` +
+    'If the two jobs may be live together, start each key with a prefix for its job. Otherwise cancel that job, ' +
+    'or let it finish, and enqueue again.'
+  );
 }
 
 function describeDuplicateItems([first, second]: readonly [number, number]): string {

@@ -1,4 +1,4 @@
-/** Creates the error for a key that another tenant holds. The message must not name that tenant. */
+/** Creates the errors for a key that a tenant holds. The messages must not name that tenant. */
 import { ratchetError, type RatchetErrorOf } from './catalogue.js';
 import { showValue } from './wording.js';
 
@@ -9,7 +9,21 @@ export function keyConflictError(
 ): RatchetErrorOf<'TENANT_CONFLICT'> {
   return ratchetError(
     'TENANT_CONFLICT',
-    `${subject}: ${option} ${showValue(key, 200)} belongs to another tenant. All tenants share the keys of a job, ` +
-      'unless its definition has perTenant: true. Add that option, or use a key that is unique among all tenants.',
+    `${subject}: ${option} ${showValue(key, 200)} belongs to another tenant. All tenants share the keys of a job ` +
+      'whose definition has perTenant: false. Remove that option, or use a key that is unique among all tenants.',
+  );
+}
+
+/** Creates the error for a job that a store has rejected because the job has no tenant. */
+export function missingTenantError(job: {
+  readonly name: string;
+  readonly isScopeUnknown?: true | undefined;
+}): RatchetErrorOf<'TENANT_REQUIRED'> {
+  return ratchetError(
+    'TENANT_REQUIRED',
+    `The job ${showValue(job.name, 200)}`,
+    'the call has no tenant, and so would take the key for all tenants. Use forTenant(id) for the tenant that the ' +
+      'call is about, or use a key that no tenant uses.',
+    `${job.isScopeUnknown ? 'is perTenant or ' : ''}has a key that a tenant holds`,
   );
 }

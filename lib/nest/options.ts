@@ -267,7 +267,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    */
   shutdownSignals?: boolean | undefined;
   /**
-   * How long an idempotency key is remembered (at least 1s).
+   * How long an idempotency key is remembered (at least 1s). The key also stays while its job is live.
    *
    * A key can override this with its own `expiresIn`.
    *

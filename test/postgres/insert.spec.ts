@@ -345,7 +345,7 @@ describe('PostgresJobStore.insert', () => {
   it.each<[string, (index: number, length: number) => Partial<NewJob>]>([
     [
       'one idempotency key',
-      () => ({ idempotencyKey: { key: 'one', expiresInMs: 60_000 }, keyCheck: 'report' }),
+      () => ({ idempotencyKey: { key: 'one', expiresInMs: 60_000 }, keyCheck: 'strict' }),
     ],
     ['one business key to replace', (_, length) => ({ businessKey: `one-${length}`, onConflict: 'replace' })],
     ['many business keys to replace', (index) => ({ businessKey: `many-${index}`, onConflict: 'replace' })],
@@ -490,7 +490,10 @@ describe('PostgresJobStore.insert', () => {
     const limits = { order: 'kept', turns: [{ limit: 'account', key: 'a', rateKey: 'a' }] } as const;
     await store.insert([newJob({ name: 'ordered', businessKey, limits }), newJob({ businessKey: taken })]);
     await database.query('delete from ratchet.line_change');
-    await store.insert([newJob({ businessKey, onConflict: 'replace' }), newJob({ businessKey: taken })]);
+    await store.insert([
+      newJob({ name: 'ordered', businessKey, onConflict: 'replace' }),
+      newJob({ businessKey: taken }),
+    ]);
     expect(await database.query('select name from ratchet.line_change')).toEqual([{ name: 'ordered' }]);
   });
 

@@ -13,7 +13,7 @@ const context = {
   run: <T>(_: unknown, _ctx: unknown, next: () => T) => next(),
   tenant: 'tenantId',
 };
-const Global = defineJob<number>('bill');
+const Global = defineJob<number>('bill', { perTenant: false });
 const Scoped = defineJob<number>('bill', { perTenant: true });
 const KEYS = [
   ['an idempotency key', (key: string) => ({ idempotencyKey: key })],
@@ -30,6 +30,7 @@ async function bootProducer() {
   const { jobs } = connectionOf(app);
   const declare = (isScoped: boolean) =>
     jobs.declareScopes([{ name: 'bill', hasTenantKeys: isScoped, needsTenant: isScoped }]);
+  await declare(false);
   return { scheduler, jobs, declare, client: await apps.database.connect() };
 }
 
@@ -91,7 +92,7 @@ describe('the option tenant of the SQL function enqueue', () => {
       const call = (tenant: unknown, key = 'k') => enqueue(client, { tenant, ...keyed(key) });
       const first = await call(7);
       expect([await call('7'), await call(undefined)]).toEqual([first, first]);
-      await expect(call("🙂'%")).rejects.toThrow(/^TENANT_CONFLICT\D*perTenant: true\D*$/);
+      await expect(call("🙂'%")).rejects.toThrow(/^TENANT_CONFLICT\D*perTenant: false\D*$/);
 
       await declare(true);
       expect(await call(7)).toBe(first);
@@ -178,6 +179,93 @@ describe.each(KEYS)('%s that an open transaction holds', (_, keyed) => {
     expect(await rejected).toMatchObject({ code: 'TENANT_CONFLICT' });
     await transaction.query('commit');
     expect(await scheduler.count()).toBe(2);
+  });
+});
+
+describe.each(KEYS)('%s of a job without the option perTenant', (_, keyed) => {
+  const Bill = defineJob<number>('bill');
+  const key = keyed('k');
+
+  async function boot() {
+    const { scheduler } = await apps.boot({ other: [defineJob('other'), () => undefined] }, { context });
+    const [one, two] = [await apps.database.connect(), await apps.database.connect()];
+    return { north: scheduler.forTenant('north'), scheduler, one, two };
+  }
+
+  it('belongs to the tenant that SQL names', async () => {
+    const { north, one } = await boot();
+    const [id, other] = [
+      await enqueue(one, { tenant: 'north', ...key }),
+      await enqueue(one, { tenant: 'south', ...key }),
+    ];
+    expect([(await north.enqueue(Bill, 1, key)).id, other === id]).toEqual([id, false]);
+  });
+
+  it("makes SQL without a tenant wait for a tenant's transaction, and succeed if that transaction rolls back", async () => {
+    const { north, one, two } = await boot();
+    for (const end of ['rollback', 'commit']) {
+      await one.query('begin');
+      await north.enqueue(Bill, 1, { ...keyed(end), transaction: one });
+      const webhook = enqueue(two, keyed(end)).catch((error: unknown) => (error as Error).message);
+      await until(isBlocked);
+      await one.query(end);
+      expect((await webhook).startsWith('TENANT_REQUIRED')).toBe(end === 'commit');
+    }
+  });
+
+  it('makes a tenant wait for the transaction of SQL without a tenant', async () => {
+    const { north, one, two } = await boot();
+    await Promise.all([one.query('begin'), two.query('begin')]);
+    const id = await enqueue(one, key);
+    const repeat = north.enqueue(Bill, 1, { ...key, transaction: two });
+    await until(isBlocked);
+    await one.query('commit');
+    expect((await repeat).id).toBe(id);
+    await two.query('commit');
+  });
+
+  it.each([
+    ['north', undefined, '40001'],
+    [undefined, 'north', '40001'],
+    ['north', 'south', 'created'],
+  ])(
+    'of %s, committed after the snapshot of a stricter transaction of %s, gives %s',
+    async (first, second, outcome) => {
+      const { one, two } = await boot();
+      await two.query('begin isolation level repeatable read; select 1');
+      await enqueue(one, { tenant: first, ...key });
+      const result = await enqueue(two, { tenant: second, ...key }).then(
+        () => 'created',
+        ({ code }: { code: string }) => code,
+      );
+      await two.query('rollback');
+      expect(result).toBe(outcome);
+    },
+  );
+
+  it("locks more keys in one transaction than the server's lock table could hold", async () => {
+    const { north, one } = await boot();
+    const items = Array.from({ length: 2_000 }, (_item, no) => ({ payload: 1, options: keyed(String(no)) }));
+    await one.query('begin');
+    await north.enqueueMany(Bill, items, { transaction: one });
+    const { rowCount } = await one.query('select from pg_locks where pid = pg_backend_pid()');
+    await one.query('rollback');
+    expect(rowCount).toBeLessThan(200);
+  });
+});
+
+describe('an expired idempotency key whose job is live', () => {
+  it('survives the retention of 0.4.0, but not the removal of its tenant', async () => {
+    const { jobs, client } = await bootProducer();
+    const id = await enqueue(client, { tenant: 'a', idempotencyKey: 'default' });
+    await enqueue(client, { idempotencyKey: { key: 'own', expiresIn: '24h' } });
+    await client.query(`update ratchet.idempotency_key set expires_at = expires_at - interval '25h', named_until = named_until - interval '25h';
+      delete from ratchet.idempotency_key where expires_at <= now()`);
+    const keys = () => apps.database.query('select key from ratchet.idempotency_key');
+    expect(await keys()).toEqual([{ key: 'default' }]);
+    expect(await enqueue(client, { tenant: 'a', idempotencyKey: 'default' })).toBe(id);
+    await jobs.removeTenant('a');
+    expect(await keys()).toEqual([]);
   });
 });
 

@@ -163,7 +163,7 @@ function settingsOf(name: string, flags: Arguments, live: readonly NodeFacts[], 
   }
   const tenantField = flags.has('tenant')
     ? (typedField ?? agreed('tenantField', fields, undefined))
-    : undefined;
+    : fields[0];
   // Without a version, the worker finds out which format the payload has.
   const isVersionKnown = typedVersion !== undefined || versions.length > 0;
   return { lane, priority, version: isVersionKnown ? version : undefined, tenantField, hints };

@@ -122,11 +122,12 @@ export class JobCompleter {
         ? permitsOf(definition, payload, job.limitKey, { tenant, context })
         : statedPermits(job, orderKey);
 
-    const tenantField = (debounce ?? job.businessKey ?? job.idempotencyKey) && this.options.context?.tenant;
+    const tenantField = debounce && hooks?.tenant;
+    const hasTenantKeys = definition.perTenant !== false && !job.isScopeUnknown;
     const added: Partial<NewJob> = {
       tags,
       ...(tenantField && { tenantField }),
-      ...(definition.perTenant && tenant !== undefined && scopedKeysOf(job, tenant)),
+      ...(hasTenantKeys && tenant !== undefined && scopedKeysOf(job, tenant)),
       ...(limits && { limits }),
       ...(extras !== undefined && { metadata: withExtras(job.metadata, extras) }),
       ...(debounce && { debounce, delayMs: debounce.periodMs }),

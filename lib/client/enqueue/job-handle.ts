@@ -243,7 +243,7 @@ export function handlesOf(
 
 function heldError(
   job: NewJob,
-  { holder, running }: Extract<Submitted, { outcome: 'held' }>,
+  { holder, running, holderName }: Extract<Submitted, { outcome: 'held' }>,
 ): BusinessKeyHeldError {
   const hasFailedToReplace = running && job.onConflict === 'replace';
   return new BusinessKeyHeldError(
@@ -253,6 +253,7 @@ function heldError(
     undefined,
     undefined,
     running,
+    holderName,
   );
 }
 
@@ -267,8 +268,7 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
       inserted.within?.bring(inserted.id);
       return new AwaitableHandle(results, { id: inserted.id, created: true }, job, inserted.within);
     case 'existing': {
-      const { id, status, within, otherName, holderName } = inserted;
-      const name = holderName ?? otherName ?? job.name;
+      const { id, status, within, holderName: name = job.name } = inserted;
       return new AwaitableHandle(results, { id, created: false, name, status }, job, within);
     }
     case 'held':

@@ -414,16 +414,16 @@ export class JobMaker {
       if (metadata !== undefined)
         settings.metadata = encodeMetadata(definition.name, metadata, `${prefix}metadata`);
       if (idempotencyKey) {
-        const { key, expiresIn: expiresInMs = this.options.idempotencyExpiryMs } = idempotencyKey;
-        settings.idempotencyKey = { key, expiresInMs };
+        const { key, expiresIn: expiresInMs } = idempotencyKey;
+        settings.idempotencyKey = expiresInMs
+          ? { key, expiresInMs }
+          : { key, expiresInMs: this.options.idempotencyExpiryMs, lastsWhileLive: true };
         settings.keyCheck = 'strict';
       }
-      if (
-        (idempotencyKey ?? given.businessKey) &&
-        this.#placeholders.has(definition) &&
-        !definition.perTenant
-      )
+      if (!idempotencyKey && !given.businessKey) return settings;
+      if (this.#placeholders.has(definition) && definition.perTenant === undefined)
         settings.isScopeUnknown = true;
+      if (this.context?.tenant) settings.tenantField = this.context.tenant;
       return settings;
     };
     return readInput(options, path ?? 'options', enqueueRefusal(definition.name), read, prefix);
@@ -459,7 +459,7 @@ function isComplete(definition: JobDefinition, job: DraftJob, origin: JobOrigin 
     origin ??
     definition.limits ??
     definition.tags ??
-    definition.perTenant ??
+    (definition.perTenant || undefined) ??
     definition.expiresInMs ??
     job.limitKey ??
     job.orderKey ??

@@ -17,6 +17,9 @@ import { combineTags } from '../../jobs/definition/job-tags.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
 import { priorityOf } from '../../jobs/definition/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/definition/recurrence.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
+import { findOwner, twinKeyOf } from '../../store/rules/keys.js';
+import { takerOf } from '../../store/rules/occurrences.js';
 import { areOtherTenants, contextAs, scopedKey, unscoped } from '../../jobs/rules/tenants.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -431,7 +434,7 @@ export class ScheduleControl {
     };
     if (!definition || tenant === undefined || spec.businessKey === undefined) return completed;
     const { key } = unscoped(spec.businessKey);
-    return { ...completed, businessKey: definition.perTenant ? scopedKey(tenant, key) : key };
+    return { ...completed, businessKey: definition.perTenant === false ? key : scopedKey(tenant, key) };
   }
 
   async #specOf(request: ReadNewSchedule): Promise<ScheduleSpec> {
@@ -513,7 +516,8 @@ export class ScheduleControl {
       return { now, row };
     const write = annotatedWrite(spec, row, now, this.#rules);
     if (!write) return row && { now, row };
-    const [outcome] = await store.write([write]);
+    const twin = await this.#holderOfTwin(spec, row);
+    const [outcome] = twin ? [{ heldBy: twin.id }] : await store.write([write]);
     if (typeof outcome === 'object') {
       if (this.#caller.tenant) this.#requireOwnKey(label, (await store.byIds([outcome.heldBy])).schedules);
       throw ratchetError(
@@ -530,6 +534,20 @@ export class ScheduleControl {
     const [written] = seen.schedules;
     if (written?.nextAt) this.#notifyDue(written.nextAt, seen.now);
     return written && { now: seen.now, row: written };
+  }
+
+  /** Returns the schedule that has a tenant's new business key in its other form, for example because 0.4.0 has stored it. */
+  async #holderOfTwin(spec: ScheduleSpec, row: ScheduleRow | undefined): Promise<{ id: string } | undefined> {
+    if (bareKey(spec.businessKey) === bareKey(row?.businessKey)) return undefined;
+    const taker = takerOf(spec);
+    const businessKey = twinKeyOf(spec.businessKey, taker.tenant);
+    const [twin] = businessKey ? await this.#target.store.list({ businessKey, limit: 1 }) : [];
+    const holder = twin && {
+      id: twin.id,
+      name: twin.template.name,
+      tenant: tenantOfSchedule(twin, this.#field),
+    };
+    return findOwner(taker, spec.businessKey, (key) => (key === businessKey ? holder : undefined));
   }
 
   async #mark(
@@ -635,7 +653,7 @@ function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'sched
   return ratchetError(
     'TENANT_CONFLICT',
     `${label}: A ${holder} of another tenant holds the businessKey ${showValue(businessKey, 200)}. ` +
-      'Put the tenant into the key, or set perTenant: true in the definition of the job.',
+      'Put the tenant into the key, or remove perTenant: false from the definition of the job.',
   );
 }
 

@@ -338,7 +338,10 @@ export const ENQUEUE_ERRORS = {
     retryable: true,
     describe: (text: string, options?: WithCause) => ({ text, options }),
   },
-  /** The job, limit or signal is `perTenant`, but the call has no tenant. Use `forTenant(id)`. See docs/tenants.md. */
+  /**
+   * The call has no tenant, but the job, limit or signal is `perTenant`, or a tenant holds the key. Use `forTenant(id)`. See
+   * docs/tenants.md.
+   */
   TENANT_REQUIRED: {
     name: 'TenantRequiredError',
     describe: (
@@ -346,7 +349,8 @@ export const ENQUEUE_ERRORS = {
       subject: string,
       problem = 'the call has no tenant. Use forTenant(id), or make the call in a context that has the field which ' +
         'the module option context.tenant names. With createJobContext, pass its option tenant.',
-    ) => `${subject} is perTenant, but ${problem}`,
+      reason = 'is perTenant',
+    ) => `${subject} ${reason}, but ${problem}`,
   },
   /** The tenant is empty, or is neither a string nor an integer. Or the module option `context.tenant` is missing. */
   INVALID_TENANT: {

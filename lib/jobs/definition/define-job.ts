@@ -133,7 +133,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
         debounce: Object.freeze({ periodMs: debounce.periodMs, maxWaitMs: debounce.maxWaitMs }),
       }),
       ...(tags && { tags }),
-      ...(perTenant && { perTenant }),
+      ...(perTenant !== undefined && { perTenant }),
       history: policy.history ?? 'keep',
       keepLogs: policy.keepLogs,
       ...(policy.encrypted === false && { encrypted: false }),

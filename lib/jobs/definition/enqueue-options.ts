@@ -100,11 +100,11 @@ export interface EnqueueKeys {
   /** A key of 1 to 200 characters that only one job can hold at a time. The key is free again when that job ends. */
   businessKey?: string | undefined;
   /**
-   * What to do if another job holds the business key.
+   * What to do if a job of the same name holds the business key. A job of another name always causes a
+   * `BusinessKeyHeldError`.
    *
    * - `'reject'`: throw a `BusinessKeyHeldError`.
-   * - `'return'`: return the handle of the other job, with `created: false`. If that job has another name, the handle's
-   *   `name` shows that, and the call does not use up its `idempotencyKey`.
+   * - `'return'`: return the handle of the other job, with `created: false`.
    * - `'replace'`: if the other job is pending, cancel it and enqueue this job instead.
    *
    * @defaultValue `'reject'`
@@ -113,7 +113,8 @@ export interface EnqueueKeys {
   /**
    * A key of 1 to 200 characters that makes the enqueue safe to repeat. Until the key expires, another enqueue with the
    * same key returns the first job with `created: false`, even if that job has ended. All job names share one set of keys.
-   * A key of another job name throws `IDEMPOTENCY_KEY_HELD`.
+   * A key of another job name throws `IDEMPOTENCY_KEY_HELD`. Unless the key has its own `expiresIn`, it does not expire
+   * while its job is live.
    */
   idempotencyKey?: string | IdempotencyKey | undefined;
 }

@@ -256,7 +256,7 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly keepLogs?: boolean | undefined;
   /** False if the job's values are stored plain, even with the module option `encryption`. */
   readonly encrypted?: boolean | undefined;
-  /** True if the job's keys and its own limit are separate for each tenant. */
+  /** Undefined if the job's keys belong to its tenant, but the job needs no tenant. */
   readonly perTenant?: boolean | undefined;
   /** The job's own limit and the limits that it shares with other jobs. Undefined if the job has no limits. */
   readonly limits?: readonly LimitDefinition[] | undefined;
@@ -344,7 +344,8 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly businessKey: string | undefined;
   /**
    * The idempotency key that the job was enqueued with, even if the key has expired. Pass it to APIs that accept such a
-   * key. Two tenants can have the same key for a `perTenant` job, so combine that key with `tenant`.
+   * key. For a key that belongs to a tenant, this is a UUID that is derived from the tenant and the key. The value is the
+   * same in every execution.
    */
   abstract readonly idempotencyKey: string | undefined;
   /** The job's tenant, always as a string. See the module option `context.tenant`. */

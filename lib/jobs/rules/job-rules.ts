@@ -47,7 +47,7 @@ export const JOB_RULES = {
   backoff: readBackoff,
   timeout: accept.positiveDuration,
   expiresIn: accept.positiveDuration,
-  key: accept.textWithoutPrefix(JOB_LIMITS.keyLength, SCOPE_PREFIX, 'marks the keys of perTenant jobs'),
+  key: accept.textWithoutPrefix(JOB_LIMITS.keyLength, SCOPE_PREFIX, 'marks the keys of tenants'),
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,
   runAt: (input: Input): Date => requireMeantDate(input, readStorableDate(input)),

@@ -82,6 +82,15 @@ function isForDebounce({ name }: LimitDefinition): boolean {
   return name.endsWith(DEBOUNCE_SUFFIX);
 }
 
+/** True if a job with a tenant waits in that tenant's queues, although the limit also accepts jobs without a tenant. */
+function followsTenant(limit: LimitDefinition): boolean {
+  return limit.perTenant === undefined && isForDebounce(limit);
+}
+
+function isScoped(limit: LimitDefinition, tenant: string | undefined): boolean {
+  return limit.perTenant ?? (tenant !== undefined && followsTenant(limit));
+}
+
 /**
  * True if the enqueue option `limitKey` has an effect for this definition. If the limits compute their keys from the
  * payload, `limitKey` overrides those keys. Otherwise it is the key for the job's own `concurrency` or `rateLimit`.
@@ -120,7 +129,7 @@ export function permitsOf(
     const rateKey = rateBy === by ? key : keyBy(rateBy);
     if (tenant !== undefined && (key || rateKey) && lacksChoice(limit))
       refuseMissingChoices([limitChoice(definition, limit)]);
-    if (!limit.perTenant) return { limit: limit.name, key, rateKey };
+    if (!isScoped(limit, tenant)) return { limit: limit.name, key, rateKey };
     return { limit: limit.name, key: tenantKey(tenant, key), rateKey: tenantKey(tenant, rateKey) };
   });
   return { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
@@ -174,7 +183,7 @@ function coversLimits(definition: JobDefinition, { permits = [], limitKey, metad
     if (!permit) return false;
     const hasOwnKey = mayHaveOwnKey(definition, limit);
     const covers = (keyOf: LimitKey<unknown> | undefined, key: string): boolean => {
-      if (limit.perTenant)
+      if (isScoped(limit, tenant))
         return keyOf
           ? key.startsWith(scopedKey(tenant ?? ''))
           : key === tenantKey(tenant, hasOwnKey ? limitKey : '');
@@ -233,6 +242,13 @@ export interface QueueRule {
   readonly keySource: 'payload' | 'limitKey' | 'none';
   /** True if each tenant has its own queues. */
   readonly perTenant?: boolean;
+  /** True if each tenant has its own queues, and the jobs without a tenant use the global queues. */
+  readonly followsTenant?: boolean;
+}
+
+/** True if the rule puts the jobs of this tenant into queues of their own. */
+export function hasTenantQueues(rule: QueueRule, tenant: string | undefined): boolean {
+  return rule.perTenant === true || (rule.followsTenant === true && tenant !== undefined);
 }
 
 /** Returns undefined if the definition's jobs are neither debounced nor ordered. */
@@ -242,6 +258,7 @@ export function queueRuleOf(definition: JobDefinition): QueueRule | undefined {
   const { key, order } = first.concurrency;
   const keySource = key ? 'payload' : mayHaveOwnKey(definition, first) ? 'limitKey' : 'none';
   const rule = { limit: first.name, order, delayMs: definition.debounce?.periodMs ?? 0, keySource } as const;
+  if (followsTenant(first)) return { ...rule, followsTenant: true };
   return first.perTenant ? { ...rule, perTenant: true } : rule;
 }
 
@@ -269,7 +286,8 @@ export function placedPermits(
   const [first, ...reservations] = limits.turns;
   const { limit, order, delayMs, keySource } = rule;
   const own = { payload: shownKey(stated).key ?? '', limitKey, none: '' }[keySource];
-  const key = rule.perTenant ? tenantKey(job.tenant ?? tenantInText(job.metadata), own) : own;
+  const tenant = job.tenant ?? tenantInText(job.metadata);
+  const key = hasTenantQueues(rule, tenant) ? tenantKey(tenant, own) : own;
   return {
     limits: { turns: [{ limit, key, rateKey: id }, ...reservations], order },
     delayMs: first?.limit === limit ? 0 : delayMs,
@@ -301,7 +319,7 @@ export function sharedKeysOf(
   limit: LimitDefinition,
 ): { readonly key: boolean; readonly rateKey: boolean } {
   const [by, rateBy] = keyFunctionsOf(limit);
-  const isFixed = !limit.perTenant && !mayHaveOwnKey(definition, limit);
+  const isFixed = !limit.perTenant && !followsTenant(limit) && !mayHaveOwnKey(definition, limit);
   return { key: isFixed && !by, rateKey: isFixed && !rateBy };
 }
 

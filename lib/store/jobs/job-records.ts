@@ -133,7 +133,7 @@ export interface JobRecords<Tx = unknown> {
    */
   pinPayloads(jobs: readonly ClaimPins[]): Promise<readonly ClaimRef[]>;
   /**
-   * Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. A call without the definition of a `perTenant` job then uses the tenant's keys.
+   * Saves what an insert with `isScopeUnknown` must know. Only an app with tenants calls this method, for all of its jobs.
    */
   declareScopes(scopes: readonly DeclaredScope[]): Promise<void>;
   /** Deletes a tenant's idempotency keys and what its debounced jobs have left. Returns the number of deleted rows. */
@@ -172,7 +172,7 @@ export interface JobRecords<Tx = unknown> {
 /** @inline */
 export interface DeclaredScope {
   readonly name: string;
-  /** True if the job is `perTenant`. */
+  /** False if the job's definition has `perTenant: false`. */
   readonly hasTenantKeys: boolean;
   /** True if the job or one of its limits is `perTenant`. */
   readonly needsTenant: boolean;

@@ -32,20 +32,29 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly businessKey?: string;
   /** Decides what happens if a live job already holds the business key. The default is `reject`. */
   readonly onConflict?: 'reject' | 'return' | 'replace';
-  readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
+  /** A store must give the job's handler `handlerKeyOf(key)`, and must save that value with the job. */
+  readonly idempotencyKey?: {
+    readonly key: string;
+    readonly expiresInMs: number;
+    /** Set if the key has the default period, which does not end while the key's job is live. */
+    readonly lastsWhileLive?: true;
+  };
   /**
-   * Set with an idempotency key. Asks the store for the `status` and `otherName` of a result. With `strict`, a key that
-   * was taken under another job name gives the outcome `held`. Only spool entries of 0.4.0 and earlier have `report`.
+   * Set with an idempotency key. Asks the store for the `status` of a result, and for the outcome `held` if the key was taken
+   * under another job name. Spool entries of 0.4.0 and earlier can have another string here, which means the same.
    */
-  readonly keyCheck?: 'report' | 'strict' | undefined;
+  readonly keyCheck?: 'strict' | undefined;
   /**
-   * Set if the job has a key, and was enqueued without its definition. If the job's handler has declared `perTenant`, a
-   * store with the feature `tenants` scopes the keys to the job's tenant, or answers `tenantFault: 'missing'`.
+   * Set if the job has a key, and was enqueued without its definition. The store then scopes the keys to the job's
+   * tenant, or answers `tenantFault: 'missing'`, as `inDeclaredScopes` says.
    */
   readonly isScopeUnknown?: true;
   /** The store itself sets this, if the job has no tenant although its declared scope needs one. */
   readonly lacksTenant?: true;
-  /** The option `context.tenant`. If the job that has this job's key has no tenant, this field of its context counts. */
+  /**
+   * The option `context.tenant`, for a job with a key. If the job that has this job's key has no tenant, this field of its
+   * context counts.
+   */
   readonly tenantField?: string;
   readonly tags: readonly string[];
   /** The metadata as JSON text. */
@@ -152,7 +161,7 @@ export function mergeGroupOf(job: NewJob): string | undefined {
   return job.debounce && mergeGroup(debounceKeyOf(job), tenantInText(job.metadata));
 }
 
-/** Returns the keys of a `perTenant` job as they are stored. */
+/** Returns the keys of a tenant's job as they are stored, unless its definition has `perTenant: false`. */
 export function scopedKeysOf({ businessKey, idempotencyKey }: NewJob, tenant: string): Partial<NewJob> {
   return {
     ...(businessKey !== undefined && { businessKey: scopedKey(tenant, businessKey) }),
@@ -207,12 +216,7 @@ export type Inserted =
       readonly mergedDueInMs?: number;
       /** The status of the existing job, unless that job has been deleted. */
       readonly status?: JobStatus;
-      /** The job name under which the idempotency key was taken, if that name is known and differs. */
-      readonly otherName?: string;
-      /**
-       * The name of the existing job, if that job holds the business key and has another name. The store must then not
-       * store the idempotency key, and reports no `status`.
-       */
+      /** The name of the existing job, if an older release has bound the idempotency key to a job of another name. */
       readonly holderName?: string;
     }
   /**
@@ -223,9 +227,11 @@ export type Inserted =
       readonly outcome: 'held';
       readonly holder?: string;
       readonly running: boolean;
-      /** Names the key that another tenant holds, or says that the job needs a tenant and has none. */
+      /** Names the key that another tenant holds. With `missing`, the job has no tenant, but needs one or has a tenant's key. */
       readonly tenantFault?: 'idempotencyKey' | 'businessKey' | 'missing';
       readonly otherName?: string;
+      /** The name of the job that holds the business key, if that name differs. No `onConflict` applies to such a job. */
+      readonly holderName?: string;
     }
   /** The parent's claim is no longer held. */
   | { readonly outcome: 'fenced' }

@@ -2,6 +2,9 @@
  * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store and
  * MongoDB call these rules. PostgreSQL has the same rules in SQL.
  */
+import { createHash } from 'node:crypto';
+import { ratchetError } from '../../errors/catalogue.js';
+import { keyConflictError, missingTenantError } from '../../errors/tenant-error.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
 import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
@@ -20,9 +23,16 @@ export interface KeyOwner {
   readonly tenant?: string | undefined;
 }
 
+/** The stored form of an idempotency key or a receipt. */
+export interface KeyRow extends KeyOwner {
+  readonly expiresAtMs: number;
+  /** True if the key has the default period. Older releases did not record this. */
+  readonly lastsWhileLive?: boolean | undefined;
+}
+
 type LiveJob = KeyOwner & { readonly state: JobState; readonly createdAt?: Date };
 /** The idempotency keys and receipts that an insert takes. */
-export type TakenKeys = Map<string, KeyOwner & { readonly expiresInMs: number }>;
+export type TakenKeys = Map<string, Omit<KeyRow, 'expiresAtMs'> & { readonly expiresInMs: number }>;
 export type FoundStatus = { readonly name: string; readonly status: JobStatus };
 
 export interface KnownTenants {
@@ -30,14 +40,16 @@ export interface KnownTenants {
   readonly tenants?: ReadonlySet<string | undefined>;
   /** Returns the metadata of a key's job that has no tenant, as JSON text. */
   metadataOf?(id: string): string | undefined;
+  /** Returns when the job of an expired key has ended, or `Infinity` if that job is live. */
+  liveUntilMs?(id: string): number | undefined;
 }
 
 /** Looks up the keys that are already stored before the insert. */
 export interface KnownKeys extends KnownTenants {
   /** Returns the live job that holds a business key. */
   holderOf(businessKey: string): LiveJob | undefined;
-  /** Returns the job that has an idempotency key, unless the key has expired. */
-  ownerOf(idempotencyKey: string): KeyOwner | undefined;
+  /** Returns the job that has an idempotency key, if `isKeyHeld` says so. `job` is the new job that asks for the key. */
+  ownerOf(idempotencyKey: string, job?: NewJob): KeyOwner | undefined;
   /** Returns the live job that was enqueued last in this `mergeGroup`. */
   lastDebounced?(key: string): LiveJob | undefined;
 }
@@ -58,7 +70,7 @@ export function checkKeys(
   return jobs.map((job) => {
     if (
       job.lacksTenant ||
-      isHeldInScope(job, job.idempotencyKey?.key, known, (form) => known.ownerOf(form)) ||
+      isHeldInScope(job, job.idempotencyKey?.key, known, (form) => known.ownerOf(form, job)) ||
       isHeldInScope(job, job.businessKey, known, (form) => known.holderOf(form))
     )
       return { outcome: 'held', running: false, tenantFault: 'missing' };
@@ -67,7 +79,7 @@ export function checkKeys(
     const owner = findOwner(
       caller,
       key?.key,
-      (form) => taken.get(form) ?? seenBy(job, known.ownerOf(form), known),
+      (form) => taken.get(form) ?? seenBy(job, known.ownerOf(form, job), known),
     );
     if (owner !== undefined) return repeatOf(job, owner);
     const holder = findOwner(
@@ -82,11 +94,58 @@ export function checkKeys(
     if (isCreated && job.businessKey !== undefined) holders.set(job.businessKey, caller);
     // A key that leads to a tenant's job belongs to that tenant, even if the call has no tenant.
     const tenant = caller.tenant ?? (isCreated ? undefined : holder?.tenant);
-    // A key that led to a job of another name would keep the caller's job from ever being created.
-    if (key && 'id' in inserted && !('holderName' in inserted))
-      taken.set(key.key, { id: inserted.id, name: job.name, tenant, expiresInMs: key.expiresInMs });
+    if (key && 'id' in inserted) {
+      const { expiresInMs, lastsWhileLive = false } = key;
+      taken.set(key.key, { id: inserted.id, name: job.name, tenant, expiresInMs, lastsWhileLive });
+    }
     return inserted;
   });
+}
+
+/**
+ * True if an idempotency key is taken at the given time. The SQL function `key_is_held` has the same rule.
+ *
+ * @param job - The job that asks for the key. Its kind of period counts if an older release has stored the key.
+ */
+export function isKeyHeld(row: KeyRow, atMs: number, known: KnownTenants, job?: NewJob): boolean {
+  return row.expiresAtMs > atMs || isHeldByItsJob(row, atMs, known, job);
+}
+
+/** True if the key has the default period, and its job had not ended at the given time. */
+export function isHeldByItsJob(row: KeyRow, atMs: number, known: KnownTenants, job?: NewJob): boolean {
+  const lastsWhileLive = row.lastsWhileLive ?? job?.idempotencyKey?.lastsWhileLive;
+  return lastsWhileLive === true && (known.liveUntilMs?.(row.id) ?? -Infinity) > atMs;
+}
+
+/** True if retention must keep an expired key while its job is live. A row without a name is not a key of the app. */
+export function mayOutlastPeriod({ name, lastsWhileLive }: Pick<KeyRow, 'name' | 'lastsWhileLive'>): boolean {
+  return lastsWhileLive ?? name !== undefined;
+}
+
+/**
+ * Returns a job's `ctx.idempotencyKey`. A tenant's key becomes a UUID, which fits every API whatever the tenant's id is.
+ * The value is saved with the job, so that the nodes of all releases show the same one. The SQL function `handler_key`
+ * has the same rule.
+ */
+export function handlerKeyOf(key: string): string {
+  if (bareKey(key) === key) return key;
+  const hash = createHash('sha256').update(key).digest('hex');
+  return hash.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, '$1-$2-4$3-8$4-$5');
+}
+
+/** Returns the job's own copy of its idempotency key. */
+export function keyForHandler({ idempotencyKey }: NewJob): NewJob['idempotencyKey'] {
+  return idempotencyKey && { key: handlerKeyOf(idempotencyKey.key), expiresInMs: idempotencyKey.expiresInMs };
+}
+
+/** Returns the error for a job that was rejected because of a tenant, or because of its idempotency key. */
+export function keyErrorOf(job: NewJob, result: Inserted | undefined): Error | undefined {
+  if (result?.outcome !== 'held') return undefined;
+  const { tenantFault, otherName, holder = '' } = result;
+  if (tenantFault === 'missing') return missingTenantError(job);
+  const key = bareKey(tenantFault === 'businessKey' ? job.businessKey : job.idempotencyKey?.key) ?? '';
+  if (tenantFault) return keyConflictError(`Job "${job.name}"`, tenantFault, key);
+  return otherName ? ratchetError('IDEMPOTENCY_KEY_HELD', job.name, key, holder, otherName) : undefined;
 }
 
 /** True if the job has no tenant, and its name holds the key in a tenant's scope. The job may then be a duplicate. */
@@ -97,7 +156,33 @@ export function isHeldInScope(
   lookUp: (key: string) => KeyOwner | undefined,
 ): boolean {
   if (key === undefined || !tenants?.size || tenantInText(metadata)) return false;
-  return [...tenants].some((tenant) => tenant && lookUp(scopedKey(tenant, key))?.name === name);
+  return ownerInScope(name, key, tenants, lookUp) !== undefined;
+}
+
+function ownerInScope<Owner extends Omit<KeyOwner, 'id'>>(
+  name: string | undefined,
+  key: string,
+  tenants: Iterable<string | undefined>,
+  lookUp: (key: string) => Owner | undefined,
+): Owner | undefined {
+  for (const tenant of tenants) {
+    const owner = tenant ? lookUp(scopedKey(tenant, key)) : undefined;
+    if (owner && owner.name === name) return owner;
+  }
+  return undefined;
+}
+
+/** Returns the live job that keeps a schedule or a redrive from taking a business key. Without a tenant, every scope counts. */
+export function findHolder<Holder extends Omit<KeyOwner, 'id'>>(
+  taker: Omit<KeyOwner, 'id'>,
+  key: string | undefined,
+  lookUp: (key: string) => Holder | undefined,
+  tenants: Iterable<string | undefined>,
+): Holder | undefined {
+  const holder = findOwner(taker, key, lookUp);
+  return holder || key === undefined || taker.tenant
+    ? holder
+    : ownerInScope(taker.name, key, tenants, lookUp);
 }
 
 /** Gives an owner without a tenant the tenant of its job's context. */
@@ -117,7 +202,8 @@ export function twinDebounceKeys({ debounce, limits, metadata }: NewJob): { key:
 
 /**
  * Returns a key's twin, which is the form that the key would have if the job's `perTenant` were switched. A key also counts
- * as taken if its twin is taken, so that a deploy which switches `perTenant` runs no duplicate.
+ * as taken if its twin is taken. So a key that was taken without a tenant holds for all tenants, and a deploy which switches
+ * `perTenant` runs no duplicate.
  */
 export function twinKeyOf(key: string | undefined, tenant: string | undefined): string | undefined {
   if (key === undefined || tenant === undefined) return undefined;
@@ -139,22 +225,29 @@ export function findOwner<Owner extends Omit<KeyOwner, 'id'>>(
 export function declaredScopes(handlers: readonly { readonly definition: JobDefinition }[]): DeclaredScope[] {
   return handlers.map(({ definition }) => ({
     name: definition.name,
-    hasTenantKeys: definition.perTenant === true,
+    hasTenantKeys: definition.perTenant !== false,
     needsTenant: needsTenant(definition),
   }));
 }
 
-/** Applies the scopes that handlers have declared to the jobs with `isScopeUnknown`. `scopes` is keyed by job name. */
+/**
+ * Applies the scopes that handlers have declared to the jobs with `isScopeUnknown`. `scopes` is keyed by job name. Without
+ * a declaration, the keys belong to the job's tenant.
+ */
 export function inDeclaredScopes<Job extends NewJob>(
   jobs: readonly Job[],
   scopes: ReadonlyMap<string, DeclaredScope>,
 ): Job[] {
   return jobs.map((job) => {
-    const scope = job.isScopeUnknown && scopes.get(job.name);
-    if (!scope?.needsTenant) return job;
+    if (!job.isScopeUnknown) return job;
+    const scope = scopes.get(job.name);
     const tenant = tenantInText(job.metadata);
-    if (tenant === undefined) return { ...job, lacksTenant: true };
-    return { ...job, ...(scope.hasTenantKeys && scopedKeysOf(job, tenant)), isScopeUnknown: undefined };
+    if (tenant === undefined) return scope?.needsTenant ? { ...job, lacksTenant: true } : job;
+    return {
+      ...job,
+      ...(scope?.hasTenantKeys !== false && scopedKeysOf(job, tenant)),
+      isScopeUnknown: undefined,
+    };
   });
 }
 
@@ -163,9 +256,7 @@ export function repeatOf(job: NewJob, { id, name: otherName = job.name, tenant }
   if (tenant && areOtherTenants(tenant, tenantInText(job.metadata)))
     return { outcome: 'held', running: false, tenantFault: 'idempotencyKey' };
   if (otherName === job.name || !job.keyCheck) return { outcome: 'existing', id };
-  return job.keyCheck === 'strict'
-    ? { outcome: 'held', holder: id, running: false, otherName }
-    : { outcome: 'existing', id, otherName };
+  return { outcome: 'held', holder: id, running: false, otherName };
 }
 
 /** Returns the ids of the existing jobs whose status an insert must report. */
@@ -187,7 +278,7 @@ export function withStatus(
   const existing = result.outcome === 'existing' && found.get(result.id);
   if (!existing) return result;
   const { name, status } = existing;
-  return name === job?.name || result.otherName ? { ...result, status } : { ...result, holderName: name };
+  return name === job?.name ? { ...result, status } : { ...result, holderName: name };
 }
 
 /** The result has a `mergedDueInMs` of 0 if the job must be merged. The store replaces that value when it merges. */
@@ -216,6 +307,7 @@ function checkBusinessKey({ id, name, onConflict }: NewJob, found: KeyOwner | Li
   if (!found) return { outcome: 'created', id };
   const stored = 'state' in found ? found : undefined;
   const { id: holder, name: holderName = name } = found;
+  if (holderName !== name) return { outcome: 'held', holder, running: false, holderName };
   // Like a running job, a job whose completed steps have compensations cannot be replaced.
   const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
   if (stored && onConflict === 'replace' && !running) {
@@ -227,7 +319,7 @@ function checkBusinessKey({ id, name, onConflict }: NewJob, found: KeyOwner | Li
     };
   }
   if (onConflict !== 'return') return { outcome: 'held', holder, running };
-  return { outcome: 'existing', id: holder, ...(holderName !== name && { holderName }) };
+  return { outcome: 'existing', id: holder };
 }
 
 /**

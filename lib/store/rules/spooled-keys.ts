@@ -6,12 +6,15 @@
  * leaves a note of its period, which is a further key that lasts as long as a receipt.
  */
 import { createHash } from 'node:crypto';
-import { ratchetError } from '../../errors/catalogue.js';
 import type { Inserted } from '../jobs/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
 import {
   findOwner,
+  isHeldByItsJob,
   isHeldInScope,
+  isKeyHeld,
+  keyErrorOf,
+  type KeyRow,
   type KeyOwner,
   type KnownTenants,
   repeatOf,
@@ -19,12 +22,6 @@ import {
   twinKeyOf,
 } from './keys.js';
 import { tenantInText } from '../../jobs/values/job-extras.js';
-import { bareKey } from '../../jobs/rules/job-rules.js';
-import { keyConflictError } from '../../errors/tenant-error.js';
-
-export interface KeyRow extends KeyOwner {
-  readonly expiresAtMs: number;
-}
 
 export interface KeyPlan {
   /** The results of the jobs whose key was taken at the time of the call, by id. These jobs skip the usual insert. */
@@ -36,6 +33,8 @@ export interface KeyPlan {
   /** The rows that the store must write after the insert. */
   readonly written: ReadonlyMap<string, KeyRow>;
 }
+
+const TENANT_MISSING: Inserted = { outcome: 'held', running: false, tenantFault: 'missing' };
 
 type Key = NonNullable<SpooledJob['idempotencyKey']>;
 
@@ -56,7 +55,6 @@ export function planKeys(
   nowMs: number,
   known: KnownTenants = {},
 ): KeyPlan {
-  const heldRow = (key: string) => ((rowOf(key)?.expiresAtMs ?? 0) > nowMs ? rowOf(key) : undefined);
   const decided = new Map<string, Inserted & KeyOwner>();
   const failed: KeyPlan['failed'][number][] = [];
   const written = new Map<string, KeyRow>();
@@ -71,15 +69,20 @@ export function planKeys(
     const owner = findOwner(
       { name, tenant },
       key.key,
-      (form) => ownerByKey.get(form) ?? seenBy(job, ownerAt(job, { ...key, key: form }, rowOf, nowMs), known),
+      (form) =>
+        ownerByKey.get(form) ?? seenBy(job, ownerAt(job, { ...key, key: form }, rowOf, nowMs, known), known),
     );
     const result = owner && repeatOf(job, owner);
     if (result?.outcome === 'existing') {
       decided.set(id, result);
       continue;
     }
-    const isAmbiguous = isHeldInScope(job, key.key, known, heldRow);
-    const error = errorOf(isAmbiguous ? { ...job, lacksTenant: true } : job, bareKey(key.key), result);
+    const isAmbiguous = isHeldInScope(job, key.key, known, (form) => {
+      const scoped = rowOf(form);
+      return scoped && isKeyHeld(scoped, nowMs, known, job) ? scoped : undefined;
+    });
+    // This is the error that the call would have thrown if the database had been available.
+    const error = keyErrorOf(job, isAmbiguous || job.lacksTenant ? TENANT_MISSING : result)?.toString();
     const note = { id, name, tenant, expiresAtMs: calledAtMs + RECEIPT_MS };
     ownerByKey.set(key.key, note);
     written.set(noteAt(error ? failedKey(key, job) : key, calledAtMs), note);
@@ -90,21 +93,14 @@ export function planKeys(
     }
     const expiresAtMs = calledAtMs + key.expiresInMs;
     freed.push(key.key);
-    written.set(key.key, row && row.expiresAtMs > expiresAtMs ? row : { ...note, expiresAtMs });
+    written.set(
+      key.key,
+      row && row.expiresAtMs > expiresAtMs
+        ? row
+        : { ...note, expiresAtMs, lastsWhileLive: key.lastsWhileLive === true },
+    );
   }
   return { decided, failed, freed, written };
-}
-
-/** Returns the error that the call would have thrown if the database had been available. */
-function errorOf(
-  { name, lacksTenant }: SpooledJob,
-  key: string,
-  result: Inserted | undefined,
-): string | undefined {
-  if (lacksTenant) return String(ratchetError('TENANT_REQUIRED', `The job "${name}"`));
-  if (result?.outcome !== 'held') return undefined;
-  if (result.tenantFault) return String(keyConflictError(`Job "${name}"`, result.tenantFault, key));
-  return String(ratchetError('IDEMPOTENCY_KEY_HELD', name, key, result.holder ?? '', result.otherName ?? ''));
 }
 
 /** Returns a job whose period overlaps the period of the call. Entries can be moved in any order, so that job may be a later one. */
@@ -113,6 +109,7 @@ function ownerAt(
   key: Key,
   rowOf: (key: string) => KeyRow | undefined,
   nowMs: number,
+  known: KnownTenants,
 ): KeyOwner | undefined {
   const { id, name, acceptedAt } = job;
   const calledAtMs = acceptedAt.getTime();
@@ -123,8 +120,9 @@ function ownerAt(
   if (row) {
     const takenAtMs = row.expiresAtMs - key.expiresInMs;
     // A time in the future shows that the key was taken with a longer `expiresIn`, at an unknown time.
-    if (row.id === id || takenAtMs > nowMs || Math.abs(takenAtMs - calledAtMs) < key.expiresInMs)
-      owners.unshift(row);
+    const overlaps = takenAtMs > nowMs || Math.abs(takenAtMs - calledAtMs) < key.expiresInMs;
+    const isOutlasted = row.expiresAtMs <= calledAtMs && isHeldByItsJob(row, calledAtMs, known, job);
+    if (row.id === id || overlaps || isOutlasted) owners.unshift(row);
   }
   return owners.find((owner) => (owner.name ?? name) === name && 'id' in repeatOf(job, owner)) ?? owners[0];
 }

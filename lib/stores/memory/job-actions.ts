@@ -13,6 +13,7 @@ import {
   afterReplacement,
   checkKeys,
   idsForStatus,
+  isKeyHeld,
   inDeclaredScopes,
   type KeyOwner,
   type KnownKeys,
@@ -40,9 +41,9 @@ export function insertJobs(
   const given = inDeclaredQueues(inDeclaredScopes(newJobs, jobs.scopes), data.limits.queueRules);
   if (given.some(({ parent }) => parent && !jobs.held(parent)) || !data.batches.accepts(given))
     return given.map(() => ({ outcome: 'fenced' }));
-  const ownerOf = (key: string): KeyOwner | undefined => {
+  const ownerOf = (key: string, job?: NewJob): KeyOwner | undefined => {
     const row = jobs.idempotencyKeys.get(key);
-    return row && row.expiresAtMs > now.getTime() ? row : undefined;
+    return row && isKeyHeld(row, now.getTime(), jobs, job) ? row : undefined;
   };
   const known: KnownKeys = {
     holderOf: (key) => jobs.holderOf(key),

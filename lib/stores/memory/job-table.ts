@@ -19,14 +19,13 @@ import {
   parsed,
 } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
-import type { KeyRow } from '../../store/rules/spooled-keys.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
 import type { UnservedLane } from '../../store/upkeep/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
 import { newId } from '../../support/randomness.js';
 import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
-import { findOwner, type KeyOwner } from '../../store/rules/keys.js';
+import { findHolder, keyForHandler, type KeyOwner, type KeyRow } from '../../store/rules/keys.js';
 import type { DeclaredScope } from '../../store/jobs/job-records.js';
 
 /**
@@ -71,6 +70,10 @@ export class JobTable {
   readonly scopes = new Map<string, DeclaredScope>();
   readonly tenants = new Set<string>();
   readonly metadataOf = (id: string): string | undefined => this.get(id)?.job.metadata;
+  readonly liveUntilMs = (id: string): number | undefined => {
+    const job = this.get(id);
+    return job?.isLive ? Infinity : job?.state.endedAt?.getTime();
+  };
   readonly #byId = new Map<string, MemoryJob>();
   readonly #byBusinessKey = new Map<string, MemoryJob>();
   /** The live and the failed jobs of each `debounce` key. */
@@ -93,9 +96,10 @@ export class JobTable {
     return job && isHeld(job.state, claimSeq) ? job : undefined;
   }
 
-  /** Returns the live job that holds a business key. With `taker`, the holder of the key's twin counts too. */
-  holderOf(businessKey: string, taker: Omit<KeyOwner, 'id'> = {}): MemoryJob | undefined {
-    return findOwner(taker, businessKey, (key) => this.#byBusinessKey.get(key));
+  /** Returns the live job that holds a business key. With `taker`, the key's other forms count too. */
+  holderOf(businessKey: string, taker?: Omit<KeyOwner, 'id'>): MemoryJob | undefined {
+    const lookUp = (key: string) => this.#byBusinessKey.get(key);
+    return taker ? findHolder(taker, businessKey, lookUp, this.tenants) : lookUp(businessKey);
   }
 
   /** Returns the live job that was enqueued last with this `debounce` key. The jobs of schedules do not count. */
@@ -137,7 +141,10 @@ export class JobTable {
 
   /** Adds a job without checking whether its business key or idempotency key is already in use. */
   add(given: NewJob, now: Date): MemoryJob {
-    const job = new MemoryJob(deepCopy(given), now);
+    const job = new MemoryJob(
+      deepCopy(given.idempotencyKey ? { ...given, idempotencyKey: keyForHandler(given) } : given),
+      now,
+    );
     this.#byId.set(job.id, job);
     this.all.add(job);
     if (job.tenant) this.tenants.add(job.tenant);

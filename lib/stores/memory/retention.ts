@@ -5,6 +5,7 @@
 import { type ArchiveSource, deletableBeforeMs } from '../../store/upkeep/archive-store.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
 import { DISCARD_NOTE_MS } from '../../store/jobs/watched-jobs.js';
+import { mayOutlastPeriod } from '../../store/rules/keys.js';
 import { canStillRun, type Need, needOf } from '../../store/rules/needed.js';
 import { owesUndo } from '../../store/rules/workflows.js';
 import { ageMs } from './cluster-table.js';
@@ -42,7 +43,9 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
         (endedAt && execution.claimSeq === String(claimSeq)),
     );
   }
-  const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
+  const expired = [...jobs.idempotencyKeys].filter(
+    ([, row]) => row.expiresAtMs <= now.getTime() && !(mayOutlastPeriod(row) && jobs.get(row.id)?.isLive),
+  );
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   for (const [id, at] of data.discardedAt) if (isOlder(at, DISCARD_NOTE_MS)) data.discardedAt.delete(id);
   data.appLocks.deleteExpired(now);

@@ -184,9 +184,11 @@ export interface KeyDocument {
   /** The job name of the call that took the key. Absent if an older release has written the document. */
   readonly name?: string | undefined;
   readonly tenant?: string | undefined;
-  /** The key without its scope. Only the key of a `perTenant` job has this field. */
+  /** The key without its scope. Only a key in a tenant's scope has this field. */
   readonly bareKey?: string;
   readonly expiresAt: Date;
+  /** True if the key stays taken after `expiresAt`, while its job is live. Absent if an older release has written the document. */
+  readonly lastsWhileLive?: boolean | undefined;
   /** The notice of a job that was discarded before the heartbeat of its node had fetched the notice. */
   readonly notice?: JobDocument['notice'];
 }

@@ -12,8 +12,6 @@ export const CALL_WARNINGS = {
     at the same instant, so such a job can start before a plain read shows the data of that transaction. In your
     handlers, read that data with { session: ctx.transaction } and transactional: true, or with { readConcern:
     'snapshot' }. If you already do, no action is needed.`,
-  /** A spooled job does not run, because a job of another name has its idempotency key. Give the key a prefix. */
-  IDEMPOTENCY_KEY_SHARED: `[once for each <pairOfNames>] A job from the spool was not restored. <error>`,
   JOB_SENT_AGAIN: `[once for each <jobName>] Job <id> (<jobName:value>) is sent again, because its insert got no reply
     and the job was not found. If the job has history: 'drop', it may already have succeeded, and then runs twice. Pass
     an idempotencyKey to prevent that.`,

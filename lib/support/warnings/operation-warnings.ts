@@ -37,7 +37,7 @@ export const OPERATION_WARNINGS = {
   SCHEDULE_QUEUE_FULL: `[once for each <schedule>] The recurring schedule <schedule:value> skips runs, because <count>
     runs are already queued. Give its job a timeout, or leave more time between the runs.`,
   SCHEDULE_KEY_OF_OTHER_TENANT: `[once for each <schedule>] The recurring schedule <schedule:value> skipped a run,
-    because a job of another tenant holds its businessKey. Put the tenant into the key, or set perTenant: true for the
+    because a job of another tenant holds its businessKey. Put the tenant into the key, or remove perTenant: false from the
     job and save the schedule again.`,
   SCHEDULE_SKIPPED_BY_DELAY: `[once for each <jobName>] The recurring schedule <schedule:value> skipped its run of
     <time>, because a retry, a wait or jitter had delayed the earlier job <id>. To keep such runs, set overlap:

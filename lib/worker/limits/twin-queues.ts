@@ -5,7 +5,14 @@
  */
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { tenantOf } from '../../jobs/values/job-extras.js';
-import { type JobPermits, lacksPermits, queueRuleOf, shownKey, tenantKey } from '../../jobs/rules/permits.js';
+import {
+  hasTenantQueues,
+  type JobPermits,
+  lacksPermits,
+  queueRuleOf,
+  shownKey,
+  tenantKey,
+} from '../../jobs/rules/permits.js';
 import type { LimitStore, QueuedEntry } from '../../store/limits/limit-store.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { byPosition } from '../../store/rules/admission.js';
@@ -74,7 +81,7 @@ export class TwinQueues {
     const tenant = tenantOf(job.metadata);
     if (tenant === undefined && !rule.perTenant) return undefined;
     const twinOf = (key: string) =>
-      rule.perTenant ? (shownKey(key, true).key ?? '') : tenantKey(tenant, key);
+      hasTenantQueues(rule, tenant) ? (shownKey(key, true).key ?? '') : tenantKey(tenant, key);
     const twin = { limit: own.limit, key: twinOf(own.key), rateKey: twinOf(own.rateKey) };
     return { job, tenant, own, twin, others, rule };
   }

@@ -22,7 +22,10 @@ const MAX_KEPT_LENGTH = 1_000_000;
 
 /** A taken business key is an answer on which a handler may act, so a replay must get that error too. */
 export interface NoteOrRefusal extends CallNote {
-  readonly held?: Pick<BusinessKeyHeldError, 'businessKey' | 'holder' | 'running' | 'items' | 'redriven'>;
+  readonly held?: Pick<
+    BusinessKeyHeldError,
+    'businessKey' | 'holder' | 'running' | 'items' | 'redriven' | 'holderName'
+  >;
 }
 
 export class StartedCall {
@@ -77,8 +80,8 @@ export async function recordedAnswer<Answer>(
   note: NoteOrRefusal,
 ): Promise<Answer> {
   if (!note.held) return await call.answerOf(note);
-  const { businessKey, holder, running, items, redriven } = note.held;
-  throw new BusinessKeyHeldError(businessKey, holder, running, items, redriven);
+  const { businessKey, holder, running, items, redriven, holderName } = note.held;
+  throw new BusinessKeyHeldError(businessKey, holder, running, items, redriven, running, holderName);
 }
 
 /** Limits the calls that are recorded for one job. */
@@ -136,6 +139,6 @@ function wordsIn(json: string): string {
 
 function refusalOf(error: unknown): NoteOrRefusal | undefined {
   if (!isRatchetError(error, 'BUSINESS_KEY_HELD')) return undefined;
-  const { businessKey, holder, running, items, redriven } = error;
-  return { held: { businessKey, holder, running, items, redriven } };
+  const { businessKey, holder, running, items, redriven, holderName } = error;
+  return { held: { businessKey, holder, running, items, redriven, holderName } };
 }

@@ -1,9 +1,8 @@
 /** Tests a business key that a job of another name holds, and `JobHandle.name`. */
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import { defineJob, Job, type JobContext, type JobHandle } from 'nestjs-ratchet';
+import { BusinessKeyHeldError, defineJob, Job, type JobContext, type JobHandle } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
-import { captureLogs } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { describeWithTransactions } from '../../support/test-store.js';
@@ -18,6 +17,12 @@ const ITEM = { payload: undefined, options: KEYS };
 
 const fieldsOf = ({ id, created, name, status }: JobHandle) => ({ id, created, name, status });
 const asHolder = ({ id }: JobHandle) => ({ id, created: false, name: Send.name, status: undefined });
+const heldBy = ({ id }: JobHandle) => ({
+  code: 'BUSINESS_KEY_HELD',
+  holder: id,
+  holderName: Send.name,
+  message: expect.stringContaining('prefix'),
+});
 
 @Injectable()
 class Jobs {
@@ -31,9 +36,9 @@ class Jobs {
 
   @Job(Parent)
   async parent(_: unknown, ctx: JobContext): Promise<unknown> {
-    const children = [await ctx.enqueue(Ship, undefined, KEYS), await ctx.enqueue(Ship)];
+    const refusal: unknown = await ctx.enqueue(Ship, undefined, KEYS).catch((error: unknown) => error);
     await ctx.sleep('nap', '2h');
-    return children.map(({ name, created }) => [name, created]);
+    return refusal instanceof BusinessKeyHeldError && refusal.holderName;
   }
 }
 
@@ -42,19 +47,21 @@ describe.each([new ListKit(), new StoreKit()])('the holder of a business key, wi
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
-  it('does not keep a repeated call of another name from creating its job', async () => {
+  it('is neither returned nor replaced by a call of another name, whose repeat creates its job later', async () => {
     const { scheduler, tester } = await kit.boot([Jobs]);
-    const logs = captureLogs();
     const invoice = await scheduler.enqueue(Send, undefined, HOLD);
-    const handles = [
-      await scheduler.enqueue(Ship, undefined, KEYS),
-      await scheduler.enqueue(Ship, undefined, { ...KEYS, idempotencyKey: undefined }),
-      await scheduler.enqueueNamed(Ship.name, undefined, KEYS),
-      ...(await scheduler.enqueueMany(Ship, [ITEM, ITEM])),
-    ];
-    expect(handles.map(fieldsOf)).toEqual(handles.map(() => asHolder(invoice)));
+    for (const onConflict of ['reject', 'return', 'replace'] as const) {
+      const options = { ...KEYS, onConflict };
+      for (const call of [
+        () => scheduler.enqueue(Ship, undefined, options),
+        () => scheduler.enqueue(Ship, undefined, { ...options, idempotencyKey: undefined }),
+        () => scheduler.enqueueNamed(Ship.name, undefined, options),
+        () => scheduler.enqueueMany(Ship, [{ payload: undefined }, { payload: undefined, options }]),
+      ])
+        await expect(call()).rejects.toMatchObject(heldBy(invoice));
+    }
+    expect((await scheduler.find()).jobs).toMatchObject([{ id: invoice.id, status: 'pending' }]);
     await tester.drain({ within: '2h' });
-    await expect(handles[0]!.result()).rejects.toThrow(Send.name);
 
     const order = await scheduler.enqueue(Ship, undefined, KEYS);
     expect(fieldsOf(order)).toMatchObject({ created: true, name: Ship.name, status: 'pending' });
@@ -62,7 +69,6 @@ describe.each([new ListKit(), new StoreKit()])('the holder of a business key, wi
     expect(await order.result()).toBe('shipped');
     const repeat = { id: order.id, created: false, name: Ship.name, status: 'succeeded' };
     expect(fieldsOf(await scheduler.enqueue(Ship, undefined, KEYS))).toEqual(repeat);
-    expect(logs.filter(({ line }) => line.includes('IDEMPOTENCY_KEY'))).toEqual([]);
   });
 
   it('gets the idempotency key of a call with the same name', async () => {
@@ -79,16 +85,13 @@ describe.each([new ListKit(), new StoreKit()])('the holder of a business key, wi
     ]);
   });
 
-  it('is still named by the handle of ctx.enqueue in a replay after the holder has ended', async () => {
+  it('is still named by the error of ctx.enqueue in a replay after the holder has ended', async () => {
     const { scheduler, tester } = await kit.boot([Jobs]);
     await scheduler.enqueue(Send, undefined, HOLD);
     const parent = await scheduler.enqueue(Parent);
     await tester.drain({ within: '3h' });
-    expect(await parent.result()).toEqual([
-      [Send.name, false],
-      [Ship.name, true],
-    ]);
-    expect(await scheduler.count({ name: Ship })).toBe(1);
+    expect(await parent.result()).toBe(Send.name);
+    expect(await scheduler.count({ name: Ship })).toBe(0);
   });
 });
 
@@ -104,10 +107,12 @@ describe('a holder of another name', () => {
     const { scheduler } = await apps.boot({}, { worker: false, context });
     const [own, other] = [scheduler.forTenant('a'), scheduler.forTenant('b')];
     const invoice = await own.enqueue(Send, undefined, HOLD);
-    expect(fieldsOf(await own.enqueue(Ship, undefined, KEYS))).toEqual(asHolder(invoice));
-    await expect(other.enqueue(Ship, undefined, KEYS)).rejects.toMatchObject({
+    await expect(own.enqueue(Ship, undefined, KEYS)).rejects.toMatchObject(heldBy(invoice));
+    const Shared = defineJob('shared', { perTenant: false });
+    await own.enqueue(defineJob('secret', { perTenant: false }), undefined, HOLD);
+    await expect(other.enqueue(Shared, undefined, KEYS)).rejects.toMatchObject({
       code: 'TENANT_CONFLICT',
-      message: expect.not.stringContaining(Send.name),
+      message: expect.not.stringContaining('secret'),
     });
     await own.cancel(invoice.id);
     expect((await own.enqueue(Ship, undefined, KEYS)).created).toBe(true);
@@ -155,13 +160,11 @@ describeWithTransactions('a holder of another name in a transaction', () => {
     const invoice = await scheduler.enqueue(Send, undefined, HOLD);
     const open = await data.begin();
     const inside = { transaction: open.handle };
-    const handles = [
-      await scheduler.enqueue(Ship, undefined, { ...KEYS, ...inside }),
-      await scheduler.enqueue(Ship, undefined, { ...KEYS, ...inside }),
-      ...(await scheduler.enqueueMany(Ship, [ITEM, ITEM], inside)),
-    ];
+    await expect(scheduler.enqueue(Ship, undefined, { ...KEYS, ...inside })).rejects.toMatchObject(
+      heldBy(invoice),
+    );
+    await expect(scheduler.enqueueMany(Ship, [ITEM, ITEM], inside)).rejects.toMatchObject(heldBy(invoice));
     await open.commit();
-    expect(handles.map(fieldsOf)).toEqual(handles.map(() => asHolder(invoice)));
     await scheduler.cancel(invoice.id);
     expect((await scheduler.enqueue(Ship, undefined, KEYS)).created).toBe(true);
   });

@@ -117,7 +117,7 @@ describe('a spooled job with a key of another job name', () => {
     expect(await scheduler.handle(failed!.id).result()).toEqual([5_000, '42']);
   });
 
-  it("is left out with a warning if its entry has keyCheck: 'report', as 0.4.0 could write it", async () => {
+  it("goes to the dead letter too if its entry has keyCheck: 'report', as 0.4.0 could write it", async () => {
     const entries: string[] = [];
     const { app, scheduler } = await apps.boot(
       {},
@@ -132,9 +132,8 @@ describe('a spooled job with a key of another job name', () => {
     const body = entry.body.replace('"keyCheck":"strict"', '"keyCheck":"report"');
     const checksum = createHash('sha256').update(body).digest('base64url');
     await scheduler.restore(JSON.stringify({ ...entry, body, checksum }));
-    expect(await scheduler.count({ name: Ship })).toBe(0);
-    expect(apps.lines(/IDEMPOTENCY_KEY_SHARED/)).toEqual([
-      expect.stringMatching(/not restored.*"order.ship:42"/),
+    expect((await scheduler.find({ name: Ship })).jobs).toMatchObject([
+      { status: 'failed', error: expect.stringContaining(HELD.code) },
     ]);
   });
 });

@@ -25,12 +25,12 @@ const context = {
 const as = <T>(tenantId: string | number | undefined, work: () => T): T => storage.run({ tenantId }, work);
 
 /** These two are the same job, before and after the deploy that turns `perTenant` on. */
-const Global = defineJob<string>('charge');
+const Global = defineJob<string>('charge', { perTenant: false });
 const Scoped = defineJob<string>('charge', { perTenant: true });
 const Other = defineJob<string>('other');
 const Index = defineJob<string>('index', { debounce: { period: '1h' } });
 const KINDS = ['idempotencyKey', 'businessKey'] as const;
-const CONFLICT = { code: 'TENANT_CONFLICT', message: expect.stringContaining('perTenant: true') };
+const CONFLICT = { code: 'TENANT_CONFLICT', message: expect.stringContaining('perTenant: false') };
 const REQUIRED = { code: 'TENANT_REQUIRED', message: expect.stringContaining('forTenant') };
 
 const keyed = (kind: (typeof KINDS)[number], key: string) =>
@@ -125,7 +125,7 @@ describe('the keys of tenants', () => {
       String.fromCharCode(...Array.from({ length: 200 }, (_, no) => first + no * 37));
     const [tenant, businessKey] = [textFrom(0x4e00), textFrom(0x6000)];
     const job = await call(tenant, Scoped, { businessKey, idempotencyKey: businessKey });
-    expect(await job.result()).toEqual([businessKey, businessKey]);
+    expect(await job.result()).toEqual([businessKey, expect.stringMatching(/^[\da-f-]{36}$/)]);
     const { id } = await call('b', Scoped, { businessKey, delay: '1h' });
     await expect(call('b', Scoped, { businessKey })).rejects.toMatchObject({ businessKey, holder: id });
     expect((await scheduler.find({ businessKey, tenant })).jobs).toMatchObject([{ id: job.id, businessKey }]);
@@ -246,7 +246,7 @@ describe('the debounced calls of tenants', () => {
   });
 
   it('run one at a time in order, and supersede only the failed jobs of their own tenant', async () => {
-    const Quick = defineJob<string>('quick', { debounce: { period: 1 } });
+    const Quick = defineJob<string>('quick', { debounce: { period: 1 }, perTenant: false });
     const log: unknown[] = [];
     const handler = async (payload: string, { tenant }: JobContext): Promise<void> => {
       log.push(tenant);

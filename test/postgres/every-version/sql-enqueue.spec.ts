@@ -463,22 +463,25 @@ describe('the SQL function enqueue', () => {
     ]);
   });
 
-  it('warns of an idempotency key of another job name, unless 0.2.0 has stored another key over it', async () => {
+  it('rejects an idempotency key of another job name, unless 0.2.0 has stored another key over it', async () => {
     const { scheduler } = await apps.boot({}, { worker: false });
     const client = await apps.database.connect();
-    const warnings: unknown[] = [];
-    client.on('notice', ({ message }) => warnings.push(message));
     const bySql = (name: string) =>
       selectValue(client, `ratchet.enqueue('${name}', '1', '{"idempotencyKey": "42"}')`);
     const byNode = () => scheduler.enqueueNamed('ship', 1, { idempotencyKey: '42', transaction: client });
     await client.query('begin');
     const id = await bySql('send');
     await expect(byNode()).rejects.toMatchObject({ code: 'IDEMPOTENCY_KEY_HELD' });
-    expect([await bySql('send'), await bySql('ship')]).toEqual([id, id]);
+    expect(await bySql('send')).toBe(id);
+    await client.query('savepoint before_error');
+    await expect(bySql('ship')).rejects.toMatchObject({
+      code: '23505',
+      message: expect.stringMatching(/^IDEMPOTENCY_KEY_HELD.*"send".*"ship:42"/),
+    });
+    await client.query('rollback to before_error');
     await client.query(`update ratchet.idempotency_key set expires_at = expires_at + '1 day'`);
     expect([await bySql('ship'), (await byNode()).id]).toEqual([id, id]);
     await client.query('commit');
-    expect(warnings).toEqual([expect.stringMatching(/^IDEMPOTENCY_KEY_HELD.*"send".*"ship:42"/)]);
   });
 
   it('shares its keys with a role that may not read ended jobs, which gets no status', async () => {
@@ -806,7 +809,12 @@ describe('the SQL function enqueue', () => {
       for (let n = 0; n < 2; n += 1)
         expect(await enqueue({ businessKey: 'a', onConflict: 'return', idempotencyKey: 'a' })).toBe(id);
       const ship = (options: object) => selectValue(client, `ratchet.enqueue('ship', null, $1)`, [options]);
-      expect(await ship({ businessKey: 'a', onConflict: 'return', idempotencyKey: 'ship' })).toBe(id);
+      for (const onConflict of ['return', 'replace'])
+        await expect(ship({ businessKey: 'a', onConflict, idempotencyKey: 'ship' })).rejects.toThrow(
+          /^BUSINESS_KEY_HELD.*another name: "job"/,
+        );
+      await enqueue({ tenant: 'a', businessKey: 'b', idempotencyKey: 'b' });
+      await enqueue({ businessKey: 'c', idempotencyKey: 'c' });
       expect(await ship({ idempotencyKey: 'ship' })).not.toBe(id);
       await enqueue({ expiresIn: '1h' });
       await expect(enqueue({ businessKey: 'a', onConflict: 'replace' })).rejects.toMatchObject({

@@ -21,7 +21,7 @@ export const SECTIONS: Sections = {
         pause_requested:
           'True if the job was paused while it was running. The pause applies when that execution releases the job.',
         idempotency_key:
-          'A copy for the handler, because the row in the table idempotency_key may expire first.',
+          'The ctx.idempotencyKey of the job, as handler_key has derived it from the key at the enqueue.',
         trace: 'The trace context of the enqueue.',
         line: 'The id of the key queue. Null for a job that needs no permit.',
         line_order:
@@ -96,6 +96,8 @@ export const SECTIONS: Sections = {
         'The job that each idempotency key refers to, until the key expires. Receipts are rows here too, so that a spooled job is restored only once, and a debounced call is merged only once.',
       parts: {
         name: 'The job name of the call that took the key.',
+        lasts_while_live:
+          'True if the key stays taken after expires_at, while its job is live. Null if an older release has stored the key.',
         tenant: 'The tenant of the call that took the key, or else of the job that the key refers to.',
         named_until:
           'The name and the tenant count only if this equals expires_at, because 0.2.0 stored a key over an expired one without changing the name.',
@@ -255,10 +257,16 @@ export const SECTIONS: Sections = {
     },
     job_scope: {
       about:
-        'The job names that need a tenant, as a worker last declared them. An enqueue without the definition reads this table.',
+        'The job names of an app with tenants, as a worker last declared them. An enqueue without the definition reads this table.',
       parts: {
-        has_tenant_keys: 'True if the job is perTenant. False if only one of its limits is perTenant.',
+        has_tenant_keys:
+          'Null if the job needs no tenant. Otherwise nodes of 0.4.0 scope the keys if this is true.',
+        has_global_keys: 'True if the job has perTenant: false.',
       },
+    },
+    key_lock: {
+      about:
+        'Lets a call without a tenant and the call of a tenant wait for each other. The function lock_key_scopes explains the rows.',
     },
     queue_rule: {
       about:

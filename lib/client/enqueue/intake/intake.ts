@@ -41,7 +41,7 @@ import {
 } from './insert-batcher.js';
 import { warnOfEndlessDebounce } from './endless-debounce.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
-import { reportKeyConflicts } from './key-conflicts.js';
+import { refuseKeyConflicts } from './key-conflicts.js';
 import type { JoinedCall, Transactions } from '../../../store/transactions/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import type { TransactionEnd } from '../../../store/transactions/transaction-end.js';
@@ -301,8 +301,7 @@ export class Intake {
 
   /** Returns the results of one call. Throws if a job was rejected for its priority, its tenant or its idempotency key. */
   protected accept(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
-    if (inserted.some(({ outcome }) => outcome !== 'created'))
-      reportKeyConflicts(jobs, inserted, this.#logger);
+    if (inserted.some(({ outcome }) => outcome !== 'created')) refuseKeyConflicts(jobs, inserted);
     return requireAccepted(jobs, inserted);
   }
 

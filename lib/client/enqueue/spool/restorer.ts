@@ -25,7 +25,7 @@ import { Throttle } from '../../../support/logging/throttle.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { requireAccepted } from '../intake/insert-batcher.js';
 import { emitEnqueued, wakeLanes } from '../intake/intake.js';
-import { reportKeyConflicts } from '../intake/key-conflicts.js';
+import { refuseKeyConflicts } from '../intake/key-conflicts.js';
 import { measureOrigin, type ProcessOrigin, THIS_PROCESS } from './process-origin.js';
 import { datedJobs, type EntryContent, readEntry } from './spool-entry.js';
 
@@ -120,7 +120,7 @@ export class Restorer {
     const inserted = requireAccepted(jobs, await save(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);
-    reportKeyConflicts(jobs, inserted, this.parts.logger);
+    refuseKeyConflicts(jobs, inserted);
     for (const result of inserted) {
       if (!('error' in result) || !this.#errorLines.allows(jobs[0]?.name)) continue;
       this.parts.logger.error(

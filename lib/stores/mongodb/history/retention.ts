@@ -12,6 +12,9 @@ import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/up
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';
+import { mayOutlastPeriod } from '../../../store/rules/keys.js';
+import type { KeyDocument } from '../documents.js';
+import { keysOf, readLifetimes } from '../insert/stored-keys.js';
 import { DISCARDED_PREFIX } from '../insert/restore-jobs.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { deleteJobs, finishAbandonedDeletion } from '../jobs/delete-jobs.js';
@@ -62,11 +65,7 @@ export class Retention {
       await this.#deleteAll('execution', { endedAt: { $lt: executionsBefore } });
       await this.#repeat(() => trimClosed(database, executionsBefore));
     });
-    await this.#part('idempotency keys', () =>
-      this.#deleteAll('key', { expiresAt: { $lte: now } }, (ids) => {
-        this.#deleted.keys += ids.filter((id) => !id.startsWith(DISCARDED_PREFIX)).length;
-      }),
-    );
+    await this.#part('idempotency keys', () => this.#deleteKeys(now));
 
     await this.#part('signals', async () => {
       const oldest = await database.request('service', () => findOldestJob(database));
@@ -115,19 +114,32 @@ export class Retention {
     });
   }
 
+  /** Deletes the expired keys, except those that their live jobs still hold. */
+  async #deleteKeys(now: Date): Promise<void> {
+    const { database } = this;
+    const isExpired = { expiresAt: { $lte: now } };
+    // One cursor reads all chunks, because a new search would return the held keys again.
+    const expired = keysOf(database).find(isExpired, { batchSize: CHUNK_DOCUMENTS });
+    await this.#repeat(async () => {
+      const rows = (await expired.hasNext()) ? expired.readBufferedDocuments() : [];
+      const liveUntilMs = await readLifetimes(database, rows);
+      const isHeld = (row: KeyDocument) => mayOutlastPeriod(row) && liveUntilMs(row.jobId) === Infinity;
+      const ids = rows.flatMap((row) => (isHeld(row) ? [] : row._id));
+      if (ids.length > 0)
+        await keysOf(database).deleteMany({ ...isExpired, _id: { $in: ids } }, CHUNK_TIMEOUT);
+      this.#deleted.keys += ids.filter((id) => !id.startsWith(DISCARDED_PREFIX)).length;
+      return rows.length > 0;
+    }).finally(() => expired.close());
+  }
+
   /** Deletes the matching documents of a collection. The filter must have an index. */
-  #deleteAll(
-    name: CollectionName,
-    filter: Filter<Document>,
-    onDeleted?: (ids: string[]) => void,
-  ): Promise<void> {
+  #deleteAll(name: CollectionName, filter: Filter<Document>): Promise<void> {
     const collection = this.database.collection<{ _id: string }>(name);
     return this.#repeat(async () => {
       const options = { projection: { _id: 1 }, limit: CHUNK_DOCUMENTS, batchSize: CHUNK_DOCUMENTS };
       const ids = (await collection.find(filter as Document, options).toArray()).map(({ _id }) => _id);
       if (ids.length === 0) return false;
       await collection.deleteMany({ $and: [filter as Document, { _id: { $in: ids } }] }, CHUNK_TIMEOUT);
-      onDeleted?.(ids);
       return ids.length === CHUNK_DOCUMENTS;
     });
   }

@@ -1,4 +1,4 @@
-/** Stores which jobs are `perTenant`, for the inserts that lack a job's definition. `mongoJobRecords` calls this file. */
+/** Stores the scopes of the jobs of an app with tenants, for the inserts that lack a job's definition. `mongoJobRecords` calls this file. */
 import type { Collection } from 'mongodb';
 import { tenantInText } from '../../../jobs/values/job-extras.js';
 import type { DeclaredScope } from '../../../store/jobs/job-records.js';
@@ -15,12 +15,11 @@ const emptyUntilMs = new WeakMap<Database, number>();
 export async function declareScopes(database: Database, scopes: readonly DeclaredScope[]): Promise<void> {
   const stored = await readScopes(database);
   for (const scope of scopes) {
-    const filter = { _id: SCOPE_ID_PREFIX + scope.name };
-    if (!scope.needsTenant && stored.has(scope.name)) await scopesOf(database).deleteOne(filter);
-    if (scope.needsTenant && stored.get(scope.name)?.hasTenantKeys !== scope.hasTenantKeys)
-      await scopesOf(database).replaceOne(filter, scope, { upsert: true });
+    const { hasTenantKeys, needsTenant } = stored.get(scope.name) ?? {};
+    if (hasTenantKeys !== scope.hasTenantKeys || needsTenant !== scope.needsTenant)
+      await scopesOf(database).replaceOne({ _id: SCOPE_ID_PREFIX + scope.name }, scope, { upsert: true });
   }
-  emptyUntilMs.delete(database);
+  emptyUntilMs.set(database, 0);
 }
 
 export async function withScopes<Job extends NewJob>(
@@ -30,6 +29,11 @@ export async function withScopes<Job extends NewJob>(
   const isEmpty = realTime.monotonicMs() < (emptyUntilMs.get(database) ?? 0);
   const needsRead = jobs.some((job) => job.isScopeUnknown && (!isEmpty || tenantInText(job.metadata)));
   return needsRead ? inDeclaredScopes(jobs, await readScopes(database)) : jobs;
+}
+
+/** True if this process has declared a scope, or its last read has found one. The app then has tenants, even if this process lacks `context.tenant`. */
+export function hasDeclaredScopes(database: Database): boolean {
+  return emptyUntilMs.get(database) === 0;
 }
 
 async function readScopes(database: Database): Promise<Map<string, DeclaredScope>> {

@@ -5,13 +5,14 @@
 import type { ClientSession } from 'mongodb';
 import type { Inserted } from '../../../store/jobs/new-job.js';
 import { ended } from '../../../store/rules/job-state.js';
-import { type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
+import type { KeyRow } from '../../../store/rules/keys.js';
+import { notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import { changeWithin } from '../jobs/change-jobs.js';
 import { insertWithin } from './insert-jobs.js';
 import { requireFittingJobs } from './job-size.js';
-import { readKeyRows, readTenants, type StoredKeys } from './stored-keys.js';
+import { keyRowOf, readKeyRows, readLifetimes, readTenants, type StoredKeys } from './stored-keys.js';
 import { documentOf, writeKeyRows } from './write-jobs.js';
 
 /** A discard leaves a key that consists of this prefix and the job's id. */
@@ -57,11 +58,12 @@ async function restoreWithin(
   const unsaved = jobs.filter(({ call }) => !savedCalls.has(call));
   const rowOf = (key: string): KeyRow | undefined => {
     const row = rows.get(key);
-    return row && { id: row.jobId, name: row.name, tenant: row.tenant, expiresAtMs: row.expiresAt.getTime() };
+    return row && keyRowOf(row);
   };
   const nowMs = database.now.getTime();
   const known = await readTenants(database, session, unsaved, [...rows.values()]);
-  const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs, known);
+  const liveUntilMs = await readLifetimes(database, rows.values(), session);
+  const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs, { ...known, liveUntilMs });
   const sent = unsaved.filter(({ id }) => !decided.has(id));
   const inserted = await insertWithin(database, session, sent, NO_KEYS);
   const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));

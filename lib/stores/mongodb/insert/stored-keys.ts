@@ -6,10 +6,14 @@ import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
 import { mergeGroupOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { isLive, statusAt } from '../../../store/rules/job-state.js';
 import {
-  findOwner,
+  findHolder,
   type FoundStatus,
+  isKeyHeld,
+  type KeyOwner,
+  type KeyRow,
   type KnownKeys,
   type KnownTenants,
+  mayOutlastPeriod,
   twinDebounceKeys,
   twinKeyOf,
 } from '../../../store/rules/keys.js';
@@ -21,7 +25,7 @@ import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { SCOPE_PREFIX } from '../../../jobs/rules/tenants.js';
 
 /** Reads outside the transaction. A read with the concern `majority` could be older than the transaction's snapshot. */
-const LATEST = { readConcern: { level: 'local' } } as const;
+export const LATEST = { readConcern: { level: 'local' } } as const;
 
 type ReadScope = { readonly session: ClientSession } | typeof LATEST;
 
@@ -72,6 +76,24 @@ export async function readTenants(
   return { tenants: new Set(owners.map(({ tenant }) => tenant)), metadataOf: (id) => byId.get(id) };
 }
 
+export function keyRowOf({ jobId, name, tenant, expiresAt, lastsWhileLive }: KeyDocument): KeyRow {
+  return { id: jobId, name, tenant, expiresAtMs: expiresAt.getTime(), lastsWhileLive };
+}
+
+/** Reads the `liveUntilMs` of `KnownTenants`. Sends a command only if an expired key may still be held by its job. */
+export async function readLifetimes(
+  database: Database,
+  rows: Iterable<KeyDocument>,
+  session?: ClientSession,
+): Promise<(id: string) => number | undefined> {
+  const { now } = database;
+  const ids = [...rows].flatMap((row) => (row.expiresAt <= now && mayOutlastPeriod(row) ? row.jobId : []));
+  const options = { session, projection: { status: 1, endedAt: 1 } };
+  const found = await readInParts(ids, ($in) => database.jobs.find({ _id: { $in } }, options));
+  const byId = new Map(found.map((job) => [job._id, isLive(job) ? Infinity : job.endedAt?.getTime()]));
+  return (id) => byId.get(id);
+}
+
 export async function readStatuses(
   database: Database,
   session: ClientSession,
@@ -97,7 +119,12 @@ export async function readKeys(
   ];
   const rows = await readKeyRows(database, names, session, jobs);
   const businessKeys = jobs.flatMap((job) => [job.businessKey ?? [], twinOf(job, job.businessKey)].flat());
-  const holders = await readHolders(database, { session }, businessKeys, jobs);
+  const holders = await readHolders(
+    database,
+    { session },
+    businessKeys,
+    new Set(jobs.map((job) => !tenantInText(job.metadata) && job.businessKey)),
+  );
   if (isOld) await requireCurrentHolders(database, session, holders);
   const lastJobs = await readLastDebounced(database, { session }, jobs);
   const busyKeys = new Set<string>();
@@ -113,6 +140,7 @@ export async function readKeys(
       ? { id: job._id, name: job.name, tenant: job.tenant, createdAt: job.createdAt, state: job }
       : undefined;
   const { now } = database;
+  const liveUntilMs = await readLifetimes(database, rows.values(), session);
   const heads = [...holders.values(), ...lastJobs.values()];
   return {
     ...(await readTenants(database, session, jobs, [...rows.values(), ...heads])),
@@ -121,9 +149,10 @@ export async function readKeys(
     isBusy: (key) => busyKeys.has(key),
     holderOf: (key) => known(holders.get(key)),
     lastDebounced: (key) => known(lastJobs.get(key)),
-    ownerOf(key) {
-      const row = rows.get(key);
-      return row && row.expiresAt > now ? { id: row.jobId, name: row.name, tenant: row.tenant } : undefined;
+    ownerOf(key, job) {
+      const document = rows.get(key);
+      const row = document && keyRowOf(document);
+      return row && isKeyHeld(row, now.getTime(), { liveUntilMs }, job) ? row : undefined;
     },
   };
 }
@@ -156,23 +185,44 @@ export async function readTwins(
   database: Database,
   jobs: readonly JobHead[],
 ): Promise<(job: JobHead) => JobHead | undefined> {
-  const keys = jobs.flatMap((job) =>
-    job.status === 'failed' ? (twinKeyOf(job.businessKey, job.tenant) ?? []) : [],
+  const holderOf = await readHoldersFor(
+    database,
+    jobs.filter(({ status }) => status === 'failed'),
   );
-  const holders = await readHolders(database, LATEST, keys);
-  return (job) => findOwner(job, job.businessKey, (key) => holders.get(key));
+  return (job) => {
+    const holder = holderOf(job);
+    // The unique index reports the holder of the key itself, at the time of the write.
+    return holder?.heldKey === job.businessKey ? undefined : holder;
+  };
 }
 
+type KeyTaker = Omit<KeyOwner, 'id'> & { readonly businessKey?: string | undefined };
+
+/** Reads what `findHolder` needs for these schedules or failed jobs, and returns that rule. */
+export async function readHoldersFor(
+  database: Database,
+  takers: readonly KeyTaker[],
+  session?: ClientSession,
+): Promise<(taker: KeyTaker) => JobHead | undefined> {
+  const keys = takers.flatMap(({ businessKey: key, tenant }) =>
+    [key ?? [], twinKeyOf(key, tenant) ?? []].flat(),
+  );
+  const bare = new Set(takers.map(({ businessKey, tenant }) => !tenant && businessKey));
+  const holders = await readHolders(database, session ? { session } : LATEST, keys, bare);
+  const tenants = new Set([...holders.values()].map(({ tenant }) => tenant));
+  return (taker) => findHolder(taker, taker.businessKey, (key) => holders.get(key), tenants);
+}
+
+/** @param bare - The keys that are also read in the scopes of all tenants. */
 async function readHolders(
   database: Database,
   scope: ReadScope,
   keys: readonly string[],
-  jobs: readonly NewJob[] = [],
+  bare: ReadonlySet<unknown> = new Set(),
 ): Promise<Map<string, JobHead>> {
   const options = { ...scope, projection: HEAD };
-  const bare = new Set(jobs.map((job) => !tenantInText(job.metadata) && job.businessKey));
   const anyScope = keys.some((key) => bare.has(key)) ? [new RegExp(`^${SCOPE_PREFIX}`)] : [];
-  // This read also shows whether any `perTenant` key is held, so an app without such keys needs no second read.
+  // This read also shows whether any tenant's key is held, so an app without such keys needs no second read.
   let found = await readInParts(keys, (part) =>
     database.jobs.find(
       { heldKey: { $exists: true, $in: [...part, ...anyScope] } },
@@ -209,7 +259,7 @@ async function readLastDebounced(
 }
 
 /** Reads the documents of many keys with several commands, because a command may have only 16 MB. */
-async function readInParts<Row>(
+export async function readInParts<Row>(
   keys: readonly string[],
   read: (keys: readonly string[]) => AbstractCursor<Row>,
 ): Promise<Row[]> {

@@ -15,6 +15,7 @@ import type { Database } from '../database.js';
 import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
+import { scopeLocksOf, type TakenKey } from './scope-locks.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
 import { scopedKey } from '../../../jobs/rules/tenants.js';
 import { bareKey } from '../../../jobs/rules/job-rules.js';
@@ -112,7 +113,8 @@ export async function writeJobs(
     return 'mergedDueInMs' in result ? merge(job, result.id) : result;
   });
 
-  await writeKeyRows(database, session, [...rows.values()]);
+  const scopeLocks = await scopeLocksOf(database, takenKeysOf(jobs, results, keys.taken));
+  await writeKeyRows(database, session, [...rows.values(), ...scopeLocks]);
   // A job that has changed since the transaction read it causes a write conflict, so these updates need no condition.
   const updates = [...changes].map(([job, change]): AnyBulkWriteOperation<JobDocument> => ({
     updateOne: { filter: { _id: job._id }, update: updateOf(job, change, newRevision()) },
@@ -124,6 +126,18 @@ export async function writeJobs(
   );
   await writeInTime(database, session, [...updates, ...inserts]);
   return written;
+}
+
+function takenKeysOf(jobs: readonly NewJob[], results: readonly Inserted[], taken: TakenKeys): TakenKey[] {
+  const keys: TakenKey[] = [];
+  for (const [index, job] of jobs.entries()) {
+    const { idempotencyKey, businessKey } = job;
+    if (idempotencyKey && taken.has(idempotencyKey.key))
+      keys.push({ job, kind: 'idempotency', key: idempotencyKey.key });
+    if (businessKey !== undefined && results[index]?.outcome === 'created')
+      keys.push({ job, kind: 'business', key: businessKey });
+  }
+  return keys;
 }
 
 /** Unlike an insert, an upsert can name the unique index. It then fails even if the whole collection is missing. */

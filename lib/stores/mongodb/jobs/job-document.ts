@@ -17,6 +17,7 @@ import {
   type JobState,
   newJobState,
 } from '../../../store/rules/job-state.js';
+import { keyForHandler } from '../../../store/rules/keys.js';
 import { MAX_WAITS } from '../../../store/jobs/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
 import { limitFields } from '../limits/job-fields.js';
@@ -109,7 +110,7 @@ export function newJobDocument(
     backoff: job.backoff,
     timeoutMs: job.timeoutMs,
     businessKey,
-    idempotencyKey: job.idempotencyKey,
+    idempotencyKey: keyForHandler(job),
     tags: job.tags.length > 0 ? job.tags : undefined,
     trace: job.trace,
     limitKey: job.limitKey,

@@ -15,7 +15,9 @@ import {
   triggerOutcomeOf,
   untoldAfter,
 } from '../../../store/rules/firings.js';
-import { findOwner, twinKeyOf } from '../../../store/rules/keys.js';
+import { scopeLocksOf, type TakenKey } from '../insert/scope-locks.js';
+import { readHoldersFor } from '../insert/stored-keys.js';
+import { writeKeyRows } from '../insert/write-jobs.js';
 import {
   brokenScheduleLine,
   decideOccurrences,
@@ -259,22 +261,13 @@ async function readStates(
   const busy = new Set(
     await database.jobs.distinct('liveScheduleId', { liveScheduleId: { $in: ids } }, { session }),
   );
-  const keys = schedules.flatMap((schedule) => {
-    const key = jobKeyOf(schedule);
-    return key === undefined ? [] : [key, twinKeyOf(key, takerOf(schedule).tenant) ?? []].flat();
-  });
-  const projection = { heldKey: 1, scheduleId: 1, name: 1, tenant: 1 };
-  const options = { projection, batchSize: keys.length + 1, session };
-  const holders =
-    keys.length > 0 ? await database.jobs.find({ heldKey: { $in: keys } }, options).toArray() : [];
-  const byKey = new Map(holders.map((job) => [job.heldKey, job]));
+  const holderOf = await readHoldersFor(database, schedules.map(keyTakerOf), session);
   const nodesThatDisable = await readDisabled(
     database,
     schedules.map(({ template }) => template),
   );
   return (schedule) => {
-    const key = jobKeyOf(schedule);
-    const holder = key === undefined ? undefined : findOwner(takerOf(schedule), key, (one) => byKey.get(one));
+    const holder = holderOf(keyTakerOf(schedule));
     const disabledBy = nodesThatDisable(schedule.template);
     return {
       hasLiveJob: busy.has(schedule._id),
@@ -286,6 +279,11 @@ async function readStates(
       disabledBy,
     };
   };
+}
+
+function keyTakerOf(schedule: ScheduleDocument) {
+  const businessKey = jobKeyOf(schedule);
+  return businessKey === undefined ? {} : { ...takerOf(schedule), businessKey };
 }
 
 async function writeChanges(
@@ -324,6 +322,10 @@ async function writeChanges(
       : { insertOne: { document } },
   );
   if (writes.length > 0) await occurrencesOf(database).bulkWrite(writes, { session });
+  const keys = jobs.flatMap((job): TakenKey[] =>
+    job.businessKey === undefined ? [] : [{ job, kind: 'business', key: job.businessKey }],
+  );
+  await writeKeyRows(database, session, await scopeLocksOf(database, keys));
   if (jobs.length > 0)
     await database.jobs.insertMany(
       jobs.map((job) => newJobDocument(job, now)),

@@ -106,10 +106,8 @@ select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::
   from changed c`,
 });
 
-/** Returns SQL for the id of the live job that holds the twin of the business key of `d` (see `findOwner`). */
-const twinHolder = (schema: string): string =>
-  `(select t.id from ${schema}.job t where t.business_key = ${schema}.twin_key(d.business_key, ${tenantIn('d')})
-       and t.name = d.name and (${tenantIn('t')} <> ${tenantIn('d')}) is not true)`;
+/** The arguments of `twin_holder` and `lock_twins` for the dead letter `d`. */
+const TAKER = `d.name, d.business_key, ${tenantIn('d')}`;
 
 /**
  * Returns the CTEs that redrive jobs by moving rows from the dead letter back to the live table, due immediately and
@@ -131,7 +129,7 @@ revived as (
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error,
          case when d.line is null then ${STATUS.pending} else ${STATUS.waiting} end
     from taken d cross join clock c
-   where d.business_key is null or ${twinHolder(schema)} is null
+   where d.business_key is null or ${schema}.lock_twins(${TAKER}, false)
    order by d.business_key, d.id
   on conflict do nothing
   returning id, name, version, lane, priority, line
@@ -161,7 +159,7 @@ with clock as materialized (select ${storeClock('$1')} as now, set_config('lock_
 taken as materialized (
   select d.* from ${schema}.dead_letter d cross join clock where d.id = $2::uuid for update of d
 ),${redriving(schema)}
-select d.lane, d.priority::text as priority, d.business_key, ${twinHolder(schema)}::text as twin, (exists (select from changed))::text as revived from taken d`,
+select d.lane, d.priority::text as priority, d.business_key, ${schema}.twin_holder(${TAKER})::text as twin, (exists (select from changed))::text as revived from taken d`,
 });
 
 /**

@@ -117,11 +117,14 @@ export class Retention {
     const { session } = this;
     const round = new Round(signal);
     const { report, failed } = round;
-    await round.step('idempotency keys', () =>
-      this.#inBatches(deleteExpiredKeys, [session.offsetMs], signal, (row) => {
+    await round.step('idempotency keys', async () => {
+      const parameters = [session.offsetMs, '-infinity'];
+      await this.#inBatches(deleteExpiredKeys, parameters, signal, (row) => {
         report.idempotencyKeysDeleted += row['deleted'] as number;
-      }),
-    );
+        parameters[1] = row['last_expiry'] as string;
+      });
+      await this.#inBatches(deleteOldKeyLocks, [], signal);
+    });
     await round.step('notices', () => session.service(deleteOldNotices, [session.offsetMs, NOTICE_AGE_MS]));
     await round.step('notes of discarded jobs', () =>
       session.service(deleteOldDiscardNotes, [session.offsetMs, DISCARD_NOTE_MS]),
@@ -439,15 +442,29 @@ const selectOldDeadLetters: MakeStatement = (schema) => ({
   text: `select id from ${schema}.dead_letter where ${IS_OLD} and id > $4::uuid order by id limit ${String(RETENTION_CHUNK)}`,
 });
 
-/** Deletes one chunk of expired idempotency keys. `$1` is the clock offset. */
+/** A row matters only to the transactions that began before it, and an hour is longer than any of them should be. */
+const deleteOldKeyLocks: MakeStatement = (schema) => ({
+  text: `
+with gone as (
+  delete from ${schema}.key_lock where ctid = any (array(
+    select ctid from ${schema}.key_lock where created_at < now() - interval '1 hour' limit ${String(RETENTION_CHUNK)} for update skip locked))
+  returning 1)
+select count(*)::int as deleted from gone`,
+});
+
+/**
+ * Deletes one chunk of expired idempotency keys, except those that their live jobs still hold. `$1` is the clock offset.
+ * `$2` is the last expiry of the previous chunk, so that the held keys are read only once.
+ */
 const deleteExpiredKeys: MakeStatement = (schema) => ({
   text: `
 with old as (
-  select key from ${schema}.idempotency_key where expires_at <= now() + $1::float8 * interval '1 millisecond'
+  select key, expires_at from ${schema}.idempotency_key k
+   where expires_at between $2::timestamptz and now() + $1::float8 * interval '1 millisecond' and not ${schema}.key_is_held(k, 'infinity', true)
    order by expires_at limit ${String(RETENTION_CHUNK)} for update skip locked
 ),
 gone as (delete from ${schema}.idempotency_key k using old where k.key = old.key returning 1)
-select count(*)::int as deleted from gone`,
+select count(*)::int as deleted, (select to_json(max(expires_at)) #>> '{}' from old) as last_expiry from gone`,
 });
 
 /**

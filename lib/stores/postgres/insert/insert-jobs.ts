@@ -80,6 +80,7 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
  */
 function insertText(schema: string, variant: InsertVariant): string {
   const { runs, traces, limited, fenced, large, dated, checked, marked } = variant;
+  // Only `sendPlain`, which sets `checked`, brings jobs with keys here.
   const next = fenced ? 5 : 3;
   const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
   const calls = runs ? ['i.called_us', 'unnest(i.calls_us)'] : ['i.called_us'];
@@ -109,7 +110,7 @@ function insertText(schema: string, variant: InsertVariant): string {
   select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'),
          ${createdAt('i.now', 'i.origin', calls)},
-         ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then ${STATUS.pending} else ${STATUS.waiting} end` : ''}
+         ${payload}, i.business_key, ${checked && !runs ? `${schema}.handler_key(i.key)` : 'i.key'}${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then ${STATUS.pending} else ${STATUS.waiting} end` : ''}
     from input i
   returning id${limited ? ', line, name' : ''}
 )`,

@@ -7,6 +7,7 @@ import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import { showValue } from '../../../errors/wording.js';
 import { bareKey } from '../../../jobs/rules/job-rules.js';
 import type { JobStatus } from '../../../jobs/job-status.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import { KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
@@ -179,6 +180,8 @@ export function insertFirst(
 ): Promise<FirstInsertResult> | undefined {
   // After a test has moved the clock, a partition of the history may have to be created first.
   if (job.batch || job.isBuffered || job.debounce || session.offsetMs !== 0) return undefined;
+  // The scope of the job's keys must be read first.
+  if (job.isScopeUnknown && tenantInText(job.metadata)) return undefined;
   // Only a reply without `explains` names the writer. A rejected job then gets no reply, and is sent again.
   const json = encode(session, job, '');
   if (!session.encoding.certainlyHolds(json)) return undefined;
@@ -205,7 +208,9 @@ function encode(
   let more = flags;
   if (onConflict) more += `,"on_conflict":"${onConflict}"`;
   if (job.isScopeUnknown) more += ',"is_scope_unknown":true';
-  if (keyCheck) more += keyCheck === 'strict' ? ',"key_check":"all","is_strict":true' : ',"key_check":"all"';
+  if (keyCheck) more += ',"key_check":"all","is_strict":true';
+  if (job.idempotencyKey)
+    more += job.idempotencyKey.lastsWhileLive ? ',"key_lasts":true' : ',"key_lasts":false';
   if (job.debounce) more += ',"debounce":true';
   if (receipt) more += `,"receipt":${jsonText(receipt.key)},"key_ms":${receipt.expiresInMs}`;
   if (parent) more += `,"parent_seq":${parent.claimSeq},"generation":${session.generation}`;
@@ -232,7 +237,12 @@ function decode(job: NewJob, reply: string): Inserted {
       if (rest.length > 1) return { outcome, id: first, holderName: rest.slice(1).join(' ') };
       return { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }), ...statusOf(rest[0]) };
     case 'held':
-      return { outcome, holder: first, running: second === 'true' };
+      return {
+        outcome,
+        holder: first,
+        running: second === 'true',
+        ...(second === 'other' && { holderName: rest.join(' ') }),
+      };
     case 'locked':
       throw new KeyLockedError(MAX_KEY_WAIT_MS);
     default:

@@ -3,8 +3,9 @@
  * only live jobs, so the receipts are what keeps a job that has ended from being inserted again.
  */
 import type { Inserted } from '../../../store/jobs/new-job.js';
-import type { KeyOwner } from '../../../store/rules/keys.js';
-import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
+import type { KeyRow } from '../../../store/rules/keys.js';
+import { type KeyPlan, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
@@ -43,6 +44,13 @@ update ${schema}.job j set created_at = least(j.created_at, to_timestamp(a.ms / 
   from unnest($1::uuid[], $2::float8[]) a (id, ms) where j.id = a.id and j.id = any ($1::uuid[])`,
 });
 
+/** An insert takes the locks of `lock_key_scopes` before those of the keys, so a restore must do the same. */
+const lockScopes: MakeStatement = (schema) => ({
+  text: `
+select ${schema}.lock_key_scopes(array_agg(name), array_agg(key), null)::text from unnest($1::text[], $2::text[], $3::boolean[]) a (name, key, has_tenant)
+ where key <> ${bareKeyIn('key')} or not has_tenant and ($4::text is not null or (select ${schema}.has_tenants()))`,
+});
+
 /** Locks the idempotency keys `$1`. A missing key gets an expired row, so that a concurrent insert waits for it too. */
 const lockKeys: MakeStatement = (schema) => ({
   text: `
@@ -60,18 +68,21 @@ const selectKeyRows: MakeStatement = (schema) => ({
 select key, job_id::text as id, case when named_until = expires_at then name end as name,
        case when named_until = expires_at then tenant end as tenant, (extract(epoch from expires_at) * 1000)::text as expires_ms,
        (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms,
-       case when expires_at > 'epoch' and (tenant is null or named_until <> expires_at) then ${schema}.context_tenant(job_id, $4) end as context_tenant
-  from ${schema}.idempotency_key
+       case when expires_at > 'epoch' and (tenant is null or named_until <> expires_at) then ${schema}.context_tenant(job_id, $4) end as context_tenant,
+       lasts_while_live::text as lasts,
+       case when expires_at > 'epoch' and expires_at <= ${storeClock('$1')} and lasts_while_live is not false then
+         (select coalesce((extract(epoch from v.ended_at) * 1000)::text, 'Infinity') from ${schema}.jobs v where v.id = k.job_id limit 1) end as live_until_ms
+  from ${schema}.idempotency_key k
  where key = any ($2::text[]) or ${bareKeyIn('key')} = any ($3::text[]) and strpos(key, E'\\x1ftenant\\x1f') = 1`,
 });
 
 const writeKeyRows: MakeStatement = (schema) => ({
   text: `
-insert into ${schema}.idempotency_key (key, job_id, expires_at, name, named_until, tenant)
-select key, id, to_timestamp(ms / 1000), name, case when name <> '' then to_timestamp(ms / 1000) end, nullif(tenant, '')
-  from unnest($1::text[], $2::uuid[], $3::float8[], $4::text[], $5::text[]) a (key, id, ms, name, tenant)
+insert into ${schema}.idempotency_key (key, job_id, expires_at, name, named_until, tenant, lasts_while_live)
+select key, id, to_timestamp(ms / 1000), name, case when name <> '' then to_timestamp(ms / 1000) end, nullif(tenant, ''), nullif(lasts, '')::boolean
+  from unnest($1::text[], $2::uuid[], $3::float8[], $4::text[], $5::text[], $6::text[]) a (key, id, ms, name, tenant, lasts)
     on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name,
-       named_until = excluded.named_until, tenant = excluded.tenant`,
+       named_until = excluded.named_until, tenant = excluded.tenant, lasts_while_live = excluded.lasts_while_live`,
 });
 
 /** Returns the id of the job that each of the idempotency keys `$1` leads to. */
@@ -170,20 +181,35 @@ async function lockAndPlanKeys(
 ): Promise<KeyPlan> {
   const keys = [...new Set(jobs.flatMap(({ idempotencyKey }) => idempotencyKey?.key ?? []))];
   if (keys.length === 0) return { decided: new Map(), failed: [], freed: [], written: new Map() };
-  await session.app(lockKeys, [keys], inside);
   const field = jobs.find((job) => job.tenantField)?.tenantField ?? null;
+  const keyed = jobs.filter(({ idempotencyKey }) => idempotencyKey);
+  const columns = [
+    keyed.map(({ name }) => name),
+    keyed.map(({ idempotencyKey }) => idempotencyKey?.key),
+    keyed.map(({ metadata }) => tenantInText(metadata) !== undefined),
+  ];
+  await session.app(lockScopes, [...columns, field], inside);
+  await session.app(lockKeys, [keys], inside);
   const parameters = [session.offsetMs, [...keys, ...notesToRead(jobs)], keys, field];
   const rows = await session.app(selectKeyRows, parameters, inside);
-  const byKey = new Map(
-    rows.map((row) => [row['key'], { ...ownerIn(row), expiresAtMs: Number(row['expires_ms']) }]),
+  const byKey = new Map(rows.map((row) => [row['key'], keyRowIn(row)]));
+  const lifetimes = new Map(
+    rows.flatMap((row) => (row['live_until_ms'] ? [[row['id'], Number(row['live_until_ms'])]] : [])),
   );
+  const liveUntilMs = (id: string) => lifetimes.get(id);
   const tenants = new Set([...byKey.values()].map(({ tenant }) => tenant));
-  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']), { tenants });
+  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']), { tenants, liveUntilMs });
 }
 
-function ownerIn(row: Row): KeyOwner {
-  const { name, tenant, context_tenant: ofContext } = row as Record<string, string | null>;
-  return { id: row['id'] as string, name: name ?? undefined, tenant: tenant ?? ofContext ?? undefined };
+function keyRowIn(row: Row): KeyRow {
+  const { name, tenant, context_tenant: ofContext, lasts } = row as Record<string, string | null>;
+  return {
+    id: row['id'] as string,
+    name: name ?? undefined,
+    tenant: tenant ?? ofContext ?? undefined,
+    expiresAtMs: Number(row['expires_ms']),
+    lastsWhileLive: lasts ? lasts === 'true' : undefined,
+  };
 }
 
 async function writeKeys(
@@ -199,6 +225,7 @@ async function writeKeys(
     values.map(({ expiresAtMs }) => expiresAtMs),
     values.map(({ name = '' }) => name),
     values.map(({ tenant = '' }) => tenant),
+    values.map(({ lastsWhileLive = '' }) => String(lastsWhileLive)),
   ];
   await session.app(writeKeyRows, columns, inside);
 }

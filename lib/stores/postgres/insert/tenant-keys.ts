@@ -1,5 +1,5 @@
 /**
- * Saves which jobs are `perTenant`, for the calls that lack the definition, and removes the keys of a tenant.
+ * Saves the scopes of the jobs of an app with tenants, for the calls that lack the definition, and removes the keys of a tenant.
  * `postgresJobRecords` calls this file.
  */
 import type { DeclaredScope } from '../../../store/jobs/job-records.js';
@@ -14,27 +14,37 @@ const KEYS_PER_DELETE = 5_000;
 
 const writeScopes: MakeStatement = (schema) => ({
   text: `
-with given as (select * from json_to_recordset($1::json) g (name text, "hasTenantKeys" boolean, "needsTenant" boolean)),
-gone as (delete from ${schema}.job_scope where job_name in (select name from given where not "needsTenant"))
-insert into ${schema}.job_scope (job_name, has_tenant_keys) select name, "hasTenantKeys" from given where "needsTenant" order by 1
-    on conflict (job_name) do update set has_tenant_keys = excluded.has_tenant_keys`,
+insert into ${schema}.job_scope (job_name, has_tenant_keys, has_global_keys)
+select name, case when "needsTenant" then "hasTenantKeys" end, not "hasTenantKeys"
+  from json_to_recordset($1::json) g (name text, "hasTenantKeys" boolean, "needsTenant" boolean) order by 1
+    on conflict (job_name) do update set has_tenant_keys = excluded.has_tenant_keys, has_global_keys = excluded.has_global_keys`,
 });
 
 const selectScopes: MakeStatement = (schema) => ({
-  text: `select name, ${schema}.has_tenant_keys(name)::text as scoped from unnest($1::text[]) name`,
+  text: `
+select name, (${schema}.has_tenant_keys(name) is not null)::text as needs_tenant, ${schema}.has_global_keys(name)::text as is_global
+  from unnest($1::text[]) name`,
 });
 
-/** A key that 0.2.0 has stored over an expired one belongs to another call now, so that key only loses the tenant. */
+/**
+ * A key that 0.2.0 has stored over an expired one belongs to another call now, so that key only loses the tenant. A key
+ * that only its live job holds is shielded by a trigger, so this statement frees that key, and the next one deletes it.
+ */
 const deleteKeys: MakeStatement = (schema) => ({
   text: `
 with own as materialized (
-  select key, expires_at > named_until as is_taken_over from ${schema}.idempotency_key where tenant = $1 limit ${KEYS_PER_DELETE} for update
+  select key, expires_at > named_until as is_taken_over, expires_at <= now() and ${schema}.key_is_held(k, now(), true) as is_shielded
+    from ${schema}.idempotency_key k where tenant = $1 limit ${KEYS_PER_DELETE} for update
 ),
 kept as (update ${schema}.idempotency_key set tenant = null where key = any (array(select key from own where is_taken_over))),
+freed as (
+  update ${schema}.idempotency_key set lasts_while_live = false where key = any (array(select key from own where is_shielded and is_taken_over is not true))
+),
 gone as (
-  delete from ${schema}.idempotency_key where key = any (array(select key from own where is_taken_over is not true)) returning expires_at
+  delete from ${schema}.idempotency_key where key = any (array(select key from own where is_taken_over is not true and not is_shielded)) returning expires_at
 )
-select (select count(*) from own)::text as found, count(*)::text as deleted from gone where expires_at > 'epoch'`,
+select (select count(*) from own)::text as found, (select count(*) from own where is_shielded)::text as shielded,
+       count(*)::text as deleted from gone where expires_at > 'epoch'`,
 });
 
 /** A trigger usually deletes these rows with their jobs, but not if a job has lost its `debounce` key. */
@@ -58,10 +68,10 @@ export async function withScopes<Job extends NewJob>(
   transaction?: StoreTransaction,
 ): Promise<Job[]> {
   const rows = await session.app(selectScopes, [[...new Set(jobs.map(({ name }) => name))]], transaction);
-  const scopes = rows.map(({ name, scoped }) => ({
-    name: name as string,
-    hasTenantKeys: scoped === 'true',
-    needsTenant: scoped !== null,
+  const scopes = rows.map((row) => ({
+    name: row['name'] as string,
+    hasTenantKeys: row['is_global'] === 'false',
+    needsTenant: row['needs_tenant'] === 'true',
   }));
   return inDeclaredScopes(jobs, new Map(scopes.map((scope) => [scope.name, scope])));
 }
@@ -72,6 +82,6 @@ export async function removeKeys(session: PostgresSession, tenant: string): Prom
   for (;;) {
     const [row] = await session.app(deleteKeys, [tenant]);
     deleted += Number(row?.['deleted']);
-    if (Number(row?.['found']) < KEYS_PER_DELETE) return deleted;
+    if (Number(row?.['found']) < KEYS_PER_DELETE && row?.['shielded'] === '0') return deleted;
   }
 }

@@ -8,7 +8,7 @@
 delete from "ratchet".notice t using "ratchet".node n
  where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
 
--- Adds the columns key_orders and those of dormant schedules, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
+-- Adds columns, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
 -- and heartbeat, so none of them can return. Transactions use these tables in any order, so this takes all locks or none. After a failed
 -- attempt, the next attempt first waits for the table that was in use, and holds no other lock.
 create function "ratchet".lock_for_migration() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
@@ -23,6 +23,8 @@ declare
     'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
+    'alter table idempotency_key add column if not exists lasts_while_live boolean',
+    'alter table job_scope add column if not exists has_global_keys boolean, alter column has_tenant_keys drop not null',
     'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
 begin
@@ -77,7 +79,36 @@ update "ratchet".bucket b set status = 'lost', epoch = b.epoch + 1, status_at = 
 drop function if exists "ratchet".reserve_failure_job(), "ratchet".keep_due_time_in_range(), "ratchet".complete_occurrence_job(),
   "ratchet".drop_occurrence_after_end(), "ratchet".check_retention_lease(), "ratchet"._enqueue_job(text, jsonb, jsonb);
 
+drop function if exists "ratchet".take_key(text, uuid, text, text, timestamptz, float8, text);
+
+-- The rows only matter to open transactions, which end with the server.
+create unlogged table if not exists "ratchet".key_lock (
+  area box not null,
+  created_at timestamptz not null default clock_timestamp(),
+  constraint key_lock_area exclude using gist (area with &&)
+);
+
 -- <changed functions and views>
+
+create or replace trigger held_key_kept before delete on "ratchet".idempotency_key
+  for each row when (old.expires_at <= now() and old.lasts_while_live is not false) execute function "ratchet".keep_held_key();
+
+-- Each role that may enqueue gets the new functions that run as their owner, and each worker gets the new table.
+create function "ratchet".carry_key_grants() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
+begin
+  execute (
+    select coalesce(string_agg(distinct format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
+            union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
+      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
+                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
+                   ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
+     where pg_get_userbyid(a.grantee) <> current_user
+       and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
+end
+$ratchet$;
+select "ratchet".carry_key_grants();
+drop function "ratchet".carry_key_grants();
 
 create trigger features_checked before insert on "ratchet".node for each row execute function "ratchet".check_node_features();
 create or replace trigger values_changed before update of payload, extras on "ratchet".schedule

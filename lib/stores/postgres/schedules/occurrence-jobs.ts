@@ -7,7 +7,7 @@ import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/definition/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
-import { andColumns, FROM_SCHEDULE, tenantIn } from '../sql/job-columns.js';
+import { andColumns, FROM_SCHEDULE } from '../sql/job-columns.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql/statements.js';
 
 /** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */
@@ -33,7 +33,7 @@ const EXTRAS = `(coalesce(o.extras, s.extras, '{}') || jsonb_strip_nulls(coalesc
 export function occurrenceJobs(schema: string, source: string, { waitsForKey = false } = {}): string {
   return `
 templated as materialized (
-  select o.job_id, s.job_name, s.job_version, s.lane, s.priority${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms,
+  select o.job_id, ${TENANT} as tenant, s.job_name, s.job_version, s.lane, s.priority${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms,
          nullif(coalesce(o.tags, s.tags), '{}'::text[]) as tags, coalesce(o.payload, s.payload) as payload,
          octet_length(coalesce(o.payload, s.payload)::text) > ${String(INLINE_PAYLOAD_BYTES)} as large,
          o.due_at + o.delay_ms * interval '1 millisecond' as scheduled_at,
@@ -52,7 +52,9 @@ jobs as (
          timeout_ms, business_key, tags, metadata)
   select t.job_id, t.job_name, t.job_version, t.lane, t.priority, t.scheduled_at, c.now, case when t.large then null else t.payload end,
          ${FROM_SCHEDULE.map(({ column }) => `t.${column}`).join(', ')}, t.backoff, t.timeout_ms, t.business_key, t.tags, t.metadata
-    from templated t cross join clock c where ${waitsForKey ? 'true' : shortLockTimeoutFor('t.business_key')}
+    from templated t cross join clock c
+   where case when t.business_key is null then true
+              when ${waitsForKey ? 'true' : SHORT_LOCK_TIMEOUT} then ${schema}.lock_twins(t.job_name, t.business_key, t.tenant, true) end
   returning id, lane, name, priority, scheduled_at, metadata
 ),
 large_payloads as (
@@ -121,12 +123,11 @@ const KEY = `case when s.overlap <> 'allow' then s.business_key end`;
 
 const TENANT = `(s.extras ->> 'tenant')`;
 
-/** SQL for the rule `findOwner` in store/rules/keys.ts. */
+/** SQL for the rule `findHolder` in store/rules/keys.ts. */
 const holder = (schema: string, condition = 'true'): string => `coalesce(
   (select j.id from ${schema}.job j where j.business_key = ${KEY} and ${condition} limit 1),
-  case when ${TENANT} is not null then (
-    select j.id from (select id, name, metadata from ${schema}.job where business_key = ${schema}.twin_key(${KEY}, ${TENANT}) limit 1) j
-     where j.name = s.job_name and coalesce(${tenantIn('j')}, ${TENANT}) = ${TENANT} and ${condition}) end)`;
+  case when ${KEY} is not null then (
+    select j.id from ${schema}.job j where j.id = (select ${schema}.twin_holder(s.job_name, ${KEY}, ${TENANT})) and ${condition}) end)`;
 
 /** SQL for the schedule's business key if no live job holds that key, and null otherwise. */
 const freeKey = (schema: string): string => `case when ${holder(schema)} is null then ${KEY} end`;
@@ -139,12 +140,11 @@ export const keyHeldBy = (schema: string): string =>
   holder(schema, `j.metadata ->> '${RECURRENCE_KEYS.schedule}' is distinct from s.id`);
 
 /**
- * A SQL condition that is always true. As a side effect, it sets `lock_timeout` to 10 ms if the business key `key` is
- * not null. A transaction of the app may have locked that key, and may stay open for minutes. Waiting for it would
+ * A SQL condition that is always true. As a side effect, it sets `lock_timeout` to 10 ms, for a job with a
+ * business key. A transaction of the app may have locked that key, and may stay open for minutes. Waiting for it would
  * block all schedules, because they are fired on one connection.
  */
-const shortLockTimeoutFor = (key: string): string =>
-  `case when ${key} is null then true else set_config('lock_timeout', '10ms', true) is not null end`;
+const SHORT_LOCK_TIMEOUT = `set_config('lock_timeout', '10ms', true) is not null`;
 
 interface ConstraintError {
   readonly constraint?: string;
@@ -159,7 +159,6 @@ interface ConstraintError {
 export function isKeyRace(error: unknown): boolean {
   const cause = (error as Partial<StoreError> | undefined)?.cause as ConstraintError | undefined;
   const { constraint = '', where = '' } = cause?.driverError ?? cause ?? {};
-  return (
-    constraint.startsWith(BUSINESS_KEY_INDEX) || (isLockTimeout(error) && where.includes(BUSINESS_KEY_INDEX))
-  );
+  const isKeyLock = where.includes(BUSINESS_KEY_INDEX) || where.includes('lock_key_scopes');
+  return constraint.startsWith(BUSINESS_KEY_INDEX) || (isLockTimeout(error) && isKeyLock);
 }

@@ -4,14 +4,16 @@
  */
 import { scopedKey } from '../../../jobs/rules/tenants.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
+import { handlerKeyOf } from '../../../store/rules/keys.js';
 import { type Cases, extras, HOUR_MS, JOB_NAME, type Scene } from './scene.js';
 
 type Kind = 'businessKey' | 'idempotencyKey';
-/** With `isScoped`, the key has the form that it has in a `perTenant` job. */
+/** With `isScoped`, the key has the form of a key that belongs to a tenant. */
 type Call = Partial<NewJob> & { readonly tenant?: string; readonly isScoped?: boolean };
 /** A call that takes a key, a second call with that key, and what the result of the second call must contain. */
 type Rule = readonly [first: Call, second: Call, result: object];
 
+const WEEK_MS = 168 * HOUR_MS;
 const [A, B, OTHER_NAME] = [{ tenant: 'a' }, { tenant: 'b' }, { name: 'other' }];
 const scoped = (call: Call): Call => ({ ...call, isScoped: true });
 const [CREATED, EXISTING, HELD] = [{ outcome: 'created' }, { outcome: 'existing' }, { outcome: 'held' }];
@@ -51,11 +53,10 @@ export function describeTakenKeys({ it, expect }: Cases): void {
   };
 
   it(
-    'keyCheck reports the status and another name of the owner of an idempotency key, or rejects that name',
+    'keyCheck reports the status of the owner of an idempotency key, and rejects an owner of another name',
     check('idempotencyKey', [
       [{}, { keyCheck: 'strict' }, { ...EXISTING, status: 'pending' }],
       [OTHER_NAME, {}, EXISTING],
-      [OTHER_NAME, { keyCheck: 'report' }, { ...EXISTING, status: 'pending', otherName: 'other' }],
       [OTHER_NAME, { keyCheck: 'strict' }, { ...HELD, otherName: 'other' }],
     ]),
   );
@@ -69,44 +70,42 @@ export function describeTakenKeys({ it, expect }: Cases): void {
     }
   });
 
-  it('an idempotency key is not bound to a job of another name that holds the business key', async (scene) => {
-    for (const others of [() => [], () => [scene.node.job()]]) {
-      const key = String(others().length);
-      const idempotencyKey = { key, expiresInMs: HOUR_MS };
-      const call = (): NewJob => jobOf(scene, 'businessKey', key, { idempotencyKey, keyCheck: 'strict' });
-      const insert = async (job: NewJob) => (await scene.jobs.insert([job, ...others()]))[0];
-      const holder = await scene.node.inserted(jobOf(scene, 'businessKey', key, OTHER_NAME));
-      const returned = { ...EXISTING, id: holder.id, holderName: 'other' };
-      expect([await insert(call()), await insert(call())]).toEqual([returned, returned]);
-      await scene.jobs.cancel(holder.id);
-      const own = call();
-      expect(await insert(own)).toMatchObject({ ...CREATED, id: own.id });
-      expect(await insert(call())).toEqual({ ...EXISTING, id: own.id, status: 'pending' });
-    }
+  it(
+    'a business key neither returns nor replaces a job of another name',
+    check(
+      'businessKey',
+      (['reject', 'return', 'replace'] as const).map((onConflict) => [
+        { name: 'ends in false' },
+        { onConflict },
+        { ...HELD, holderName: 'ends in false' },
+      ]),
+    ),
+  );
+
+  it('an idempotency key with the default period stays taken while its job is live, also through retention', async (scene) => {
+    for (const others of [() => [], () => [scene.node.job()]])
+      for (const tenant of [undefined, 'a'])
+        for (const lasts of [{ lastsWhileLive: true } as const, undefined]) {
+          const bare = `${others().length} ${tenant} ${!lasts}`;
+          const idempotencyKey = {
+            key: tenant ? scopedKey(tenant, bare) : bare,
+            expiresInMs: HOUR_MS,
+            ...lasts,
+          };
+          const call = () => scene.node.job({ idempotencyKey, ...(tenant && extras({ tenant })) });
+          const insert = async () => (await scene.jobs.insert([call(), ...others()]))[0];
+          const first = await scene.node.inserted(call());
+          scene.travel(2 * HOUR_MS);
+          await scene.jobs.retain({ historyMs: WEEK_MS, deadLetterMs: WEEK_MS, executionMs: WEEK_MS });
+          expect(await insert()).toMatchObject(lasts ? { ...EXISTING, id: first.id } : CREATED);
+          await scene.jobs.cancel(first.id);
+          if (lasts) expect(await insert()).toMatchObject(CREATED);
+        }
   });
 
-  it('a job that gets a holder of another name leaves its idempotency key to the next job of the insert', async (scene) => {
-    for (const isStored of [true, false]) {
-      const idempotencyKey = { key: String(isStored), expiresInMs: HOUR_MS };
-      const jobBy = (key: string, call: Call): NewJob =>
-        jobOf(scene, 'businessKey', `${key} ${isStored}`, call);
-      const holder = jobBy('held', OTHER_NAME);
-      const next = jobBy('free', { idempotencyKey, onConflict: 'reject' });
-      const jobs = [
-        jobBy('held', { idempotencyKey }),
-        next,
-        jobBy('free', {}),
-        jobBy('held', { idempotencyKey }),
-      ];
-      if (isStored) await scene.jobs.insert([holder]);
-      const results = await scene.jobs.insert(isStored ? jobs : [holder, ...jobs]);
-      expect(results.slice(-jobs.length)).toMatchObject([
-        { ...EXISTING, id: holder.id, holderName: 'other' },
-        CREATED,
-        { ...EXISTING, id: next.id },
-        { ...EXISTING, id: next.id },
-      ]);
-    }
+  it("a job with a tenant's idempotency key is claimed with the value for its handler", async (scene) => {
+    const job = await scene.node.claimOne(jobOf(scene, 'idempotencyKey', 'ключ', scoped(A)));
+    expect(job.idempotencyKey).toBe(handlerKeyOf(scopedKey('a', 'ключ')));
   });
 
   for (const kind of ['businessKey', 'idempotencyKey'] as const) {
@@ -133,10 +132,23 @@ export function describeTakenKeys({ it, expect }: Cases): void {
         [scoped(A), A, EXISTING],
         [A, scoped(B), CREATED],
         [{ ...A, ...OTHER_NAME }, scoped(A), CREATED],
+        [{}, scoped(A), EXISTING],
         [scoped(A), {}, NO_TENANT],
         [scoped(A), OTHER_NAME, CREATED],
       ]),
     );
+
+    it(`a ${kind} with isScopeUnknown belongs to its tenant, unless a handler has declared global keys`, async (scene) => {
+      const [first, second] = [A, B].map((call) => ({ ...call, isScopeUnknown: true }) as const) as [
+        Call,
+        Call,
+      ];
+      await check(kind, [[first, second, CREATED]])(scene);
+      await scene.jobs.declareScopes([{ name: OTHER_NAME.name, hasTenantKeys: false, needsTenant: false }]);
+      const insert = (call: Call) =>
+        scene.jobs.insert([jobOf(scene, kind, 'global', { ...call, ...OTHER_NAME })]);
+      expect([...(await insert(first)), ...(await insert(second))]).toMatchObject([CREATED, foreign]);
+    });
 
     it(`a ${kind} with isScopeUnknown gets the declared scope, until that scope is deleted`, async (scene) => {
       const declare = (isOn: boolean) =>
@@ -162,10 +174,13 @@ export function describeTakenKeys({ it, expect }: Cases): void {
     expect(await Promise.all(counts)).toEqual([0, 1, 2]);
   });
 
-  it('no redrive revives a job whose business key a live job has taken after a switch of perTenant', async (scene) => {
-    const { id } = await scene.failOne('no', jobOf(scene, 'businessKey', 'key', A));
+  it("no redrive revives a job whose business key a live job has taken in a tenant's scope", async (scene) => {
+    const failed = [];
+    for (const call of [A, {}])
+      failed.push(await scene.failOne('no', jobOf(scene, 'businessKey', 'key', call)));
     const holder = await scene.node.inserted(jobOf(scene, 'businessKey', 'key', scoped(A)));
-    expect(await scene.jobs.redrive(id)).toMatchObject({ ...HELD, holder: holder.id });
+    for (const { id } of failed)
+      expect(await scene.jobs.redrive(id)).toMatchObject({ ...HELD, holder: holder.id });
     expect((await scene.jobs.control({ kind: 'redrive' }, {})).changed).toEqual([]);
   });
 }

@@ -17,7 +17,8 @@ const rarely = fc.nat(7).map((number) => number === 0);
 
 const job = fc.record({
   idempotencyKey: sometimes(undefined, 'x', 'y', 'z'),
-  keyCheck: sometimes('report', 'strict'),
+  keyCheck: sometimes('strict'),
+  lastsWhileLive: fc.boolean(),
   businessKey: sometimes('a', 'b', 'c'),
   onConflict: sometimes('return', 'return', 'replace', 'replace'),
   debounceKey: sometimes(undefined, 'd', 'e'),
@@ -68,10 +69,14 @@ function newJob(
     ...(tenant && { metadata: withExtras(undefined, JSON.stringify(extras)) }),
     ...(businessKey && { businessKey: keyOf(businessKey), onConflict }),
     ...(given.idempotencyKey && {
-      idempotencyKey: { key: keyOf(given.idempotencyKey), expiresInMs: 10 * MINUTE_MS },
+      idempotencyKey: {
+        key: keyOf(given.idempotencyKey),
+        expiresInMs: 10 * MINUTE_MS,
+        ...(given.lastsWhileLive && !isSql && { lastsWhileLive: true as const }),
+      },
     }),
-    // SQL knows neither of these options.
-    ...(!isSql && { keyCheck: given.idempotencyKey && given.keyCheck }),
+    keyCheck: given.idempotencyKey && (isSql ? 'strict' : given.keyCheck),
+    // SQL does not know this option.
     ...(!isSql && !isInContext && { tenantField: 'org' }),
   });
 }
@@ -80,6 +85,7 @@ function newJob(
 function asInSql(result: Inserted): string {
   if ('id' in result) return result.id;
   if (result.outcome !== 'held') return 'PRIORITY_DISABLED';
+  if (result.otherName) return 'IDEMPOTENCY_KEY_HELD';
   if (!result.tenantFault) return 'BUSINESS_KEY_HELD';
   return result.tenantFault === 'missing' ? 'TENANT_REQUIRED' : 'TENANT_CONFLICT';
 }
@@ -88,7 +94,7 @@ async function bySql(play: Play, step: Step, given: NewJob): Promise<string> {
   const { name, lane, payload, priority, metadata, businessKey, onConflict, idempotencyKey } = given;
   if (!play.client) return asInSql((await play.store.jobs.insert([given]))[0]!);
   const scope = (isOn: boolean) =>
-    play.store.jobs.declareScopes([{ name, hasTenantKeys: isOn, needsTenant: isOn }]);
+    play.store.jobs.declareScopes([{ name, hasTenantKeys: isOn, needsTenant: false }]);
   const options = {
     lane,
     priority: priority === 0 ? 'lowest' : 'normal',

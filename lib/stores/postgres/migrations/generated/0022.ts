@@ -4,7 +4,7 @@ export default { version: 22, name: 'recent nodes', oldestNode: 21, sql: String.
 delete from $schema$.notice t using $schema$.node n
  where t.node_id = n.id and t.node_epoch = n.epoch and not coalesce(n.profile ? 'priorityBoostMs', n.features is not null);
 
--- Adds the columns key_orders and those of dormant schedules, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
+-- Adds columns, and drops what only nodes before 0.4.0 need. Those nodes name the column "buffers" in each registration
 -- and heartbeat, so none of them can return. Transactions use these tables in any order, so this takes all locks or none. After a failed
 -- attempt, the next attempt first waits for the table that was in use, and holds no other lock.
 create function $schema$.lock_for_migration() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
@@ -19,6 +19,8 @@ declare
     'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
+    'alter table idempotency_key add column if not exists lasts_while_live boolean',
+    'alter table job_scope add column if not exists has_global_keys boolean, alter column has_tenant_keys drop not null',
     'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
 begin
@@ -72,6 +74,15 @@ update $schema$.bucket b set status = 'lost', epoch = b.epoch + 1, status_at = c
 
 drop function if exists $schema$.reserve_failure_job(), $schema$.keep_due_time_in_range(), $schema$.complete_occurrence_job(),
   $schema$.drop_occurrence_after_end(), $schema$.check_retention_lease(), $schema$._enqueue_job(text, jsonb, jsonb);
+
+drop function if exists $schema$.take_key(text, uuid, text, text, timestamptz, float8, text);
+
+-- The rows only matter to open transactions, which end with the server.
+create unlogged table if not exists $schema$.key_lock (
+  area box not null,
+  created_at timestamptz not null default clock_timestamp(),
+  constraint key_lock_area exclude using gist (area with &&)
+);
 
 -- A function may call a function that comes later, and may rely on its caller's search path.
 set local check_function_bodies = off;
@@ -278,7 +289,7 @@ declare
   payload_order text;
   metadata_order text;
   own_tenant text;
-  is_scoped constant boolean := has_tenant_keys(job_name);
+  needs_tenant constant boolean := has_tenant_keys(job_name) is not null;
   scope text := '';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
@@ -353,9 +364,9 @@ begin
       metadata_order := _enqueue_key_order((options_text::json -> 'metadata')::text, new_job.metadata);
     end if;
   end if;
-  if is_scoped is not null and own_tenant is null then
+  if needs_tenant and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif is_scoped then
+  elsif own_tenant is not null and coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then
     scope := twin_key('', own_tenant);
   end if;
 
@@ -422,24 +433,27 @@ begin
       'now', new_job.created_at, 'run_at', new_job.scheduled_at, 'large', nullif(payload_bytes > 1000, false),
       'max_retries', new_job.max_retries, 'timeout_ms', new_job.timeout_ms, 'tags', new_job.tags, 'limit_key', new_job.limit_key,
       'line', new_job.line, 'line_order', new_job.line_order, 'turns', new_job.turns, 'rate_turns', new_job.rate_turns,
-      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000),
+      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000), 'key_lasts', expiry_ms is null, 'is_strict', true,
       'business_key', scope || new_job.business_key, 'on_conflict', on_conflict, 'explains', true, 'is_sql', true)), 0, 0, false);
   end if;
   if not starts_with(reply, 'created') then
     words := string_to_array(reply, ' ');
-    if words[1] = 'repeated' and array_to_string(words[4:], ' ') <> new_job.name then
-      raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
-        to_json(new_job.name), to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[2], to_json(new_job.name || ':' || new_job.idempotency_key);
-    end if;
     if words[1] in ('existing', 'repeated') then
       return words[2];
     elsif words[1] = 'held' then
       perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
-        case when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+        case when words[3] = 'other' then format('That job has another name: %s. onConflict returns or replaces only a job of the same name. '
+                                                 || 'If the two jobs may be live together, start each key with a prefix for its job.', to_json(array_to_string(words[4:], ' ')))
+             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
              else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
         'BUSINESS_KEY_HELD', 'unique_violation');
+    elsif words[2] = 'name' then
+      perform _enqueue_fail(job_name, format(
+        'idempotencyKey %s was already used for %s (job %s). All job names share one set of keys, so start the key with a prefix, as in %s.',
+        to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[3], to_json(new_job.name || ':' || new_job.idempotency_key)),
+        'IDEMPOTENCY_KEY_HELD', 'unique_violation');
     elsif words[2] = 'missing' then
-      perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+      perform _enqueue_fail(job_name, 'A tenant holds the key, but the call has no tenant, and so would take the key for all tenants. Pass the option tenant.', 'TENANT_REQUIRED');
     elsif words[2] = 'disabled' then
       perform _enqueue_fail(job_name, format(
         'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
@@ -450,7 +464,7 @@ begin
         options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
     end if;
     perform _enqueue_fail(job_name, format(
-      '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
+      '%s %s is held by another tenant. To give each tenant its own keys, remove perTenant: false from the job''s definition, and start a worker with that definition.',
       words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
   if order_key is not null then
@@ -547,6 +561,660 @@ begin
   return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
     case when options is not null then _enqueue_parse(job_name, 'options', options_text, 'INVALID_ENQUEUE_OPTION') end,
     options_text, payload::text collate "default");
+end
+$ratchet$;
+
+create or replace function $schema$.handler_key(key text) returns text language sql stable
+return case when starts_with(key, E'\x1ftenant\x1f')
+            then overlay(overlay(left(encode(sha256(convert_to(key, 'UTF8')), 'hex'), 32) placing '4' from 13) placing '8' from 17)::uuid::text
+            else key end;
+
+create or replace function $schema$.has_default_period(given jsonb) returns boolean language sql immutable
+return coalesce((given -> 'key_lasts')::boolean, given ? 'key' and given -> 'key_ms' = '86400000');
+
+create or replace function $schema$.has_global_keys(name text)
+returns boolean language plpgsql stable security definer set search_path to $schema$, pg_temp as $ratchet$
+begin
+  return exists (select from job_scope s where s.job_name = name and s.has_global_keys);
+end
+$ratchet$;
+
+create or replace function $schema$.has_tenants()
+returns boolean language plpgsql stable security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' set enable_sort to 'off' as $ratchet$
+begin
+  -- Each "order by" names a partial index, which is empty in an app without tenants.
+  return coalesce(
+    (select true from job_scope s order by s.job_name limit 1),
+    (select true from idempotency_key k where strpos(k.key, E'\x1ftenant\x1f') = 1 order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') limit 1),
+    (select true from job j where j.business_key is not null and j.metadata #>> '{ratchet:extras,tenant}' is not null
+      order by regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') limit 1),
+    false);
+end
+$ratchet$;
+
+create or replace function $schema$.insert_job(given jsonb, offset_ms float8, sent_at_ms float8, is_alone boolean)
+returns text language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  new_job job := jsonb_populate_record(null::job, given);
+  inserted_at timestamptz := coalesce((given ->> 'now')::timestamptz, clock_timestamp() + offset_ms * interval '1 millisecond');
+  is_disabled boolean := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
+  own_tenant text;
+  own_key text;
+  has_key boolean;
+  checks_scopes boolean;
+  is_replacing boolean;
+  looks_first boolean;
+  twin record;
+  replaced job;
+  holder_id uuid;
+  holder_name text;
+  holder_tenant text;
+  is_running boolean;
+  owner jsonb;
+  writer xid;
+  reply text;
+begin
+  new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
+                                   inserted_at + coalesce((given ->> 'delay_ms')::float8, 0) * interval '1 millisecond');
+  new_job.created_at := least(inserted_at, case when is_alone then now() else statement_timestamp() end
+                                + (offset_ms - sent_at_ms + (given ->> 'called_us')::float8 / 1000) * interval '1 millisecond');
+  -- Most jobs need nothing but the insert. Each expression that is skipped saves time, because PL/pgSQL sets up its
+  -- expressions again in each transaction.
+  if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
+    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, 0, new_job.scheduled_at,
+      new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
+      new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
+    return 'created ' || writer::text;
+  end if;
+
+  own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
+  own_key := coalesce(given ->> 'key', given ->> 'receipt');
+  has_key := own_key is not null and given ? 'has_key';
+  -- This block returns if the job is created or repeats an idempotency key. Otherwise it sets "reply".
+  <<decision>>
+  begin
+    if given ? 'parent_seq' then
+      perform require_generation((given ->> 'generation')::bigint);
+      perform from job j
+        where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
+      if not found then reply := 'rejected fenced'; exit decision; end if;
+    end if;
+    if given ?| '{key,business_key,is_scope_unknown}' then
+      new_job.idempotency_key := handler_key(given ->> 'key');
+      if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+      checks_scopes := own_tenant is null and (given ?| '{tenant_field,is_part}' or has_tenants());
+      if (checks_scopes or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
+        perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
+      end if;
+      -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
+      if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
+         or checks_scopes and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
+        reply := 'rejected missing';
+        exit decision;
+      end if;
+    end if;
+
+    if own_key is not null and not has_key then
+      select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
+        from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field', has_default_period(given)) k;
+      if not has_key then
+        reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+                      when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
+        exit decision when reply is not null;
+        if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
+        if given ? 'key_check' and not given ? 'is_part' then owner := job_statuses(array[holder_id], inserted_at) -> holder_id::text; end if;
+        -- An older release may have bound the key to a job of another name.
+        if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
+        return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
+      end if;
+    end if;
+
+    new_job.status := case when given ? 'line' then 3 else 0 end;
+    if given ? 'large' then new_job.payload := null; end if;
+    if new_job.business_key is null then
+      if is_disabled then reply := 'rejected disabled'; exit decision; end if;
+      if given ?| '{is_check,debounce}' then
+        if given ?| '{is_check,is_part}' then return 'accepted'; end if;
+        reply := merge_job(given, offset_ms);
+        holder_id := nullif(split_part(reply, ' ', 2), '');
+        exit decision when reply is not null;
+      end if;
+      insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+        timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status,
+        new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
+        new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
+    else
+      -- A stricter transaction may see a holder that has ended, so only a failed insert proves a conflict. But no
+      -- index rejects a twin without a tenant.
+      is_replacing := given @> '{"on_conflict":"replace"}' and not given ? 'is_part';
+      looks_first := is_disabled or given ? 'is_part';
+      if own_tenant is not null and not looks_first then
+        looks_first := exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant));
+      end if;
+      -- A further attempt is needed only if other transactions take and free the key between two statements. The number
+      -- is high, because the error of SQL's "enqueue" would also fail the write that has called it.
+      for attempt in 1 .. 101 loop
+        if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
+        if looks_first or is_replacing or attempt > 1 then
+          -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
+          select j.id, j.status = 1 or j.undo is not null, o.name,
+                 case when own_tenant is not null or has_key then coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+            into holder_id, is_running, holder_name, holder_tenant from job j, job_owner(j.id) o where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
+          if own_tenant is not null then
+            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
+             where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
+               and (coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) <> own_tenant) is not true;
+            -- If the tenant holds both forms of the key, replacing one job would not free the key.
+            is_running := case when holder_id is null then twin.is_running
+                               else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
+            holder_id := coalesce(holder_id, twin.id);
+          end if;
+          reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
+                        when holder_tenant <> own_tenant then 'rejected businessKey'
+                        when holder_name <> new_job.name then format('held %s other %s', holder_id, holder_name)
+                        when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
+                        when is_running or not is_replacing then 'held ' || holder_id::text || ' ' || is_running::text
+                        when is_disabled then 'rejected disabled' end;
+          exit decision when reply is not null and (looks_first or attempt > 1);
+          if reply is null and holder_id is not null then
+            delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
+            continue when not found;
+            insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+              parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at,
+              replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
+              replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
+          end if;
+        end if;
+        insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+          timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status,
+          new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
+          new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
+        exit when found;
+        -- The lock on a twin does not keep another transaction from taking the key itself. Only a rollback restores the twin.
+        if replaced.id is not null then
+          raise serialization_failure using message = 'ENQUEUE_CONFLICT: Another job took the businessKey at the same time. Run the transaction again.';
+        end if;
+      end loop;
+    end if;
+
+    if given ?| '{line,large}' then
+      if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
+      if given ? 'large' and not given ? 'is_apart' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+    end if;
+    -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
+    if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
+    return concat_ws(' ', 'created', coalesce(writer, '0'), replaced.id, case when replaced.line is not null then 'limited' end);
+  end;
+
+  if starts_with(reply, 'existing') then
+    -- A repeated call with the same idempotency key must return the existing job too.
+    if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
+    if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;
+    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) -> holder_id::text ->> 'status');
+  end if;
+  if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;
+  return case when given ? 'explains' or starts_with(reply, 'held') then reply end;
+end
+$ratchet$;
+
+create or replace function $schema$.insert_jobs(given json, offset_ms float8, sent_at_ms float8)
+returns json language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' set jit to 'off' as $ratchet$
+declare
+  items constant jsonb[] := array(select i::jsonb from json_array_elements(given) i);
+  inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  uses record;
+  -- True if a job's result can depend on any earlier job of the call, so that insert_job must get the jobs in their order.
+  keeps_order boolean := false;
+  is_usual boolean;
+  -- These objects have job ids as their keys, because a search in an array would make the cost quadratic. They hold all jobs
+  -- of the call, those that got their idempotency key, those of the bulk insert, and the replies that are known early.
+  own_ids jsonb;
+  with_key jsonb;
+  in_bulk jsonb;
+  answered jsonb;
+  -- The id of the new job, by the id of the job that it replaces.
+  successors jsonb;
+  replaced_ids uuid[];
+  asked_ids uuid[];
+  holder_id uuid;
+  merged text;
+  part record;
+  job_index integer;
+  reply text;
+  replies text[];
+begin
+  select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
+         bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
+         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
+         bool_or(i ? 'tenant_field') or has_tenants() as scopes
+    into uses from unnest(items) i;
+
+  if uses.scopes or uses.tenant_keys or uses.twins then
+    perform lock_key_scopes(array_agg(i ->> 'name'), array_agg(i ->> 'key'), array_agg(i ->> 'business_key')) from unnest(items) i
+     where uses.scopes and i #>> '{metadata,ratchet:extras,tenant}' is null or starts_with(coalesce(i ->> 'key', i ->> 'business_key'), E'\x1ftenant\x1f');
+  end if;
+
+  -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
+  -- One check covers all jobs that have the same lane, priority, parent and scope.
+  is_usual := not exists (
+    select from (select distinct on (i -> 'name', i -> 'lane', i -> 'priority', i -> 'parent_id', i -> 'parent_seq', i -> 'is_scope_unknown',
+                                     i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
+     where insert_job(k.i - '{key,receipt,business_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
+  ) and not exists (
+    select from unnest(items) i where uses.scopes and i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
+       and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
+
+  if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
+  if uses.tenant_keys then
+    -- A bare key comes before its twin, as in take_key. A stored owner is reported at once, because a later job of this
+    -- call may take a key that only its twin has answered.
+    select jsonb_object_agg(s.i ->> 'id', true) filter (where owner.id is null),
+           jsonb_object_agg(s.i ->> 'id', insert_job(s.i || '{"is_part":true}', offset_ms, sent_at_ms, false)) filter (where not own_ids ? owner.id::text)
+      into with_key, answered
+      from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
+             order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
+           take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field', has_default_period(s.i)) owner;
+  elsif uses.keys then
+    with taken as (
+      insert into idempotency_key as k (key, job_id, expires_at, name, named_until, lasts_while_live)
+      select distinct on (e.key) e.key, (i ->> 'id')::uuid, e.at, i ->> 'name', e.at, has_default_period(i) from unnest(items) with ordinality u (i, n),
+             lateral (select coalesce(i ->> 'key', i ->> 'receipt'), inserted_at + (i ->> 'key_ms')::float8 * interval '1 millisecond') e (key, at)
+       where e.key is not null order by e.key, n
+          on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = null,
+             lasts_while_live = excluded.lasts_while_live
+       where not key_is_held(k, clock_timestamp() + offset_ms * interval '1 millisecond', excluded.lasts_while_live)
+      returning k.job_id)
+    select jsonb_object_agg(t.job_id, true) into with_key from taken t;
+  end if;
+  with_key := coalesce(with_key, '{}');
+
+  -- No index rejects a twin without a tenant.
+  if uses.twins then
+    keeps_order := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
+                           intersect select i ->> 'business_key' from unnest(items) i where i ? 'business_key');
+    is_usual := is_usual and not exists (
+      select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
+  end if;
+  is_usual := is_usual and not keeps_order;
+
+  -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
+  -- that a rejection can restore the key. The keys that are freed here let the new jobs join the bulk insert.
+  if uses.replaces then
+    select jsonb_object_agg(holder.id, s.i -> 'id') filter (where case when is_usual and s.is_first and not own_ids ? holder.id::text then
+             insert_job(s.i - '{key,receipt}'::text[] || '{"is_part":true}', offset_ms, sent_at_ms, false) = format('held %s false', holder.id) end)
+      into successors
+      from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
+             where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
+           -- The lock keeps a job from starting before it is replaced. A job of another name or tenant must not be locked.
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1 and (j.name = s.i ->> 'name') is true
+                       and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
+    if successors is not null then
+      replaced_ids := array(select jsonb_object_keys(successors)::uuid);
+      update job j set business_key = (successors ->> j.id::text) || j.business_key where j.id = any (replaced_ids);
+    end if;
+  end if;
+
+  -- All jobs get the same time, because ordered jobs start by their time and then by their id.
+  inserted_at := clock_timestamp() + offset_ms * interval '1 millisecond';
+  with created as (
+    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+    select j.id, j.name, j.version, j.lane, j.priority, case when j.line is null then 0 else 3 end,
+           coalesce((i ->> 'run_at')::timestamptz, inserted_at + coalesce((i ->> 'delay_ms')::float8, 0) * interval '1 millisecond'),
+           least(inserted_at, statement_timestamp() + (offset_ms - sent_at_ms + (i ->> 'called_us')::float8 / 1000) * interval '1 millisecond'),
+           case when not i ? 'large' then j.payload end, j.max_retries, j.backoff,
+           j.timeout_ms, j.business_key, handler_key(i ->> 'key'), j.tags, j.metadata, j.parent_id, j.trace, j.line, j.line_order, j.turns, j.rate_turns, j.limit_key
+      from unnest(items) with ordinality u (i, n), jsonb_populate_record(null::job, i) j
+     where is_usual and not i ? 'debounce' and (with_key ? (i ->> 'id') or not i ?| '{key,receipt}') order by j.business_key, n
+        on conflict do nothing
+    returning id)
+  select coalesce(jsonb_object_agg(c.id, true), '{}') into in_bulk from created c;
+  replies := array(select case when in_bulk ? (i ->> 'id') then 'created'
+                               when is_usual and i ? 'debounce' and (with_key ? (i ->> 'id') or not i ?| '{key,receipt}') then 'accepted'
+                               else answered ->> (i ->> 'id') end from unnest(items) i);
+
+  -- A job that repeats an idempotency key comes last, when that key leads to its final job.
+  for part in
+    select n, i || jsonb_strip_nulls(jsonb_build_object('now', inserted_at, 'is_part', true, 'has_key', with_key -> (i ->> 'id'))) as item
+      from unnest(items, replies) with ordinality u (i, r, n) where r is null
+     order by case when keeps_order then n end, i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), i ->> 'business_key', n
+  loop
+    for attempt in 1 .. 100 loop
+      reply := insert_job(part.item, offset_ms, sent_at_ms, false);
+      exit when not (part.item @> '{"on_conflict":"replace"}' and reply ~ '^held [^ ]+ false$') or own_ids ? split_part(reply, ' ', 2);
+      -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
+      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
+      returning j.id into holder_id;
+      if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
+      -- The reply "held" has freed the idempotency key.
+      part.item := part.item - 'has_key';
+    end loop;
+    replies[part.n] := reply;
+  end loop;
+
+  if exists (select from unnest(replies) r where r like 'held%' or r like 'rejected%') then
+    with undone as (select (i ->> 'id')::uuid as id, coalesce(i ->> 'key', i ->> 'receipt') as key, r from unnest(items, replies) u (i, r) where r ~ '^(created|existing|accepted)'),
+    jobs as (delete from job j where j.id = any (array(select id from undone where r like 'created%'))),
+    payloads as (delete from job_payload p where p.job_id = any (array(select id from undone where r like 'created%')))
+    delete from idempotency_key k where k.key = any (array(select key from undone));
+    if replaced_ids is not null then
+      -- Setting scheduled_at fires the trigger line_changed, so that the job's key queue learns where the row is now.
+      update job j set business_key = substr(j.business_key, 37), scheduled_at = j.scheduled_at where j.id = any (replaced_ids);
+    end if;
+    return json_build_object('replies', replies);
+  end if;
+
+  if uses.limits then
+    insert into line_change (line, name) select distinct (i ->> 'line')::uuid, i ->> 'name' from unnest(items) i where i ? 'line' and in_bulk ? (i ->> 'id');
+  end if;
+  if uses.large then
+    insert into job_payload (job_id, payload) select (i ->> 'id')::uuid, i -> 'payload' from unnest(items) i
+     where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
+  end if;
+  if replaced_ids is not null then
+    with gone as (delete from job j where j.id = any (replaced_ids) returning j.*),
+    canceled as (
+      insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+        parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+      select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, substr(business_key, 37), tags, metadata,
+        parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', inserted_at, 'superseded by ' || left(business_key, 36) from gone)
+    select jsonb_object_agg(left(business_key, 36), concat_ws(' ', 'created 0', id, case when line is not null then 'limited' end)) into answered from gone;
+    replies := array(select coalesce(answered ->> (i ->> 'id'), r) from unnest(items, replies) u (i, r));
+  end if;
+
+  if uses.debounce then
+    -- The jobs of one debounce key are written once, with the first id and the last payload. Each further merge into one
+    -- row would take longer than the merge before it.
+    for part in
+      select array_agg(n order by n) as indexes, min(n)::integer as first, max(n)::integer as last
+        from unnest(items, replies) with ordinality u (i, r, n) where r = 'accepted'
+       group by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
+       order by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
+    loop
+      reply := insert_job(items[part.last] - '{key_check,receipt,parent_seq}'::text[] || jsonb_build_object('id', items[part.first] -> 'id', 'has_key', true),
+                          offset_ms, sent_at_ms, false);
+      -- Only an error can undo the earlier merges. A call in the app's transaction never gets "locked".
+      if reply = 'locked' then
+        raise lock_not_available using message = 'An open transaction holds a debounce key.';
+      elsif starts_with(reply, 'rejected') then
+        raise serialization_failure using message = 'ENQUEUE_CONFLICT: A lane or a scope changed during the call. Run the transaction again.';
+      end if;
+      merged := case when starts_with(reply, 'existing') then reply else concat_ws(' ', 'existing', items[part.first] ->> 'id',
+        least((items[part.last] ->> 'delay_ms')::float8, (items[part.last] ->> 'max_wait_ms')::float8)) end;
+      foreach job_index in array part.indexes loop
+        replies[job_index] := case when job_index = part.first then reply else merged end;
+        continue when replies[job_index] <> merged or not items[job_index] ?| '{key,receipt}';
+        update idempotency_key k set job_id = split_part(merged, ' ', 2)::uuid where k.key = coalesce(items[job_index] ->> 'key', items[job_index] ->> 'receipt');
+      end loop;
+    end loop;
+    -- A job that repeats the idempotency key of a merged job gets the id that the key leads to now.
+    replies := array(select case when r like 'repeated%' and own_ids ? split_part(r, ' ', 2) then
+      overlay(r placing (select k.job_id::text from idempotency_key k where k.key = i ->> 'key') from 10) else r end from unnest(items, replies) u (i, r));
+  end if;
+
+  if uses.statuses then
+    asked_ids := array(select distinct split_part(r, ' ', 2)::uuid from unnest(items, replies) u (i, r) where i ? 'key_check' and r ~ '^(existing|repeated)');
+  end if;
+  return json_build_object('replies', replies, 'statuses', case when asked_ids <> '{}' then job_statuses(asked_ids, inserted_at) end);
+end
+$ratchet$;
+
+create or replace function $schema$.is_held_in_scope(job_name text, bare_key text, bare_business_key text, held_at timestamptz)
+returns boolean language plpgsql stable security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' set enable_sort to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+begin
+  -- "is true" keeps the planner from choosing another index while a table is empty.
+  return exists (select from idempotency_key k where regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_key and strpos(k.key, E'\x1ftenant\x1f') = 1
+                    and (k.name = job_name and key_is_held(k, held_at, true)) is true)
+      or bare_business_key is not null and twin_holder(job_name, bare_business_key, null) is not null;
+end
+$ratchet$;
+
+create or replace function $schema$.keep_held_key()
+returns trigger language plpgsql set search_path to $schema$, pg_temp as $ratchet$
+begin
+  return case when not key_is_held(old, 'infinity', true) then old end;
+end
+$ratchet$;
+
+create or replace function $schema$.key_is_held(k $schema$.idempotency_key, held_at timestamptz, has_default_period boolean)
+returns boolean language sql stable
+return case when k.expires_at > held_at then true
+            when k.expires_at > 'epoch' and coalesce(k.lasts_while_live, has_default_period) then ($schema$.job_owner(k.job_id)).name is not null
+            else false end;
+
+create or replace function $schema$.lock_key_scopes(names text[], keys text[], business_keys text[])
+returns void language plpgsql security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+declare
+  side constant bigint := 1 << 22;
+  own constant bigint := pg_current_xact_id()::text::bigint % side;
+  lines box[];
+  points box[];
+  other_squares box[];
+  square box;
+  drawn tid[];
+begin
+  -- All calls lock in the same order. The coordinates stay below 2^52, and so are exact.
+  select array_agg(case when is_tenant then box(point(x + own, y), point(x + own, y + side - 1)) else box(point(x, y + own), point(x + side - 1, y + own)) end order by hash),
+         array_agg(box(point(x + side * (1 + is_tenant::integer) + own, y))),
+         array_agg(box(point(x + side * (2 - is_tenant::integer), y), point(x + side * (3 - is_tenant::integer) - 1, y)))
+    into lines, points, other_squares
+    from (select distinct hashtextextended(concat_ws(E'\x1f', k.kind, j.name, regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '')), 0) as hash,
+                 starts_with(k.key, E'\x1ftenant\x1f') as is_tenant
+            from unnest(names, keys, business_keys) j (name, key, business_key), lateral (values (1, j.key), (2, j.business_key)) k (kind, key)
+           where k.key is not null) h,
+         lateral (select (hash & 268435455) * side * 4, (hash >> 28 & 268435455) * side) corner (x, y);
+  if lines is null then return; end if;
+  with inserted as (insert into key_lock (area) select unnest(lines) on conflict do nothing returning ctid)
+  select array_agg(ctid) into drawn from inserted;
+  delete from key_lock l where l.ctid = any (drawn);
+  if current_setting('transaction_isolation') <> 'read committed' then
+    begin
+      foreach square in array other_squares loop
+        delete from key_lock l where l.area && square;
+        insert into key_lock (area) values (square) on conflict do nothing;
+      end loop;
+      raise no_data_found;
+    exception when no_data_found then
+      -- The error has undone the check's writes, which would otherwise block the other tenants.
+    end;
+  end if;
+  insert into key_lock (area) select unnest(points) on conflict do nothing;
+end
+$ratchet$;
+
+create or replace function $schema$.lock_twins(job_name text, key text, tenant text, raises boolean)
+returns boolean language plpgsql set search_path to $schema$, pg_temp as $ratchet$
+begin
+  if starts_with(key, E'\x1ftenant\x1f') or tenant is null and has_tenants() then
+    perform lock_key_scopes(array[job_name], null, array[key]);
+  end if;
+  if twin_holder(job_name, key, tenant) is null then return true; end if;
+  if raises then
+    raise unique_violation using message = 'Another job took the business key at the same time.', constraint = 'job_business_key_twin';
+  end if;
+  return false;
+end
+$ratchet$;
+
+create or replace function $schema$.merge_job(given jsonb, offset_ms float8)
+returns text language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  new_job job := jsonb_populate_record(null::job, given);
+  own_tenant constant text := new_job.metadata #>> '{ratchet:extras,tenant}';
+  key_locks integer := coalesce(nullif(current_setting('ratchet.debounce_locks', true), ''), '0');
+  has_key_lock boolean := false;
+  pause_s float8 := 0.001;
+  last_id uuid;
+  target job;
+  call_at timestamptz;
+begin
+  -- The insert that follows reports a disabled priority.
+  if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
+  loop
+    -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
+    select j.id into last_id from (
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+          and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+        order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
+      union all
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+      union all
+      -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j
+        where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
+          and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true and right(j.rate_turns[1], 36) = j.id::text
+          and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+        order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
+      order by created_at desc, id desc limit 1
+    ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
+      -- An orderKey that no node has checked yet may be wrong, and a merge would then overwrite the payload of another key.
+      and right(j.rate_turns[1], 36) is distinct from j.id::text
+      -- A job from before the option context.tenant has its tenant only in its context.
+      and (own_tenant is not null or j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field') is null);
+    -- A later job in the twin queue would run its older payload after the merged one.
+    if last_id is not null and given ? 'twin_keys' then
+      perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
+        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and (t.status = 3 or t.status = 2 and t.line_order = 2)
+           and (t.status = 3 and t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
+      if found then last_id := null; end if;
+    end if;
+
+    if last_id is null then
+      -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,
+      -- because the previous holder may just have committed a job.
+      if has_key_lock or key_locks >= 50 then return null; end if;
+      has_key_lock := pg_try_advisory_xact_lock(hashtextextended(concat(new_job.line, own_tenant), 'job'::regclass::oid::bigint));
+      if has_key_lock then
+        perform set_config('ratchet.debounce_locks', (key_locks + 1)::text, true);
+        continue;
+      end if;
+    else
+      if current_setting('transaction_isolation') = 'read committed' then
+        select j.* into target from job j where j.id = last_id for update skip locked;
+      else
+        -- A stricter transaction cannot lock a row that has changed since its snapshot.
+        begin
+          select j.* into target from job j where j.id = last_id for update skip locked;
+        exception when serialization_failure then
+          return null;
+        end;
+      end if;
+      exit when target.status in (3, 2) and target.executions = 0;
+    end if;
+
+    -- Most locks are short, such as that of an admission. So the first attempt of a call waits a little in any case.
+    if given ? 'waited_ms' and (given -> 'waited_ms' <> '0' or clock_timestamp() > statement_timestamp() + interval '10 milliseconds') then
+      return case when (given ->> 'waited_ms')::float8 < 2000 then 'locked' end;
+    end if;
+    if clock_timestamp() > statement_timestamp() + interval '2 seconds' then return null; end if;
+    perform pg_sleep(pause_s);
+    pause_s := least(pause_s * 2, 0.025);
+  end loop;
+
+  call_at := clock_timestamp() + offset_ms * interval '1 millisecond';
+  new_job.idempotency_key := handler_key(given ->> 'key');
+  new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
+                                target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
+  -- The trigger line_changed records this update for the next admission.
+  update job j
+     set (version, lane, priority, max_retries, backoff, timeout_ms, tags, metadata, trace,
+            idempotency_key, turns, rate_turns, limit_key)
+       = (new_job.version, new_job.lane, new_job.priority, new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.trace,
+            new_job.idempotency_key, new_job.turns, new_job.rate_turns, new_job.limit_key),
+         merged_at = call_at, scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
+   where j.id = target.id;
+  if target.payload is null then delete from job_payload p where p.job_id = target.id; end if;
+  if given ? 'large' then insert into job_payload (job_id, payload) values (target.id, given -> 'payload'); end if;
+  return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - call_at) * 1000)));
+end
+$ratchet$;
+
+create or replace function $schema$.take_key(new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
+  tenant_field text, has_default_period boolean, out id uuid, out name text, out tenant text)
+language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  twin idempotency_key;
+begin
+  insert into idempotency_key as k (key, job_id, expires_at, name, named_until, tenant, lasts_while_live)
+  values (new_key, new_id, expiry, new_name, expiry, new_tenant, has_default_period)
+      on conflict (key) do update set job_id = new_id, expires_at = expiry, name = new_name, named_until = expiry, tenant = new_tenant, lasts_while_live = has_default_period
+   where not key_is_held(k, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period);
+  if not found then
+    -- The insert has locked the key's row, so the row still exists.
+    select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
+      into strict id, name, tenant from idempotency_key k where k.key = new_key;
+    tenant := coalesce(tenant, context_tenant(id, tenant_field));
+    return;
+  end if;
+  if new_tenant is null then return; end if;
+
+  if starts_with(new_key, E'\x1ftenant\x1f') then
+    select k.* into twin from idempotency_key k where k.key = twin_key(new_key, new_tenant);
+  else
+    -- Both forms write the scoped row, so one open transaction waits for the other. Retention deletes this expired row.
+    insert into idempotency_key as k (key, job_id, expires_at, tenant) values (twin_key(new_key, new_tenant), '00000000-0000-0000-0000-000000000000', 'epoch', new_tenant)
+        on conflict (key) do update set job_id = k.job_id returning k.* into twin;
+  end if;
+  if key_is_held(twin, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period) then
+    if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
+    if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
+    -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
+    update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
+    select twin.job_id, twin.name, twin.tenant into id, name, tenant;
+  end if;
+end
+$ratchet$;
+
+create or replace function $schema$.twin_holder(job_name text, key text, tenant text)
+returns uuid language plpgsql stable set search_path to $schema$, pg_temp set enable_seqscan to 'off' set enable_sort to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+begin
+  if tenant is not null then
+    return (select j.id from job j where j.business_key = twin_key(key, tenant)
+               and (j.name = job_name and coalesce(j.metadata #>> '{ratchet:extras,tenant}', tenant) = tenant) is true);
+  end if;
+  -- "is true" keeps the planner from choosing another index while a table is empty. So does "order by", without which
+  -- a plan that was made while no job had a business key would read all business keys.
+  return (select j.id from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = key
+             and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> key and (j.name = job_name) is true
+           order by j.metadata #>> '{ratchet:extras,tenant}' limit 1);
+end
+$ratchet$;
+
+create or replace function $schema$.place_jobs(ids uuid[])
+returns void language plpgsql security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  own_xid constant bigint := pg_current_xact_id()::text::bigint;
+begin
+  -- Unless the session may update jobs, it may place only those that it has just inserted. No other uncommitted row is visible.
+  if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'job', 'update') then
+    ids := array(select j.id from job j where j.id = any (ids)
+                    and pg_xact_status((own_xid + (j.xmin::text::bigint - own_xid)::bit(32)::integer)::text::xid8) = 'in progress');
+  end if;
+  -- The trigger line_changed notes only the queue that a job joins.
+  insert into line_change (line, name) select distinct j.line, j.name from job j where j.id = any (ids) and j.line is not null;
+  update job j
+     set (turns, rate_turns, line, line_order, scheduled_at) = (
+           select p.turn || j.turns[2:], (p.prefix || j.id) || j.rate_turns[2:],
+                  left(encode(sha256(convert_to(p.turn, 'UTF8')), 'hex'), 32)::uuid, case q.rule ->> 'order' when 'held' then 2 else 1 end,
+                  j.scheduled_at + case when starts_with(j.turns[1], p.prefix) then 0 else (q.rule ->> 'delayMs')::float8 end * interval '1 millisecond'
+             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null and (q.rule -> 'followsTenant' is null or l.tenant = '') then l.key
+                                                     when l.key = '' and l.tenant <> '' then l.tenant
+                                                     else E'\x1ftenant\x1f' || l.tenant || E'\x1f' || l.key end as turn
+                     from (select (q.rule ->> 'limit') || E'\t' as prefix, coalesce(j.metadata #>> '{ratchet:extras,tenant}', '') as tenant,
+                                  case q.rule ->> 'keySource' when 'payload' then regexp_replace(j.turns[1], E'^[^\t]*\t(\x1ftenant\x1f[^\x1f]*\x1f)?', '')
+                                       when 'limitKey' then coalesce(j.limit_key, '') else '' end as key) l) p)
+    from queue_rule q
+   where j.id = any (ids) and q.job_name = j.name and j.status <> 1 and right(j.rate_turns[1], 36) = j.id::text;
 end
 $ratchet$;
 
@@ -655,12 +1323,32 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,handler_key,has_default_period,has_global_keys,has_tenants,keep_held_key,key_is_held,lock_key_scopes,lock_twins,take_key,twin_holder,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
 select $schema$.carry_grants();
 drop function $schema$.carry_grants();
+
+create or replace trigger held_key_kept before delete on $schema$.idempotency_key
+  for each row when (old.expires_at <= now() and old.lasts_while_live is not false) execute function $schema$.keep_held_key();
+
+-- Each role that may enqueue gets the new functions that run as their owner, and each worker gets the new table.
+create function $schema$.carry_key_grants() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+begin
+  execute (
+    select coalesce(string_agg(distinct format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
+            union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
+      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
+                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
+                   ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
+     where pg_get_userbyid(a.grantee) <> current_user
+       and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
+end
+$ratchet$;
+select $schema$.carry_key_grants();
+drop function $schema$.carry_key_grants();
 
 create trigger features_checked before insert on $schema$.node for each row execute function $schema$.check_node_features();
 create or replace trigger values_changed before update of payload, extras on $schema$.schedule

@@ -30,7 +30,7 @@ declare
   payload_order text;
   metadata_order text;
   own_tenant text;
-  is_scoped constant boolean := has_tenant_keys(job_name);
+  needs_tenant constant boolean := has_tenant_keys(job_name) is not null;
   scope text := '';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
@@ -105,9 +105,9 @@ begin
       metadata_order := _enqueue_key_order((options_text::json -> 'metadata')::text, new_job.metadata);
     end if;
   end if;
-  if is_scoped is not null and own_tenant is null then
+  if needs_tenant and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif is_scoped then
+  elsif own_tenant is not null and coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then
     scope := twin_key('', own_tenant);
   end if;
 
@@ -174,24 +174,27 @@ begin
       'now', new_job.created_at, 'run_at', new_job.scheduled_at, 'large', nullif(payload_bytes > 1000, false),
       'max_retries', new_job.max_retries, 'timeout_ms', new_job.timeout_ms, 'tags', new_job.tags, 'limit_key', new_job.limit_key,
       'line', new_job.line, 'line_order', new_job.line_order, 'turns', new_job.turns, 'rate_turns', new_job.rate_turns,
-      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000),
+      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000), 'key_lasts', expiry_ms is null, 'is_strict', true,
       'business_key', scope || new_job.business_key, 'on_conflict', on_conflict, 'explains', true, 'is_sql', true)), 0, 0, false);
   end if;
   if not starts_with(reply, 'created') then
     words := string_to_array(reply, ' ');
-    if words[1] = 'repeated' and array_to_string(words[4:], ' ') <> new_job.name then
-      raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
-        to_json(new_job.name), to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[2], to_json(new_job.name || ':' || new_job.idempotency_key);
-    end if;
     if words[1] in ('existing', 'repeated') then
       return words[2];
     elsif words[1] = 'held' then
       perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
-        case when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+        case when words[3] = 'other' then format('That job has another name: %s. onConflict returns or replaces only a job of the same name. '
+                                                 || 'If the two jobs may be live together, start each key with a prefix for its job.', to_json(array_to_string(words[4:], ' ')))
+             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
              else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
         'BUSINESS_KEY_HELD', 'unique_violation');
+    elsif words[2] = 'name' then
+      perform _enqueue_fail(job_name, format(
+        'idempotencyKey %s was already used for %s (job %s). All job names share one set of keys, so start the key with a prefix, as in %s.',
+        to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[3], to_json(new_job.name || ':' || new_job.idempotency_key)),
+        'IDEMPOTENCY_KEY_HELD', 'unique_violation');
     elsif words[2] = 'missing' then
-      perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+      perform _enqueue_fail(job_name, 'A tenant holds the key, but the call has no tenant, and so would take the key for all tenants. Pass the option tenant.', 'TENANT_REQUIRED');
     elsif words[2] = 'disabled' then
       perform _enqueue_fail(job_name, format(
         'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
@@ -202,7 +205,7 @@ begin
         options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
     end if;
     perform _enqueue_fail(job_name, format(
-      '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
+      '%s %s is held by another tenant. To give each tenant its own keys, remove perTenant: false from the job''s definition, and start a worker with that definition.',
       words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
   if order_key is not null then

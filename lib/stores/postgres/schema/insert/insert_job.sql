@@ -1,9 +1,10 @@
 -- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
---   existing <id of the job that has the key> <nothing> <nothing> <that job's name, which is not the new job's>
+--   existing <id of the job that has the key> <nothing> <nothing> <that job's name, if an older release has bound the key to another name>
 --   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>
 --   held <id of the job that has the business key> <whether that job is running>
+--   held <id of the job that has the business key> other <that job's name, which is not the new job's>
 --   locked, as from merge_job
 --   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
 --   rejected name <id of the job that has the idempotency key> <the key's job name>
@@ -17,7 +18,7 @@
 --   is_check   Stops before the job is written, and returns "accepted".
 --   has_key    The caller has already taken the idempotency key for this job.
 --   is_part    The job is one of insert_jobs, which must be able to undo the call. So no job is replaced, and a debounced
---              job is only "accepted". The status is left out.
+--              job is only "accepted". The status is left out, and the caller has called lock_key_scopes.
 --   is_apart   The payload is large, and the caller inserts it into job_payload.
 --   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
@@ -36,6 +37,7 @@ declare
   own_tenant text;
   own_key text;
   has_key boolean;
+  checks_scopes boolean;
   is_replacing boolean;
   looks_first boolean;
   twin record;
@@ -77,11 +79,15 @@ begin
       if not found then reply := 'rejected fenced'; exit decision; end if;
     end if;
     if given ?| '{key,business_key,is_scope_unknown}' then
-      new_job.idempotency_key := given ->> 'key';
+      new_job.idempotency_key := handler_key(given ->> 'key');
       if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+      checks_scopes := own_tenant is null and (given ?| '{tenant_field,is_part}' or has_tenants());
+      if (checks_scopes or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
+        perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
+      end if;
       -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
       if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
-         or own_tenant is null and is_held_in_scope(new_job.name, new_job.idempotency_key, new_job.business_key, inserted_at) then
+         or checks_scopes and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
         reply := 'rejected missing';
         exit decision;
       end if;
@@ -90,7 +96,7 @@ begin
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
         from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
-                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field', has_default_period(given)) k;
       if not has_key then
         reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
@@ -147,6 +153,7 @@ begin
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
                         when holder_tenant <> own_tenant then 'rejected businessKey'
+                        when holder_name <> new_job.name then format('held %s other %s', holder_id, holder_name)
                         when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
                         when is_running or not is_replacing then 'held ' || holder_id::text || ' ' || is_running::text
                         when is_disabled then 'rejected disabled' end;
@@ -185,12 +192,6 @@ begin
   end;
 
   if starts_with(reply, 'existing') then
-    if holder_name <> new_job.name then
-      -- A key that led to a job of another name would keep the caller's job from ever being created. The key expires
-      -- instead of being deleted, because a role that only enqueues may not delete.
-      if has_key then update idempotency_key k set expires_at = 'epoch' where k.key = own_key; end if;
-      return format('existing %s   %s', holder_id, holder_name);
-    end if;
     -- A repeated call with the same idempotency key must return the existing job too.
     if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
     if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;

@@ -1,7 +1,7 @@
 -- Inserts several jobs with keys, either all of them or none. Returns {"replies": [...], "statuses": {...}}, with a reply
 -- of insert_job for each job. One statement inserts the jobs whose keys are free, and insert_job decides about the others.
 --
--- Locks are taken in one order: idempotency keys, the jobs to replace, business
+-- Locks are taken in one order: the keys' scopes, idempotency keys, the jobs to replace, business
 -- keys and debounce keys, each sorted by key. The function undoes a rejected call itself, because an exception block
 -- would add a subtransaction to the caller's transaction. So what cannot be undone comes last: cancels and merges.
 create or replace function "ratchet".insert_jobs(given json, offset_ms float8, sent_at_ms float8)
@@ -33,8 +33,13 @@ begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
          bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
-         bool_or(i ? 'key' and i @> '{"on_conflict":"return"}') as returns, bool_or(i -> 'name' <> items[1] -> 'name') as names
+         bool_or(i ? 'tenant_field') or has_tenants() as scopes
     into uses from unnest(items) i;
+
+  if uses.scopes or uses.tenant_keys or uses.twins then
+    perform lock_key_scopes(array_agg(i ->> 'name'), array_agg(i ->> 'key'), array_agg(i ->> 'business_key')) from unnest(items) i
+     where uses.scopes and i #>> '{metadata,ratchet:extras,tenant}' is null or starts_with(coalesce(i ->> 'key', i ->> 'business_key'), E'\x1ftenant\x1f');
+  end if;
 
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
   -- One check covers all jobs that have the same lane, priority, parent and scope.
@@ -43,7 +48,7 @@ begin
                                      i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
      where insert_job(k.i - '{key,receipt,business_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
   ) and not exists (
-    select from unnest(items) i where i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
+    select from unnest(items) i where uses.scopes and i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
        and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
 
   if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
@@ -56,15 +61,16 @@ begin
       from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
              order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
            take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
-                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field') owner;
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field', has_default_period(s.i)) owner;
   elsif uses.keys then
     with taken as (
-      insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
-      select distinct on (e.key) e.key, (i ->> 'id')::uuid, e.at, i ->> 'name', e.at from unnest(items) with ordinality u (i, n),
+      insert into idempotency_key as k (key, job_id, expires_at, name, named_until, lasts_while_live)
+      select distinct on (e.key) e.key, (i ->> 'id')::uuid, e.at, i ->> 'name', e.at, has_default_period(i) from unnest(items) with ordinality u (i, n),
              lateral (select coalesce(i ->> 'key', i ->> 'receipt'), inserted_at + (i ->> 'key_ms')::float8 * interval '1 millisecond') e (key, at)
        where e.key is not null order by e.key, n
-          on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = null
-       where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond'
+          on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = null,
+             lasts_while_live = excluded.lasts_while_live
+       where not key_is_held(k, clock_timestamp() + offset_ms * interval '1 millisecond', excluded.lasts_while_live)
       returning k.job_id)
     select jsonb_object_agg(t.job_id, true) into with_key from taken t;
   end if;
@@ -77,14 +83,6 @@ begin
     is_usual := is_usual and not exists (
       select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
   end if;
-  -- A job that gets a holder of another name leaves its idempotency key to the next job with that key.
-  if uses.returns and not keeps_order then
-    keeps_order := exists (
-      select from (select i, count(*) over (partition by i ->> 'key') as job_count
-                     from (select i - 'payload' from unnest(items) i offset 0) u (i) where i ? 'key') s
-       where s.job_count > 1 and s.i @> '{"on_conflict":"return"}'
-         and (uses.names or (select j.name from job j where j.business_key = s.i ->> 'business_key' limit 1) <> s.i ->> 'name'));
-  end if;
   is_usual := is_usual and not keeps_order;
 
   -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
@@ -95,8 +93,8 @@ begin
       into successors
       from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
              where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
-           -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
-           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1
+           -- The lock keeps a job from starting before it is replaced. A job of another name or tenant must not be locked.
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1 and (j.name = s.i ->> 'name') is true
                        and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
     if successors is not null then
       replaced_ids := array(select jsonb_object_keys(successors)::uuid);
@@ -113,7 +111,7 @@ begin
            coalesce((i ->> 'run_at')::timestamptz, inserted_at + coalesce((i ->> 'delay_ms')::float8, 0) * interval '1 millisecond'),
            least(inserted_at, statement_timestamp() + (offset_ms - sent_at_ms + (i ->> 'called_us')::float8 / 1000) * interval '1 millisecond'),
            case when not i ? 'large' then j.payload end, j.max_retries, j.backoff,
-           j.timeout_ms, j.business_key, i ->> 'key', j.tags, j.metadata, j.parent_id, j.trace, j.line, j.line_order, j.turns, j.rate_turns, j.limit_key
+           j.timeout_ms, j.business_key, handler_key(i ->> 'key'), j.tags, j.metadata, j.parent_id, j.trace, j.line, j.line_order, j.turns, j.rate_turns, j.limit_key
       from unnest(items) with ordinality u (i, n), jsonb_populate_record(null::job, i) j
      where is_usual and not i ? 'debounce' and (with_key ? (i ->> 'id') or not i ?| '{key,receipt}') order by j.business_key, n
         on conflict do nothing
@@ -131,7 +129,7 @@ begin
   loop
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
-      exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
+      exit when not (part.item @> '{"on_conflict":"replace"}' and reply ~ '^held [^ ]+ false$') or own_ids ? split_part(reply, ' ', 2);
       -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
       update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
       returning j.id into holder_id;

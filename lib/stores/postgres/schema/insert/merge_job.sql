@@ -85,7 +85,7 @@ begin
   end loop;
 
   call_at := clock_timestamp() + offset_ms * interval '1 millisecond';
-  new_job.idempotency_key := given ->> 'key';
+  new_job.idempotency_key := handler_key(given ->> 'key');
   new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
   -- The trigger line_changed records this update for the next admission.

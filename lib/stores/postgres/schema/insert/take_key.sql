@@ -1,13 +1,14 @@
 -- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
 create or replace function "ratchet".take_key(new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
-  tenant_field text default null, out id uuid, out name text, out tenant text)
+  tenant_field text, has_default_period boolean, out id uuid, out name text, out tenant text)
 language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   twin idempotency_key;
 begin
-  insert into idempotency_key as k (key, job_id, expires_at, name, named_until, tenant) values (new_key, new_id, expiry, new_name, expiry, new_tenant)
-      on conflict (key) do update set job_id = new_id, expires_at = expiry, name = new_name, named_until = expiry, tenant = new_tenant
-   where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
+  insert into idempotency_key as k (key, job_id, expires_at, name, named_until, tenant, lasts_while_live)
+  values (new_key, new_id, expiry, new_name, expiry, new_tenant, has_default_period)
+      on conflict (key) do update set job_id = new_id, expires_at = expiry, name = new_name, named_until = expiry, tenant = new_tenant, lasts_while_live = has_default_period
+   where not key_is_held(k, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period);
   if not found then
     -- The insert has locked the key's row, so the row still exists.
     select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
@@ -24,7 +25,7 @@ begin
     insert into idempotency_key as k (key, job_id, expires_at, tenant) values (twin_key(new_key, new_tenant), '00000000-0000-0000-0000-000000000000', 'epoch', new_tenant)
         on conflict (key) do update set job_id = k.job_id returning k.* into twin;
   end if;
-  if twin.expires_at > clock_timestamp() + offset_ms * interval '1 millisecond' then
+  if key_is_held(twin, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period) then
     if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
     if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
     -- The new row expires instead of being deleted, because a role that only enqueues may not delete.

@@ -18,7 +18,8 @@ begin
            select p.turn || j.turns[2:], (p.prefix || j.id) || j.rate_turns[2:],
                   left(encode(sha256(convert_to(p.turn, 'UTF8')), 'hex'), 32)::uuid, case q.rule ->> 'order' when 'held' then 2 else 1 end,
                   j.scheduled_at + case when starts_with(j.turns[1], p.prefix) then 0 else (q.rule ->> 'delayMs')::float8 end * interval '1 millisecond'
-             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null then l.key when l.key = '' and l.tenant <> '' then l.tenant
+             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null and (q.rule -> 'followsTenant' is null or l.tenant = '') then l.key
+                                                     when l.key = '' and l.tenant <> '' then l.tenant
                                                      else E'\x1ftenant\x1f' || l.tenant || E'\x1f' || l.key end as turn
                      from (select (q.rule ->> 'limit') || E'\t' as prefix, coalesce(j.metadata #>> '{ratchet:extras,tenant}', '') as tenant,
                                   case q.rule ->> 'keySource' when 'payload' then regexp_replace(j.turns[1], E'^[^\t]*\t(\x1ftenant\x1f[^\x1f]*\x1f)?', '')

@@ -1,0 +1,71 @@
+/**
+ * Makes a transaction that takes a key without a tenant conflict with each transaction that takes the same key for a tenant.
+ * Two tenants must not conflict, so they cannot all write one document. The inserts and schedules call this file.
+ *
+ * Each call first announces its key outside its transaction, and then reads the announcements of the other side. So of two
+ * concurrent calls, at least one sees the other. A call writes its own lock inside its transaction, and also the lock of each
+ * call that it has seen. An app without tenants sends no command here.
+ */
+import { createHash } from 'node:crypto';
+import { unscoped } from '../../../jobs/rules/tenants.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { Database } from '../database.js';
+import type { KeyDocument } from '../documents.js';
+import { hasDeclaredScopes } from './job-scopes.js';
+import { keysOf, LATEST, readInParts } from './stored-keys.js';
+
+const INTENT_PREFIX = 'ratchet:intent:';
+const LOCK_SUFFIX = ':lock';
+/** An announcement must outlast its transaction, which the server ends after one minute by default. */
+const INTENT_MS = 300_000;
+
+export interface TakenKey {
+  readonly job: Pick<NewJob, 'name' | 'metadata' | 'tenantField'>;
+  readonly kind: 'idempotency' | 'business';
+  /** The key as it is stored. */
+  readonly key: string;
+}
+
+/** Returns the documents that the transaction must write with `writeKeyRows`. */
+export async function scopeLocksOf(database: Database, keys: readonly TakenKey[]): Promise<KeyDocument[]> {
+  // The announcement of a call without a tenant has the topic as its id. That of a tenant has the topic as its `bareKey`.
+  const intents = keys.flatMap(({ job, kind, key }) => {
+    const { tenant, key: bare } = unscoped(key);
+    const hasTenants = job.tenantField !== undefined || hasDeclaredScopes(database);
+    if (tenant === undefined && (!hasTenants || tenantInText(job.metadata))) return [];
+    const topic = INTENT_PREFIX + hashOf(`${kind}\0${job.name}\0${bare}`);
+    return { _id: tenant === undefined ? topic : `${topic}:${hashOf(tenant)}`, topic };
+  });
+  if (intents.length === 0) return [];
+  const { now } = database;
+  const fields = { jobId: '', expiresAt: new Date(now.getTime() + INTENT_MS) };
+  const writes = intents.map(({ _id, topic }) => {
+    const replacement = _id === topic ? fields : { ...fields, bareKey: topic };
+    return { replaceOne: { filter: { _id }, replacement, upsert: true } };
+  });
+  // A failover that loses an announcement also aborts its transaction.
+  await keysOf(database).bulkWrite(writes, { ordered: false, writeConcern: { w: 1 } });
+  const read = (field: '_id' | 'bareKey', of: typeof intents) =>
+    readInParts(
+      of.map(({ topic }) => topic),
+      ($in) => keysOf(database).find({ [field]: { $in } }, LATEST),
+    );
+  const seen = [
+    ...(await read(
+      '_id',
+      intents.filter(({ _id, topic }) => _id !== topic),
+    )),
+    ...(await read(
+      'bareKey',
+      intents.filter(({ _id, topic }) => _id === topic),
+    )),
+  ];
+  const calls = [...intents, ...seen.filter(({ expiresAt }) => expiresAt > now)];
+  return calls.map(({ _id }) => ({ _id: _id + LOCK_SUFFIX, jobId: '', expiresAt: now }));
+}
+
+/** A hash leaves nothing of a tenant for `removeTenant` to delete. */
+function hashOf(text: string): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, 22);
+}
