@@ -2,7 +2,7 @@ import { expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
-import { describeWithTransactions, itWithTransactions } from '../../support/test-store.js';
+import { describeWithTransactions, itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
 import { aborted, Child } from './flows.js';
 import { failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS, CLS_WITHOUT_OPTION, HAND_WRITTEN, type Services } from './tenant-app.js';
@@ -126,13 +126,15 @@ describeWithTransactions.each([CLS, HAND_WRITTEN, CLS_WITHOUT_OPTION] as const)(
       expect(await rows()).toEqual(['refund for acme']);
     });
 
-    it('commits its refund when the tenant is set inside the transaction, or fails the undo without the transaction option', async () => {
+    it('commits its refund when the tenant is set inside the transaction, or fails the undo on MongoDB without the transaction option', async () => {
       const { start, scheduler, rows } = await bootTenantApp(apps, setup, (ctx, services) =>
         services.inTransaction(() => services.asTenant('acme', () => charge(ctx, services).then(fail))),
       );
       const failure = await failureOf(scheduler, await start());
       expect([failure?.includes('UNDO_FAILED'), await rows()]).toEqual(
-        setup === CLS_WITHOUT_OPTION ? [true, []] : [false, ['refund payment for acme']],
+        setup === CLS_WITHOUT_OPTION && STORE_ENTRY.name === 'MongoDB'
+          ? [true, []]
+          : [false, ['refund payment for acme']],
       );
     });
 
