@@ -101,6 +101,10 @@ export function ratchetError<Code extends RatchetErrorCode>(
   // The class is abstract only to make an app's subclass declare a code. A subclass here would add its own name to logs.
   const error = Reflect.construct(RatchetError, [isVerbatim ? text : `${code}: ${text}`, options]) as Error;
   Object.assign(error, { name, code, retryable }, fields);
+  const value = propertyOf(fields, 'value');
+  // A rejected string or object may be a payload. Loggers print the fields of an error, but skip a hidden getter.
+  if (typeof value === 'string' || (typeof value === 'object' && value !== null))
+    Object.defineProperty(error, 'value', { get: () => value, enumerable: false });
   // The stack starts at the caller, and its first line has the name.
   Error.captureStackTrace(error, ratchetError);
   return error as RatchetErrorOf<Code>;

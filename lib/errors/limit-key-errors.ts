@@ -1,7 +1,7 @@
 /** Creates the two forms of the error `INVALID_LIMIT_KEY`, for the `key` function of a limit or of `debounce`. */
 import { ratchetError } from './catalogue.js';
 import type { RatchetError } from './ratchet-error.js';
-import { showValue } from './wording.js';
+import { showComputed } from './wording.js';
 
 /**
  * Creates the error for a `key` function that returned an invalid key.
@@ -13,7 +13,7 @@ export function invalidKeyError(
   value: unknown,
   allowed: string,
 ): RatchetError {
-  const problem = `must return ${allowed}, but it returned ${showValue(value)}`;
+  const problem = `must return ${allowed}, but it returned ${showComputed(value)}`;
   return ratchetError('INVALID_LIMIT_KEY', jobName, limit, problem);
 }
 

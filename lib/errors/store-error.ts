@@ -1,4 +1,5 @@
 /** Declares `StoreError`, which every store rejects with. store/faults/store-fault.ts classifies such an error. */
+import { withoutValues } from './driver-error.js';
 import { RatchetError } from './ratchet-error.js';
 
 /** Says what a failed request means for the caller. Each store assigns a kind to the errors of its own driver. */
@@ -50,7 +51,8 @@ export type StoreFaultReason =
 /**
  * A database request failed. See the error's `kind`, `cause` and `retryable`.
  *
- * {@link StoreError.kind} tells Ratchet whether to retry.
+ * {@link StoreError.kind} tells Ratchet whether to retry. The `cause` is a copy of the driver's error with its code, but
+ * without the parameters of the statement and the refused row, because those contain payloads.
  */
 export class StoreError extends RatchetError {
   readonly code = 'STORE_FAULT';
@@ -77,7 +79,7 @@ export class StoreError extends RatchetError {
       reason?: StoreFaultReason | undefined;
     },
   ) {
-    super(message, options);
+    super(message, options?.cause === undefined ? undefined : { cause: withoutValues(options.cause) });
     if (options?.refused) this.refused = options.refused;
     if (options?.reason) this.reason = options.reason;
     this.retryable = kind === 'rolled_back' || kind === 'unavailable' || kind === 'missing_partition';

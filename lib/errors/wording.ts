@@ -174,16 +174,49 @@ function showWithoutSecrets(value: unknown): string {
  *   not shown, because it could be a password.
  * - Otherwise `allowed` describes the valid values, and may end with a hint. For example,
  *   `a number. Zero turns it off.` gives `must be a number, but it is the string "x". Zero turns it off.`
+ *
+ * @param path - The path of the argument. If that argument holds the app's data, only the shape of the value is shown.
  */
-export function wrongValue(value: unknown, allowed: string): string {
+export function wrongValue(value: unknown, allowed: string, path = ''): string {
   if (allowed.startsWith('is ')) return withFullStop(allowed);
+  const isData = typeof value === 'string' ? DATA_PATH.test(path) : OBJECT_DATA_PATH.test(path);
   if (/^(cannot|must|needs|has) /.test(allowed)) {
-    const isSimple = ['string', 'number', 'boolean'].includes(typeof value);
+    const isSimple = ['string', 'number', 'boolean'].includes(typeof value) && !isData;
     return withFullStop(isSimple ? `${showWithoutSecrets(value)} ${allowed}` : allowed);
   }
   const hintAt = allowed.search(/\. [A-Z]/);
   const [expected, hint] = hintAt < 0 ? [allowed, ''] : [allowed.slice(0, hintAt), allowed.slice(hintAt)];
-  return withFullStop(`must be ${expected}, but it is ${describeValue(value)}${hint}`);
+  const shown = (isData && shapeOf(value)) || describeValue(value);
+  return withFullStop(`must be ${expected}, but it is ${shown}${hint}`);
+}
+
+/** Matches the arguments that hold payloads, metadata or a context. */
+const DATA_PATH = /^(?:items(?:\[\d+\])?|payloads|(?:.*\.)?metadata|context\.capture\(\))$/;
+/** Also matches the arguments in which an object is probably a misplaced payload, or the value of a step. */
+const OBJECT_DATA_PATH = new RegExp(
+  `${DATA_PATH.source}|^(?:definition|name|signal|schedule|run|tags\\(payload\\))$`,
+);
+
+/** Describes a string or an object without its contents: `an object with the keys id, card`. Returns undefined for other values. */
+function shapeOf(value: unknown): string | undefined {
+  if (typeof value === 'string') return value === '' ? undefined : 'a string';
+  if (typeof value !== 'object' || value === null) return undefined;
+  try {
+    if (Array.isArray(value)) return `an array of ${counted(value.length, 'item')}`;
+    const kind = Object.prototype.toString.call(value).slice('[object '.length, -1);
+    if (kind !== 'Object') return `${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${kind}`;
+    const keys = Object.keys(value).map((key) => escapeControls(key.slice(0, 40)));
+    return keys.length === 0
+      ? 'an empty object'
+      : `an object with the ${keys.length === 1 ? 'key' : 'keys'} ${listFirst(keys, 5)}`;
+  } catch {
+    return 'an object';
+  }
+}
+
+/** Formats what the app's function has computed from a payload or a context. An object may be that whole payload. */
+export function showComputed(value: unknown): string {
+  return (typeof value === 'object' && shapeOf(value)) || showValue(value);
 }
 
 /** Adds a full stop, unless the string already ends with a full stop or a question mark. */

@@ -52,7 +52,7 @@ export const ENQUEUE_ERRORS = {
       const isMethod = /^(enqueue|enqueueNamed|handle)$/.test(jobName) && /^(definition|name)$/.test(option);
       const subject = isMethod ? `${jobName}()` : `Job ${showValue(jobName)}`;
       return {
-        text: `${subject}: ${option} ${wrongValue(value, allowed)}`,
+        text: `${subject}: ${option} ${wrongValue(value, allowed, option)}`,
         fields: {
           jobName,
           /** The path of the option, such as `backoff.delay`. */

@@ -58,7 +58,7 @@ export function invalidArgument(
   options?: WithCause,
 ) {
   return {
-    text: `${call}: ${path} ${wrongValue(value, allowed)}`,
+    text: `${call}: ${path} ${wrongValue(value, allowed, path)}`,
     fields: {
       /** The call that failed, such as `find`, `defineLimit("stripe")` or `ctx.step("charge")`. */
       call,

@@ -108,7 +108,7 @@ export const SCHEDULE_ERRORS = {
     name: 'InvalidRecurringOptionError',
     http: INVALID,
     describe: (owner: string, option: string, value: unknown, allowed: string, options?: WithCause) => ({
-      text: `${owner}: ${option} ${wrongValue(value, allowed)}`,
+      text: `${owner}: ${option} ${wrongValue(value, allowed, option)}`,
       fields: {
         /** The decorated method, such as `ReportJobs.daily`, or the call, such as `create("daily-digest")`. */
         owner,

@@ -3,7 +3,7 @@
  * tenant is a string in its extras (job-extras.ts). This file does no I/O.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { showValue } from '../../errors/wording.js';
+import { showComputed } from '../../errors/wording.js';
 import { type Input, isPlainObject, textFault } from '../../support/input/reader.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { EXTRAS_KEY, extrasOf, tenantOf } from '../values/job-extras.js';
@@ -45,7 +45,7 @@ export function requireTenant(subject: string, value: unknown): string {
   if (tenant !== undefined) return tenant;
   throw ratchetError(
     'INVALID_TENANT',
-    `${subject} must be ${ALLOWED_TENANTS}, but it is ${showValue(value)}.`,
+    `${subject} must be ${ALLOWED_TENANTS}, but it is ${showComputed(value)}.`,
   );
 }
 

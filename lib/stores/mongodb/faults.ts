@@ -5,6 +5,7 @@
  */
 import type { BulkWriteResult } from 'mongodb';
 import { describeError, errorMessage } from '../../errors/describe-error.js';
+import { driverMessage } from '../../errors/driver-error.js';
 import { command } from '../../store/findings/fixes.js';
 import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
@@ -145,21 +146,16 @@ export function toStoreError(error: unknown): unknown {
   const code = codeOf(error);
   const [kind, reason] = classify(error, code);
   const advice = ADVICE[code ?? 0] ?? '';
-  const message = errorMessage(error) + advice;
+  const message = driverMessage(error) + advice;
   const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
   const setUpError = (text: string): StoreError =>
     new StoreError('fatal', text, sourceCode, { cause: error, refused: 'set_up' });
   if (message.includes(UNKNOWN_HINT)) return setUpError(INDEX_MISSING);
   if (code === CODE.unauthorized)
     return setUpError(
-      `MongoDB refused a command: ${refusalOf(error)}. Connect as a database user with the role "readWrite".`,
+      `MongoDB refused a command: ${message}. Connect as a database user with the role "readWrite".`,
     );
   return new StoreError(kind, message, sourceCode, { cause: error, reason });
-}
-
-/** Shortens the message for a missing privilege, in which the server repeats the whole command with its session and its signature. */
-export function refusalOf(error: unknown): string {
-  return errorMessage(error).replace(/(\{ \w+: [^,]*),.*/s, '$1 }');
 }
 
 function classify(error: unknown, code: number | undefined): [StoreFaultKind, StoreFaultReason?] {
@@ -207,6 +203,6 @@ export function explainMongoRefusal(error: unknown): string[] | undefined {
   if (at(error, 'code') !== 'STORE_FAULT' || codeOf(error) !== CODE.unauthorized) return undefined;
   return [
     'The database user lacks the privileges for this command. Reading needs the role "read" on the database, and changes need "readWrite".',
-    `MongoDB reported: ${refusalOf(at(error, 'cause'))}`,
+    `MongoDB reported: ${errorMessage(at(error, 'cause'))}`,
   ];
 }

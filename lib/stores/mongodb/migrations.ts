@@ -21,7 +21,8 @@ import { TENANT_INDEXES } from './0002-tenants.js';
 import { type CollectionName, COLLECTIONS } from './collections.js';
 import { tolerate } from './commands.js';
 import type { Database } from './database.js';
-import { CODE, codeOf, refusalOf, toStoreError } from './faults.js';
+import { driverMessage } from '../../errors/driver-error.js';
+import { CODE, codeOf, toStoreError } from './faults.js';
 import { refuseOldNodes, shutOutOldNodes } from './old-nodes.js';
 import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 
@@ -228,7 +229,7 @@ export class MongoMigrations implements Migrations {
       const fix = this.database.client.options.credentials
         ? `Give the database user ${role}.`
         : `Put a user and a password into the MongoDB URL. That user needs ${role}.`;
-      throw ratchetError('SCHEMA_PRIVILEGE', schema, needed, refusalOf(error), { cause: error }, fix);
+      throw ratchetError('SCHEMA_PRIVILEGE', schema, needed, driverMessage(error), { cause: error }, fix);
     }
   }
 }

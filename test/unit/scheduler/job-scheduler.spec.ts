@@ -293,7 +293,7 @@ describe('JobScheduler.enqueueMany', () => {
       'a bare payload as an item',
       ['a'],
       {},
-      'items[0] must be an object { payload, options }, but it is the string "a"',
+      'items[0] must be an object { payload, options }, but it is a string',
     ],
     [
       'an option beside the payload',

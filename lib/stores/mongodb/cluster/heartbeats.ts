@@ -13,7 +13,7 @@ import { realTime } from '../../../support/timing/clock.js';
 import { withUrlDefault } from '../url.js';
 import { DB_OPTIONS, type Database } from '../database.js';
 import type { JobDocument, NodeDocument } from '../documents.js';
-import { CODE, codeOf, isDriverError, refusalOf, toStoreError } from '../faults.js';
+import { CODE, codeOf, isDriverError, toStoreError } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { heartbeatStages, type NextDueRow, scheduleInMsOf } from '../schedules/next-due.js';
 import { type BucketOwnership, needsRescue } from './bucket-documents.js';
@@ -109,7 +109,7 @@ export class Heartbeats {
         // The usual advice asks for a role, but the app's client has already registered this node.
         const code = codeOf(error);
         if (link.isApps && (code === CODE.unauthorized || code === CODE.authenticationFailed))
-          fault.message = `${refusalOf(error).replace(/\.$/, '')}. ${URL_ADVICE}`;
+          fault.message = `${errorMessage(fault.cause).replace(/\.$/, '')}. ${URL_ADVICE}`;
         return fault;
       },
       standIn: (request) => this.send(request),

@@ -5,6 +5,7 @@
  */
 import type { ClientSession, WriteConcernSettings } from 'mongodb';
 import { ratchetError, type RatchetErrorOf } from '../../../errors/catalogue.js';
+import { withoutValues } from '../../../errors/driver-error.js';
 import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
 import type { JoinedCall } from '../../../store/transactions/transactions.js';
 import { at } from '../../../support/input/shapes.js';
@@ -28,7 +29,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
   readonly end: TransactionEnd;
   /** Turns the error of a call into the error for the app. `withTransaction` only retries after the driver's own errors. */
   toAppError = (error: unknown): unknown =>
-    hasLabel(driverErrorOf(error), 'TransientTransactionError') ? driverErrorOf(error) : error;
+    hasLabel(driverErrorOf(error), 'TransientTransactionError') ? withoutValues(driverErrorOf(error)) : error;
 
   readonly #original: ClientSession;
   readonly #identity: object;

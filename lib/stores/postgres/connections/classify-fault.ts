@@ -2,6 +2,7 @@
  * Turns an error from PostgreSQL, a pooler or a socket into a `StoreError`. The kind of that error says whether the
  * statement may have taken effect, and whether a retry can help. The whole PostgreSQL store classifies its errors here.
  */
+import { driverMessage } from '../../../errors/driver-error.js';
 import { asSentence, withFullStop } from '../../../errors/wording.js';
 import { StoreError, type StoreFaultKind } from '../../../store/faults/store-fault.js';
 import { UNCHECKED_GENERATION } from '../sql/generation.js';
@@ -217,7 +218,7 @@ function byMessage(message: string): StoreFaultKind {
 }
 
 /**
- * Converts the error of a statement to a {@link StoreError}, and keeps the original as `cause`. The store's own errors
+ * Converts the error of a statement to a {@link StoreError}, whose `cause` is a copy without the statement's values. The store's own errors
  * are returned unchanged.
  */
 export function toStoreError(error: unknown): StoreError {
@@ -269,7 +270,8 @@ function whatHappened(kind: StoreFaultKind, code: string): string {
 }
 
 function buildMessage(what: string, fault: DriverError): string {
-  const { message, code } = fault;
+  const { code } = fault;
+  const message = driverMessage(fault);
   const byState = FIXES.find(([state]) => state.test(stateOf(fault)))?.[1];
   const fix = lacksResources(fault) ? undefined : (tlsFixOf(fault) ?? byState);
   const cause = withFullStop(code === undefined ? message : `${message} (${code})`);

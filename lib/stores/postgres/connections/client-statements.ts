@@ -6,6 +6,7 @@
 import { endedTransactionError } from '../../../errors/inactive-transaction.js';
 import type { ClientTransaction, FirstInsertOptions } from '../clients/client.js';
 import { at } from '../../../support/input/shapes.js';
+import { driverMessage } from '../../../errors/driver-error.js';
 import { describeError } from '../../../errors/describe-error.js';
 import type { TransactionFault } from '../../../store/transactions/transactions.js';
 import type { Row } from '../sql/statements.js';
@@ -85,7 +86,7 @@ export function driverErrorOf(thrown: unknown): Error & { readonly code?: string
   const code = field('originalCode', 'code') ?? describeError(thrown).code;
   const isServerReply = SQLSTATE.test(code ?? '') && !field('syscall');
   return Object.assign(
-    new Error(field('originalMessage', 'message', 'kind') ?? describeError(thrown).message),
+    new Error(driverMessage(field('originalMessage', 'message', 'kind') ?? thrown, code)),
     {
       code: CONNECTION_LOST.test(code ?? '') ? '08006' : code,
       // Some clients drop the error's `severity`. The placeholder `untold` still marks the error as a reply from the
