@@ -251,6 +251,7 @@ export const STORE_TREATMENTS = {
       begin: 'has no values',
       'begin()': {
         attach: 'has no values',
+        fireStartHooks: 'has no values',
         flush: 'has no values',
         close: 'has no values',
         commit: 'has no values',

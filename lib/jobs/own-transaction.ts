@@ -83,6 +83,10 @@ export class OwnTransaction {
     return this.#state === 'open' || (this.#state === 'closed' && jobStorage.getStore()?.hooks === 'inside');
   }
 
+  throwIfAborted(): void {
+    this.signal.throwIfAborted();
+  }
+
   /** Registers a check that tells whether the app's transaction manager has suspended the transaction for the calling code. */
   watchSuspension(isSuspended: () => boolean): void {
     this.#suspensionChecks.push(isSuspended);

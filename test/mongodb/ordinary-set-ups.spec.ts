@@ -82,7 +82,7 @@ it('a TypeORM DataSource of the type mongodb fails the boot with the option to u
 });
 
 describe("MikroORM's em", () => {
-  /** Has the only method of an EntityManager that Ratchet calls. `@mikro-orm/mongodb` is not installed here. */
+  /** Has the only method of an EntityManager that Ratchet needs. test/fixtures/peers tests the real MikroORM. */
   class EntityManager {
     context: unknown;
     getTransactionContext(): unknown {
@@ -113,24 +113,29 @@ describe("MikroORM's em", () => {
     expect(await scheduler.count()).toBe(count);
   });
 
-  it('counts a step as having written, although its changes are not flushed yet', async () => {
-    const asMikroOrm: object = { driverInfo: { name: 'MikroORM' } };
-    const client = await MongoClient.connect(database().url, asMikroOrm);
-    toEnd.push(() => client.close());
-    const calls: string[] = [];
-    const handler = async (_: unknown, ctx: JobContext): Promise<void> => {
-      const compensate = (): void => void calls.push('undo');
-      await client.withSession((session) =>
-        session.withTransaction(async () => {
-          await ctx.step('persist', () => void calls.push('persist'), { compensate });
-          throw new Error('declined');
-        }),
-      );
-    };
-    const { scheduler } = await apps.boot({ work: [Work, handler] }, { store: mongoStore({ client }) });
-    await expect((await scheduler.enqueue(Work, 0)).result()).rejects.toThrow('declined');
-    expect(calls).toEqual(['persist', 'persist', 'undo']);
-  });
+  it.each([6, 7])(
+    'of version %d counts a step as having written, although its changes are not flushed yet',
+    async (version) => {
+      const driverInfo = { name: 'MikroORM' };
+      const options: object = version === 6 ? { driverInfo } : {};
+      const client = await MongoClient.connect(database().url, options);
+      if (version === 7) client.appendMetadata(driverInfo);
+      toEnd.push(() => client.close());
+      const calls: string[] = [];
+      const handler = async (_: unknown, ctx: JobContext): Promise<void> => {
+        const compensate = (): void => void calls.push('undo');
+        await client.withSession((session) =>
+          session.withTransaction(async () => {
+            await ctx.step('persist', () => void calls.push('persist'), { compensate });
+            throw new Error('declined');
+          }),
+        );
+      };
+      const { scheduler } = await apps.boot({ work: [Work, handler] }, { store: mongoStore({ client }) });
+      await expect((await scheduler.enqueue(Work, 0)).result()).rejects.toThrow('declined');
+      expect(calls).toEqual(['persist', 'persist', 'undo']);
+    },
+  );
 
   it('is rejected outside a transaction, with the call that starts one', async () => {
     await expect((await boot()).enqueue(Work, 0, { transaction: new EntityManager() })).rejects.toThrow(

@@ -218,6 +218,8 @@ export interface AppTransaction {
   readonly wasCutOff?: boolean;
   /** @internal Called before the handler runs. The transaction must then fire the hooks of the app's ORM through `own`. */
   attach?(own: OwnTransaction): void;
+  /** @internal Fires the ORM's hooks for the start of a transaction. Called in the handler's async context, before the handler. */
+  fireStartHooks?(): Promise<unknown> | undefined;
   /** Writes the changes that the client has kept in memory. Called in the handler's async context when the handler returns. */
   flush?(): Promise<unknown>;
   /**

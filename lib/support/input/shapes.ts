@@ -14,3 +14,11 @@ export function at(value: unknown, ...path: PropertyKey[]): unknown {
 export function hasMethods(value: unknown, ...names: string[]): boolean {
   return names.every((name) => typeof at(value, name) === 'function');
 }
+
+/** True for the class `TransactionHost` of any copy of `@nestjs-cls/transactional`. */
+export function isTransactionHostClass(value: unknown): boolean {
+  return (
+    hasMethods(value, 'getInstance') &&
+    hasMethods(at(value, 'prototype'), 'withTransaction', 'isTransactionActive')
+  );
+}

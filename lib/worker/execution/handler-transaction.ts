@@ -76,6 +76,11 @@ export class HandlerTransaction implements StepTransaction {
   /** Calls the handler or step, and then writes what the client has kept in memory. Call this inside `context.run`. */
   async enclose<T>(work: () => T): Promise<Awaited<T>> {
     this.own.keepScope();
+    const starting = this.parts.transaction.fireStartHooks?.();
+    if (starting) {
+      await starting;
+      this.own.throwIfAborted();
+    }
     const result = await work();
     try {
       await this.parts.transaction.flush?.();

@@ -189,19 +189,77 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         expect(await alerts()).toEqual(['rollback for acme']);
       });
 
-      it('lets the injected manager join with the recipe of the manual', async () => {
-        const { run, orm, alert, alerts, subscribe, notes } = await bootMikroOrm(({ em }) => ({
-          transaction: () =>
-            em.getContext(false).isInTransaction() ? (em.getContext(false) as never) : undefined,
+      const withRecipe = ({ em }: MikroORM): Options => ({
+        transaction: () =>
+          em.getContext(false).isInTransaction() ? (em.getContext(false) as never) : undefined,
+        context: {
+          ...context,
+          run: (saved, ctx, next) => {
+            const work = () => context.run(saved as never, ctx, next) as Promise<unknown>;
+            const fork = ctx.transaction as EntityManager | undefined;
+            return fork ? TransactionContext.create(fork, work) : RequestContext.create(em, work);
+          },
+        },
+      });
+
+      it("keeps the jobs of the hooks after a request's commit and rollback, but not of late work", async () => {
+        const { orm, alert, alerts, subscribe } = await bootMikroOrm(withRecipe);
+        subscribe({
+          afterTransactionCommit: () => alert('commit'),
+          afterTransactionRollback: () => alert('rollback'),
+        });
+        const request = (work: () => unknown) => tenants.run('acme', () => orm.em.transactional(work));
+        await request(() => orm.em.create(Note, { text: 'kept' }));
+
+        const ended = deferred();
+        let late: Promise<unknown> | undefined;
+        const failing = request(() => {
+          late = ended.promise.then(() => alert('late'));
+          throw new Error('Roll back.');
+        });
+        await expect(failing).rejects.toThrow('Roll back.');
+        ended.resolve();
+        await expect(late).rejects.toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
+        expect(await alerts()).toEqual(['commit for acme', 'rollback for acme']);
+      });
+
+      it('fires each hook once, with the tenant and the unit of work', async () => {
+        const { run, subscribe } = await bootMikroOrm(withRecipe);
+        const events = [
+          'beforeTransactionStart',
+          'afterTransactionStart',
+          'beforeFlush',
+          'afterFlush',
+          'beforeTransactionCommit',
+          'afterTransactionCommit',
+        ];
+        const seen: unknown[] = [];
+        for (const event of events)
+          subscribe({
+            [event]: ({ uow }: { uow?: object }) => void seen.push([event, tenants.getStore(), Boolean(uow)]),
+          });
+        await run((em) => void em.create(Note, { text: 'kept' }));
+        await until(() => seen.length >= events.length);
+        expect(seen).toEqual(events.map((event) => [event, 'acme', true]));
+      });
+
+      it("flushes what the app's context.run changes after the handler", async () => {
+        const { run, notes } = await bootMikroOrm(() => ({
           context: {
             ...context,
-            run: (saved, ctx, next) => {
-              const work = () => context.run(saved as never, ctx, next) as Promise<unknown>;
-              const fork = ctx.transaction as EntityManager | undefined;
-              return fork ? TransactionContext.create(fork, work) : RequestContext.create(em, work);
+            run: async (_saved, ctx, next) => {
+              const result = await next();
+              (ctx.transaction as EntityManager | undefined)?.create(Note, { text: 'audit' });
+              return result;
             },
           },
         }));
+        await run(() => undefined);
+        expect(await notes()).toEqual([{ text: 'audit', tenant: null }]);
+      });
+
+      it('lets the injected manager join with the recipe of the manual', async () => {
+        const { run, orm, alert, alerts, subscribe, notes } = await bootMikroOrm(withRecipe);
         subscribe({ afterCreate: ({ entity }: { entity: { text: string } }) => alert(entity.text) });
         const save = async (text: string, propagation: TransactionPropagation) => {
           await orm.em.transactional(() => void orm.em.create(Note, { text }), { propagation });
@@ -282,6 +340,22 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         'beforeCommit for acme',
         'not awaited for acme',
       ]);
+    });
+
+    it('lets an afterCommit hook of Sequelize enqueue while the option transaction still finds its transaction', async () => {
+      const { url } = await createDatabase();
+      const sequelize = new Sequelize(url, { logging: false });
+      cleanups.push(() => sequelize.close());
+      let current: Transaction | undefined;
+      const { alert, alerts } = await boot({
+        connection: url,
+        handlerTransactions: fromSequelize(sequelize),
+        transaction: () => current as never,
+      });
+      const work = async (transaction: Transaction) =>
+        (current = transaction).afterCommit(() => alert('afterCommit').then(() => undefined));
+      await tenants.run('acme', () => sequelize.transaction(work));
+      expect(await alerts()).toEqual(['afterCommit for acme']);
     });
 
     it('gives the afterCommit hooks of Sequelize its tenant, and no transaction', async () => {

@@ -66,7 +66,7 @@ export function mongoSteps(database: Database): StepStore<MongoTransaction> {
         );
       notedSteps.set(transaction, claims.set(key, steps.add(step)));
       // MikroORM keeps its changes in memory until the commit, so any step may have written.
-      if (at(database.client.options, 'driverInfo', 'name') === 'MikroORM') return undefined;
+      if (isOfMikroOrm(database.client)) return undefined;
       const notes = (noteCounts.get(transaction) ?? 0) + 1;
       noteCounts.set(transaction, notes);
       // MongoDB does not count the writes of a transaction, so every command counts as a write.
@@ -93,4 +93,10 @@ export function mongoSteps(database: Database): StepStore<MongoTransaction> {
     batch: (id) => database.request('app', () => batchState(database, id)),
     batchProgress: (id) => database.request('app', async () => (await progressOfBatches(database, [id]))[0]),
   };
+}
+
+/** MikroORM 6 names itself in the client's options, and MikroORM 7 through `appendMetadata`. */
+function isOfMikroOrm(client: object): boolean {
+  const libraries = [at(client, 'options', 'driverInfo'), at(client, 'driverInfoList')].flat();
+  return libraries.some((library) => at(library, 'name') === 'MikroORM');
 }

@@ -5,6 +5,7 @@
 import type { ClientSession } from 'mongodb';
 import { ratchetError } from '../../../errors/catalogue.js';
 import type { MikroOrmHandle } from '../../../jobs/definition/transaction-types.js';
+import { hasLeftTransaction } from '../../../store/transactions/mikro-orm-ends.js';
 import type {
   TransactionContext,
   TransactionFault,
@@ -44,7 +45,8 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
   isOpen(handle: unknown): boolean {
     if (handle instanceof JoinedTransaction) return handle.isActive;
     if (isSession(handle)) return handle.inTransaction();
-    if (isEntityManager(handle)) return Boolean(handle.getTransactionContext());
+    if (isEntityManager(handle))
+      return !hasLeftTransaction(handle) && Boolean(handle.getTransactionContext());
     if (typeof handle !== 'object' || handle === null || hasMethods(handle, 'startSession')) return false;
     return !isPlainObject(handle) || Object.keys(handle).length > 0;
   }

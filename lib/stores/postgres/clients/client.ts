@@ -29,6 +29,11 @@ export interface Client {
   /** True if the value is a handle of this client, whether or not the handle is inside a transaction. */
   owns(handle: unknown): boolean;
   /**
+   * True if the handle's transaction has ended, and the calling code may go on without it, as a hook after the commit may.
+   * The module option `transaction` has then found no transaction. Only set for clients that have such hooks.
+   */
+  isLeft?(handle: unknown): boolean;
+  /**
    * Returns the transaction of a handle. Returns `undefined` if the handle is the client itself, outside any
    * transaction.
    *
@@ -120,6 +125,8 @@ export interface HandlerTransactionSource {
    * once the transaction has ended.
    */
   guard?(transaction: unknown, requireOpen: (statement: unknown) => void): unknown;
+  /** @internal Fires the hooks that the client would fire at the start, before the transaction has reached the job's context. */
+  afterBegin?(transaction: unknown, fire: FireHooks): Promise<unknown>;
   /** Writes the changes that the client has kept in memory. Ratchet calls this method before the commit. */
   flush?(transaction: unknown): Promise<unknown>;
   /** @internal Fires the hooks that the client would fire directly before the COMMIT, where the job's outcome must be. */

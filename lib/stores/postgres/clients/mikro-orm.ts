@@ -3,28 +3,32 @@
  * Kysely transaction in MikroORM 7, so this adapter delegates to one of those two adapters.
  */
 import { ratchetError } from '../../../errors/catalogue.js';
+import { requireMember } from '../../../errors/private-member.js';
 import type { MikroOrmHandle } from '../../../jobs/definition/transaction-types.js';
+import { hasLeftTransaction, watchEnds } from '../../../store/transactions/mikro-orm-ends.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
-  type FireHooks,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  logFailedHook,
   poolSizeOf,
   requireRoot,
 } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 import { knex } from './knex.js';
 import { kysely } from './kysely.js';
+import { type Fork, TransactionHooks } from './mikro-orm-hooks.js';
 
-interface Manager extends MikroOrmHandle {
+interface Manager extends Fork {
   readonly config: { get(key: string): unknown };
-  fork(): Manager;
-  flush(): Promise<void>;
-  /** The fork of a transaction has an event manager of its own. */
-  getEventManager(): { dispatchEvent(event: string, ...rest: unknown[]): unknown };
-  setTransactionContext(transaction: unknown): void;
+  fork(options?: object): Manager;
+  getContext(validate: false): Manager;
+  getUnitOfWork(): {
+    computeChangeSets(): void;
+    getChangeSets(): readonly unknown[];
+    getCollectionUpdates(): readonly unknown[];
+    getExtraUpdates(): ReadonlySet<unknown>;
+  };
   transactional(work: (em: unknown) => Promise<void>, options: object): Promise<unknown>;
 }
 
@@ -33,6 +37,7 @@ export const mikroOrm: Client = {
   transactionHint: 'the em that em.transactional() hands to its callback',
   defersWrites: true,
   owns: (handle) => hasMethods(handle, 'getTransactionContext'),
+  isLeft: hasLeftTransaction,
   open(em: Manager) {
     const inner = em.getTransactionContext();
     if (!inner) return undefined;
@@ -54,9 +59,11 @@ export function fromMikroOrm(
 ): HandlerTransactionSource {
   const em = (at(orm, 'em') ?? orm) as Manager;
   requireRoot('fromMikroOrm', mikroOrm.owns(em), 'an instance of MikroORM or its EntityManager');
+  watchEnds(em);
   return {
     poolSize: poolSizeOf(options, at(em.config.get('pool'), 'max')),
-    run: (work, isolationLevel) => em.fork().transactional(work, { isolationLevel }),
+    run: (work, isolationLevel) => withHooksMoved(em.fork()).transactional(work, { isolationLevel }),
+    afterBegin: (fork: Manager, fire) => hooksOf(fork).start(fire),
     callbacks: {
       object: em,
       name: 'transactional',
@@ -64,41 +71,41 @@ export function fromMikroOrm(
       isOpen: (fork: Manager) => Boolean(fork.getTransactionContext()),
     },
     flush: (fork: Manager) => fork.flush(),
-    beforeCommit: async (em: Manager) =>
-      await em
-        .getEventManager()
-        .dispatchEvent('beforeTransactionCommit', { em, transaction: em.getTransactionContext() }),
-    bindHooks,
-    isSuspended: (fork: Manager) => !fork.getTransactionContext(),
+    async beforeCommit(fork: Manager) {
+      // The app's `context.run` may have changed entities after the handler returned. Even an empty flush fires hooks.
+      if (hasChanges(fork)) await fork.flush();
+      await hooksOf(fork).beforeCommit();
+    },
+    bindHooks: (fork: Manager, fire) => hooksOfFork.get(fork)?.bind(fire),
+    isSuspended(fork: Manager) {
+      const current = em.getContext(false);
+      // The second case is a hook after another transaction, which the handler has begun on a fork of its own.
+      return !fork.getTransactionContext() || (current !== fork && hasLeftTransaction(current));
+    },
   };
 }
 
-function bindHooks(fork: Manager, fire: FireHooks): void {
-  const events = fork.getEventManager();
-  const dispatch = events.dispatchEvent.bind(events);
-  // The flush and the hooks before the commit have already run. Nothing may follow the job's outcome.
-  fork.flush = () => Promise.resolve();
-  events.dispatchEvent = (event, ...rest) => {
-    if (event === 'beforeTransactionCommit') return undefined;
-    return fire(() => withoutTransaction(fork, event, () => dispatch(event, ...rest)));
-  };
+const hooksOfFork = new WeakMap<Manager, TransactionHooks>();
+
+function hooksOf(fork: Manager): TransactionHooks {
+  const hooks = hooksOfFork.get(fork);
+  requireMember('MikroORM', 'the call of em.fork() in em.transactional()', hooks);
+  return hooks as TransactionHooks;
 }
 
-/** MikroORM leaves the ending transaction in the fork, where the queries and enqueues of the hooks would find it. */
-async function withoutTransaction(fork: Manager, event: string, fireHooks: () => unknown): Promise<void> {
-  const ending = fork.getTransactionContext();
-  const events = fork.getEventManager();
-  const bound = Object.getOwnPropertyDescriptor(events, 'dispatchEvent') ?? {};
-  // A hook may flush the fork in a new transaction, which must fire its hooks as usual.
-  Reflect.deleteProperty(fork, 'flush');
-  Reflect.deleteProperty(events, 'dispatchEvent');
-  fork.setTransactionContext(undefined);
-  try {
-    await fireHooks();
-  } catch (error) {
-    logFailedHook(event, error);
-  } finally {
-    fork.setTransactionContext(ending);
-    Object.defineProperty(events, 'dispatchEvent', bound);
-  }
+/** `transactional` makes a further fork, and fires the first hooks on that fork before its callback can see the fork. */
+function withHooksMoved(parent: Manager): Manager {
+  parent.fork = (options) => {
+    Reflect.deleteProperty(parent, 'fork');
+    const fork = parent.fork(options);
+    hooksOfFork.set(fork, new TransactionHooks(fork));
+    return fork;
+  };
+  return parent;
+}
+
+function hasChanges(fork: Manager): boolean {
+  const work = fork.getUnitOfWork();
+  work.computeChangeSets();
+  return work.getChangeSets().length + work.getCollectionUpdates().length + work.getExtraUpdates().size > 0;
 }

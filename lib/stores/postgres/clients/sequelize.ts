@@ -65,6 +65,7 @@ export const sequelize: Client = {
   transactionHint: 'the transaction of sequelize.transaction()',
   owns: (handle) =>
     isInstance(handle) || (hasMethods(handle, 'afterCommit') && isInstance(at(handle, 'sequelize'))),
+  isLeft: ({ finished, parent }: Transaction) => finished === 'commit' && !parent,
   open(transaction: Transaction | Sequelize) {
     requireVersion6(isInstance(transaction) ? transaction : transaction.sequelize);
     if (isInstance(transaction)) return undefined;

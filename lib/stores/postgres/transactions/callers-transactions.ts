@@ -83,7 +83,9 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   }
 
   isOpen(handle: unknown): boolean {
-    return Boolean(clientOf(handle)?.open(handle) ?? this.#enlistment.isInside(handle));
+    const client = clientOf(handle);
+    if (client?.isLeft?.(handle)) return false;
+    return Boolean(client?.open(handle) ?? this.#enlistment.isInside(handle));
   }
 
   /**

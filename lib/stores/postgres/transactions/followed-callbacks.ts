@@ -5,7 +5,7 @@
  * must restore the method.
  */
 import type { ModulesContainer } from '@nestjs/core';
-import { at } from '../../../support/input/shapes.js';
+import { at, isTransactionHostClass } from '../../../support/input/shapes.js';
 import { TransactionCallback } from '../../../jobs/transaction-callback.js';
 import type { CallbackMethod } from '../clients/client.js';
 
@@ -39,11 +39,9 @@ export class FollowedCallbacks {
  * The app may use the plugin without `fromCls`. Nest may create a host later than Ratchet's store.
  */
 function transactionHostsIn(modules: ModulesContainer): (() => unknown)[] {
-  const isHost = (token: unknown): boolean =>
-    /^TransactionHost(_|$)/.test(String(typeof token === 'symbol' ? token.description : at(token, 'name')));
   return [...modules.values()]
     .flatMap(({ providers }) => [...providers])
-    .filter(([token]) => isHost(token))
+    .filter(([, { metatype }]) => isTransactionHostClass(metatype))
     .map(
       ([, provider]) =>
         () =>

@@ -243,6 +243,11 @@ class LentTransaction implements StartedTransaction {
     return this.#awaitReply(sendThrough(this.#own, text, parameters));
   }
 
+  fireStartHooks(): Promise<unknown> | undefined {
+    const job = this.#job;
+    return job && this.parts.source.afterBegin?.(this.handle, (work) => job.fireHooks('outside', work));
+  }
+
   async flush(): Promise<void> {
     if (this.#isOpen) await this.parts.source.flush?.(this.handle);
   }
@@ -251,9 +256,9 @@ class LentTransaction implements StartedTransaction {
     const { source } = this.parts;
     if (this.#isOpen && source.flush) {
       await this.#job?.fireHooks('inside', async () => {
-        // Flush again, because the app's `context.run` may have changed entities after the handler returned.
-        await this.flush();
-        await source.beforeCommit?.(this.handle);
+        // The hooks of the start are still due if the app's `context.run` has not called the handler.
+        await this.fireStartHooks();
+        await (source.beforeCommit ? source.beforeCommit(this.handle) : this.flush());
       });
       // A hook may not have awaited its calls.
       await this.#job?.close();
