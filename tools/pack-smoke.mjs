@@ -167,7 +167,7 @@ async function loads() {
     'succeeded finished',
   );
   checks.equal(
-    'cls: needs its transactional plugin only for a named connection',
+    "cls: without its transactional plugin, keeps the app's own option transaction, and refuses a named connection",
     await node('without-cls-plugin.cjs'),
     'context INVALID_OPTION',
   );

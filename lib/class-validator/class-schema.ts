@@ -7,7 +7,7 @@ import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { ClassTransformOptions } from 'class-transformer';
 import type { ValidationError, ValidatorOptions } from 'class-validator';
 import { ratchetError } from '../errors/catalogue.js';
-import { loadPeers, type Peers } from './peers.js';
+import { loadPeers, type Peers, transformerOf } from './peers.js';
 
 /**
  * The schema that {@link classSchema} returns. The schema accepts a plain object, and produces an instance of the
@@ -46,13 +46,14 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
   const settings = readClassSchemaOptions(options);
   const peers = loadPeers();
   requireDecorated(dto, peers);
+  const transformer = transformerOf(dto) ?? peers.transformer;
   const { transformOptions, ...validatorOptions } = settings;
 
   async function validate(value: unknown): Promise<StandardSchemaV1.Result<Dto>> {
     if (!isObject(value)) {
       return { issues: [{ message: `must be an object with the properties of ${dto.name}`, path: [] }] };
     }
-    const instance = peers.transformer.plainToInstance(dto, value, transformOptions);
+    const instance = transformer.plainToInstance(dto, value, transformOptions);
     const errors = await peers.validator.validate(instance, {
       forbidUnknownValues: true,
       ...validatorOptions,

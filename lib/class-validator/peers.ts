@@ -3,6 +3,7 @@
  * same copies as the app, because those copies hold the metadata of the app's decorators.
  */
 import { Module } from 'node:module';
+import { types } from 'node:util';
 import type * as ClassTransformer from 'class-transformer';
 import type * as ClassValidator from 'class-validator';
 import { ratchetError } from '../errors/catalogue.js';
@@ -34,6 +35,35 @@ export function loadPeers(
     validator: load(loaders, 'class-validator') as typeof ClassValidator,
     transformer: load(loaders, 'class-transformer') as typeof ClassTransformer,
   };
+}
+
+/**
+ * Returns the loaded copy of class-transformer that holds the decorators of `dto`, if any. Each copy keeps its own
+ * decorators, and ignores `@Type` and `@Transform` of the others. The copies of class-validator share their decorators.
+ */
+export function transformerOf(dto: object): Peers['transformer'] | undefined {
+  const { cache } = Module.createRequire(`${process.cwd()}/package.json`);
+  for (const path of Object.keys(cache)) {
+    if (!/class-transformer[\\/]cjs[\\/]storage\.js$/.test(path)) continue;
+    const { defaultMetadataStorage = {} } = (cache[path]?.exports ?? {}) as {
+      defaultMetadataStorage?: object;
+    };
+    if (
+      Object.entries(defaultMetadataStorage).some(
+        ([name, map]) => name.endsWith('Metadatas') && knows(map, dto),
+      )
+    )
+      return cache[path.replace(/storage\.js$/, 'index.js')]?.exports as Peers['transformer'] | undefined;
+  }
+  return undefined;
+}
+
+function knows(decorators: unknown, dto: object | null): boolean {
+  return (
+    dto !== null &&
+    types.isMap(decorators) &&
+    (decorators.has(dto) || knows(decorators, Reflect.getPrototypeOf(dto)))
+  );
 }
 
 function load(loaders: readonly Require[], name: Parameters<Require>[0]): unknown {

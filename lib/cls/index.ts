@@ -6,22 +6,22 @@
  * @module nestjs-ratchet/cls
  */
 import type { InjectionToken } from '@nestjs/common';
-import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
 import {
-  contextEnhancers,
   type JobContextOptions,
   lastCapture,
+  OFFERED_TRANSACTION,
   optionalTransactions,
-  providerObservers,
 } from '../jobs/definition/job-hooks.js';
 import type { DefaultAmbient } from '../jobs/definition/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
 import { jobStorage } from '../jobs/current-job.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import { appCls, noteAppCopies } from './app-copies.js';
+import type { AppCls, Store } from './app-cls.js';
+import { appFinder, JOB_ID } from './booted-apps.js';
+import { hasPlugin } from './has-plugin.cjs';
 import { resolveEachProxy, resolveProxies } from './proxy-providers.js';
-import { adoptTransaction, hostFinder, isSuspended } from './transaction-host.js';
+import { adoptTransaction, findHosts, isSuspended, transactionOf } from './transaction-host.js';
 
 type SavedValues = { readonly requestId?: string; readonly [key: string]: unknown };
 
@@ -45,9 +45,6 @@ export interface FromClsOptions<Saved = SavedValues> {
   resolveProxyProviders?: readonly InjectionToken[] | boolean | undefined;
 }
 
-/** The key under which a CLS store holds the id of the job that the store was created for. */
-const JOB_ID = Symbol('ratchet job');
-
 /**
  * Creates the module options `context` and `transaction`. A handler then sees the named CLS values of the enqueue call, an
  * enqueue joins `@Transactional()`, and `txHost.tx` joins a transactional handler or step.
@@ -68,51 +65,60 @@ export function fromCls<Saved = SavedValues>(
   const { keys = [], transactionHost, resolveProxyProviders: _, ...settings } = options;
   const { tenant, keepInSchedules = tenant === undefined ? keys : [] } = settings;
   const names = tenant === undefined ? keys : [...keys, tenant];
-  const fields = new Map<string, string | symbol>(names.map((name) => [name, name]));
-  fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
-  const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
-  const findHost = hostFinder(transactionHost);
-  providerObservers.add(connectToApp);
+  const idField = names.includes('requestId') ? 'clsId' : 'requestId';
+  const findApp = appFinder(() => hooks);
   let hasSeenTenant = false;
   const capture = (): unknown => {
-    if (!cls.isActive()) return undefined;
-    if (tenant !== undefined && !hasSeenTenant && !cls.has(JOB_ID)) {
-      hasSeenTenant = cls.has(tenant);
+    const app = findApp();
+    if (!app.services.some((cls) => cls.isActive())) return undefined;
+    const get = (key: string | symbol): unknown => app.read((cls): unknown => cls.get(key));
+    if (tenant !== undefined && !hasSeenTenant && get(JOB_ID) === undefined) {
+      hasSeenTenant = get(tenant) !== undefined;
       if (!hasSeenTenant) lastCapture.missingClsKey = tenant;
     }
-    return Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
+    const values = Object.fromEntries(names.map((name) => [name, get(name)]));
+    return { ...values, [idField]: app.read((cls) => cls.getId()) };
   };
   const run: JobContextOptions['run'] = (saved, ctx, next) => {
     const { jobId, transaction } = ctx;
+    const app = findApp();
     // A step or compensation keeps every value of its handler. A call without a transaction comes from a compensation,
     // which needs `saved`: the values as they were at its step.
-    const isStep = cls.isActive() && jobStorage.getStore()?.step !== undefined;
-    return cls.runWith(isStep ? { ...cls.get() } : { [JOB_ID]: jobId }, () => {
-      for (const [field, key] of fields)
-        if (isStep ? transaction === undefined : at(saved, field) !== undefined)
-          setIn(cls.get(), typeof key === 'string' ? key.split('.') : [key], at(saved, field));
-      const host = findHost?.();
-      if (host && transaction !== undefined) adoptTransaction(host, transaction);
-      if (isStep || !proxies) return next();
-      if (proxies === true) return resolveEachProxy().then(next);
+    const ofHandler = jobStorage.getStore()?.step === undefined ? undefined : app.read((cls) => cls.get());
+    const store: Store = ofHandler ? { ...ofHandler } : { [JOB_ID]: jobId };
+    const restore = (field: string, path: readonly (string | symbol)[]): void => {
+      if (ofHandler ? transaction === undefined : at(saved, field) !== undefined)
+        setIn(store, path, at(saved, field));
+    };
+    for (const name of names) restore(name, name.split('.'));
+    for (const key of app.idKeys) restore(idField, [key]);
+    return app.runWith(store, () => {
+      for (const host of findHosts(app, transactionHost))
+        if (transaction !== undefined) adoptTransaction(app, store, host, transaction);
       // nestjs-cls would resolve all providers for an empty list.
-      if (proxies.length === 0) return next();
-      // A job that no request has enqueued may not need the listed providers.
-      return (saved === undefined ? resolveEachProxy(proxies) : resolveProxies(proxies)).then(next);
+      if (ofHandler || !proxies || (proxies !== true && proxies.length === 0)) return next();
+      return resolveForJob(app, proxies, saved).then(next);
     });
   };
+  const transaction = () =>
+    transactionOf(findHosts(findApp(), transactionHost)) as DefaultAmbient | undefined;
+  optionalTransactions.set(transaction, () => {
+    const app = findApp();
+    return findHosts(app, transactionHost).some((host) => isSuspended(app, host));
+  });
+  const hooks = [transaction, run, capture];
   const context = { ...settings, keepInSchedules, capture, run };
-  const transaction = () => findHost?.()?.tx as DefaultAmbient | undefined;
-  optionalTransactions.set(transaction, () => isSuspended(findHost?.()));
-  return findHost ? { context, transaction } : { context };
+  if (transactionHost === false) return { context };
+  const isExpected = transactionHost !== undefined || hasPlugin();
+  return { context, [isExpected ? 'transaction' : OFFERED_TRANSACTION]: transaction };
 }
 
-/** Finds the app's copy of nestjs-cls, and makes handlers skip its guard and its interceptor, which would replace the restored values. */
-function connectToApp(classes: readonly { readonly name: string }[]): void {
-  noteAppCopies(classes);
-  const { ClsGuard, ClsInterceptor } = appCls;
-  const cls = ClsServiceManager.getClsService<Record<symbol, unknown>>();
-  for (const enhancer of [ClsGuard, ClsInterceptor]) contextEnhancers.set(enhancer, () => cls.has(JOB_ID));
+async function resolveForJob(app: AppCls, proxies: true | unknown[], saved: unknown): Promise<void> {
+  for (const cls of app.services) {
+    if (proxies === true) await resolveEachProxy(cls);
+    // A job that no request has enqueued may not need the listed providers.
+    else await (saved === undefined ? resolveEachProxy : resolveProxies)(cls, proxies);
+  }
 }
 
 /** Like `cls.set`, but copies the objects along the path, because other stores share them. */

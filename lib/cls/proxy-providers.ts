@@ -3,14 +3,13 @@
  * unresolved provider answers every read with `undefined`, so a job that uses a failed provider must get its error
  * instead. A job that never uses that provider must still run.
  */
-import { appCls } from './app-copies.js';
+import type { Cls } from './app-cls.js';
 
 /** The description of the symbol under which nestjs-cls keeps the promise of each provider in the current store. */
 const PROMISES_KEY = 'CLS_PROVIDER_PROMISES_MAP';
 
 /** Resolves the given providers, or all providers. Rejects as soon as one of them fails. */
-export function resolveProxies(tokens?: unknown[]): Promise<void> {
-  const cls = appCls.ClsServiceManager.getClsService();
+export function resolveProxies(cls: Cls, tokens?: unknown[]): Promise<void> {
   // Older versions of nestjs-cls have this method under another name.
   const older = cls as unknown as {
     proxy?: unknown;
@@ -20,13 +19,14 @@ export function resolveProxies(tokens?: unknown[]): Promise<void> {
 }
 
 /** Works like `resolveProxies`, but a provider that fails is replaced by a value that throws the provider's error when it is used. */
-export function resolveEachProxy(tokens?: unknown[]): Promise<void> {
-  return resolveProxies(tokens).catch((error: unknown) => replaceFailedProviders(error, tokens));
+export function resolveEachProxy(cls: Cls, tokens?: unknown[]): Promise<void> {
+  return resolveProxies(cls, tokens).catch((error: unknown) => replaceFailedProviders(cls, error, tokens));
 }
 
-async function replaceFailedProviders(firstError: unknown, tokens?: unknown[]): Promise<void> {
-  const store = appCls.ClsServiceManager.getClsService<Record<symbol, unknown>>().get();
-  const key = Object.getOwnPropertySymbols(store).find(({ description }) => description === PROMISES_KEY);
+async function replaceFailedProviders(cls: Cls, firstError: unknown, tokens?: unknown[]): Promise<void> {
+  const store = cls.get();
+  // The copies of nestjs-cls resolve their providers one after the other, so the last key belongs to this copy.
+  const key = Object.getOwnPropertySymbols(store).findLast(({ description }) => description === PROMISES_KEY);
   // Without the promises, Ratchet cannot tell which provider has failed, and the job might read `undefined` from it.
   if (!key) throw firstError;
   const promises = store[key] as Map<symbol, Promise<void>>;
@@ -45,7 +45,7 @@ async function replaceFailedProviders(firstError: unknown, tokens?: unknown[]): 
   };
   if (failures === 0) return replaceLateProviders(firstError);
   // The first call has ended at the first error. This call starts no provider again, and waits for the slower ones.
-  await resolveProxies(tokens).catch(replaceLateProviders);
+  await resolveProxies(cls, tokens).catch(replaceLateProviders);
 }
 
 function throwingOnUse(error: unknown): object {

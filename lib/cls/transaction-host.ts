@@ -1,57 +1,45 @@
 /** Connects `fromCls` to `@nestjs-cls/transactional`. If the app's services cannot join a job's transaction, this file throws. */
-import { ClsServiceManager } from 'nestjs-cls';
 import { ratchetError } from '../errors/catalogue.js';
 import { requireMember } from '../errors/private-member.js';
 import { showValue } from '../errors/wording.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import { appHostClass } from './app-copies.js';
-import { requirePlugin } from './require-packages.cjs';
+import type { AppCls, Host, Store } from './app-cls.js';
 
-type Host = { readonly tx: unknown; setTxInstance?(transaction: unknown): void };
-
-const cls = ClsServiceManager.getClsService<Record<symbol, unknown>>();
 const keysByHost = new WeakMap<Host, readonly symbol[]>();
 
-/** Returns a function that finds the host, which exists only once Nest has started. Undefined without the plugin. */
-export function hostFinder(option: Host | string | false | undefined): (() => Host | undefined) | undefined {
-  if (typeof option === 'object') return () => option;
-  if (option === false) return undefined;
-  const plugin = requirePlugin();
-  if (!plugin)
-    return option === undefined
-      ? undefined
-      : refuse('needs the package @nestjs-cls/transactional. Install it.');
-  return () => {
-    const TransactionHost = appHostClass ?? plugin.TransactionHost;
-    // The package may be installed although the app registers no plugin.
-    if (option === undefined && TransactionHost._instanceMap?.size === 0) return undefined;
-    try {
-      return TransactionHost.getInstance(option);
-    } catch {
-      return refuse(
-        (option === undefined
-          ? 'is required, because the app has no ClsPluginTransactional without a connectionName. '
-          : `is ${showValue(option)}, but no ClsPluginTransactional is registered with that connectionName. `) +
-          "Pass the connectionName of Ratchet's database, or false if the app does not use the plugin there.",
-      );
-    }
-  };
+/** Returns the hosts that the option `transactionHost` names. There are several if the app registers several copies of the plugin. */
+export function findHosts(app: AppCls, option: Host | string | false | undefined): readonly Host[] {
+  if (typeof option === 'object') return [option];
+  if (option === false || (option === undefined && !app.hasPlugin)) return [];
+  return (
+    app.hostsOf(option) ??
+    refuse(
+      (option === undefined
+        ? 'is required, because the app has no ClsPluginTransactional without a connectionName. '
+        : `is ${showValue(option)}, but no ClsPluginTransactional is registered with that connectionName. `) +
+        "Pass the connectionName of Ratchet's database, or false if the app does not use the plugin there.",
+    )
+  );
+}
+
+/** Returns the transaction of the calling code, or else the plain client. */
+export function transactionOf(hosts: readonly Host[]): unknown {
+  return (hosts.find((host) => host.isTransactionActive?.()) ?? hosts[0])?.tx;
 }
 
 /**
  * Makes `host.tx` the job's transaction in the current context, until the commit. Later work uses the plain client, as
  * it does after one of the plugin's own transactions. The plugin has no public method to set or clear its transaction.
  */
-export function adoptTransaction(host: Host, transaction: unknown): void {
+export function adoptTransaction(app: AppCls, store: Store, host: Host, transaction: unknown): void {
   const client = clientOf(transaction);
   if (typeof client === 'object' && client !== clientOf(host.tx))
     refuse(
       "uses another database client than the job's transaction. Give the plugin's adapter and the module option " +
         'dataSource or handlerTransactions the same client, or pass the right connectionName or TransactionHost.',
     );
-  const store = cls.get();
-  for (const key of keysOf(host))
+  for (const key of keysOf(app, host))
     Object.defineProperty(store, key, {
       configurable: true,
       enumerable: true,
@@ -64,21 +52,23 @@ export function adoptTransaction(host: Host, transaction: unknown): void {
   const own = OwnTransaction.current();
   if (!own) return;
   own.isAdopted = true;
-  own.watchSuspension(() => isSuspended(host));
+  own.watchSuspension(() => isSuspended(app, host));
 }
 
 /** True if the plugin has cleared the transaction, as `Propagation.NotSupported` does. A fresh store lacks the key instead. */
-export function isSuspended(host: Host | undefined): boolean {
-  const [key] = host && cls.isActive() ? keysOf(host) : [];
-  const property = key && Object.getOwnPropertyDescriptor(cls.get(), key);
-  return property?.writable === true && property.value === undefined;
+export function isSuspended(app: AppCls, host: Host): boolean {
+  return app.services.some((cls) => {
+    const [key] = cls.isActive() ? keysOf(app, host) : [];
+    const property = key && Object.getOwnPropertyDescriptor(cls.get(), key);
+    return property?.writable === true && property.value === undefined;
+  });
 }
 
 /** Returns the keys under which the plugin keeps its transaction in a store: one for `host.tx`, and one for its proxy. */
-function keysOf(host: Host): readonly symbol[] {
+function keysOf(app: AppCls, host: Host): readonly symbol[] {
   if (!keysByHost.has(host)) {
     const store = {};
-    cls.runWith(store, () => host.setTxInstance?.(undefined));
+    app.runWith(store, () => host.setTxInstance?.(undefined));
     keysByHost.set(host, Object.getOwnPropertySymbols(store));
   }
   return keysByHost.get(host) ?? [];

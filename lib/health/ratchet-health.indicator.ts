@@ -3,6 +3,7 @@
  * dependency `@nestjs/terminus` for `RatchetHealthModule`. A check must never query the database.
  */
 
+import type { ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../errors/catalogue.js';
 import { type RatchetInstances, RatchetMonitor, type RatchetSnapshot } from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
@@ -216,6 +217,18 @@ abstract class HealthSessions {
     up(details: HealthDetails): HealthResult<K>;
     down(details: HealthDetails): HealthResult<K>;
   };
+}
+
+/** Takes the class that the app's `TerminusModule` provides. Only an app without that module needs Ratchet's own import. */
+export function findTerminus(modules: ModulesContainer): Promise<HealthSessions> {
+  const provided = modules
+    .values()
+    .flatMap(({ providers }) => providers.keys())
+    .find(
+      (token) =>
+        typeof token === 'function' && token.name === 'HealthIndicatorService' && 'check' in token.prototype,
+    );
+  return provided ? Promise.resolve(new (provided as new () => HealthSessions)()) : loadTerminus();
 }
 
 /**

@@ -1,7 +1,8 @@
 /** Defines `RatchetHealthModule`, the Nest module that apps import to get the health indicator. */
 import { Module } from '@nestjs/common';
+import { ModulesContainer } from '@nestjs/core';
 import { RatchetInstances } from '../index.js';
-import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator.js';
+import { findTerminus, RatchetHealthIndicator } from './ratchet-health.indicator.js';
 
 /**
  * Provides {@link RatchetHealthIndicator}. Import this module and `TerminusModule` in the module of your health
@@ -14,9 +15,9 @@ import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator
   providers: [
     {
       provide: RatchetHealthIndicator,
-      inject: [RatchetInstances],
-      useFactory: async (instances: RatchetInstances) =>
-        new RatchetHealthIndicator(instances, await loadTerminus()),
+      inject: [RatchetInstances, ModulesContainer],
+      useFactory: async (instances: RatchetInstances, modules: ModulesContainer) =>
+        new RatchetHealthIndicator(instances, await findTerminus(modules)),
     },
   ],
   exports: [RatchetHealthIndicator],

@@ -160,14 +160,13 @@ export class Telemetry
   }
 
   #tracer(api: typeof Api, links: boolean, instance: RatchetInstance): SpanTracer {
-    const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
     const redaction = new Redaction(
       instance.get<ResolvedOptions>(RESOLVED_OPTIONS).redact,
       loggerFor(instance).named('RatchetOperator'),
     );
     return new SpanTracer({
       api,
-      tracer,
+      tracer: tracerOf(api),
       links,
       redaction,
       logger: loggerFor(instance),
@@ -261,6 +260,24 @@ export class Telemetry
       );
     }
   }
+}
+
+/**
+ * `import` and `require` load separate copies of the API, which share only what the SDK has registered. A tracer from before
+ * the registration would therefore never learn of an SDK that the app starts later.
+ */
+function tracerOf({ trace }: typeof Api): Pick<Api.Tracer, 'startSpan'> {
+  let provider: Api.TracerProvider | undefined;
+  let tracer: Api.Tracer;
+  return {
+    startSpan(name, options, context) {
+      if (provider !== trace.getTracerProvider()) {
+        provider = trace.getTracerProvider();
+        tracer = provider.getTracer(SCOPE, PACKAGE_VERSION);
+      }
+      return tracer.startSpan(name, options, context);
+    },
+  };
 }
 
 function loggerFor(instance: RatchetInstance): EngineLogger {

@@ -38,7 +38,7 @@ export interface SpanTracerParts {
     typeof Api,
     'context' | 'propagation' | 'trace' | 'ROOT_CONTEXT' | 'SpanKind' | 'SpanStatusCode' | 'INVALID_TRACEID'
   >;
-  readonly tracer: Api.Tracer;
+  readonly tracer: Pick<Api.Tracer, 'startSpan'>;
   /** True if each execution starts its own trace, with a link to the enqueue span (`traces: 'link'`). */
   readonly links: boolean;
   readonly redaction: Redaction;

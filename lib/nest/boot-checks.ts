@@ -6,7 +6,6 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ModulesContainer } from '@nestjs/core';
-import { providerObservers } from '../jobs/definition/job-hooks.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { RatchetEvents } from '../events/ratchet-events.js';
 import { JobScheduler } from '../client/job-scheduler.js';
@@ -49,16 +48,6 @@ export function guardModuleGraph(modules: ModulesContainer, core: unknown): void
         throw ratchetError('PORT_OUTSIDE_MODULE', token.name, module.name, option);
     }
   }
-}
-
-/** Tells `fromCls` which classes the app provides. Nest knows them all before it creates the first provider. */
-export function notifyProviderObservers(modules: ModulesContainer): void {
-  for (const observe of providerObservers)
-    observe(
-      [...modules.values()]
-        .flatMap(({ providers }) => [...providers].flatMap(([token, { metatype }]) => [token, metatype]))
-        .filter((candidate) => typeof candidate === 'function'),
-    );
 }
 
 const REGISTRY = Symbol.for('nestjs-ratchet:copies');

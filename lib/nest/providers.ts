@@ -55,7 +55,8 @@ import { ReasonStore } from '../store/operations/reason-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import { type Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
-import { guardModuleGraph, notifyProviderObservers } from './boot-checks.js';
+import { connectOptions } from './app-providers.js';
+import { guardModuleGraph } from './boot-checks.js';
 import {
   factoryProvider,
   NODE_ID,
@@ -87,11 +88,11 @@ export function engineProviders(ports: Replacements, core: unknown): Provider[] 
     factoryProvider(
       RESOLVED_OPTIONS,
       [RATCHET_OPTIONS, ModulesContainer, InstanceRoute, EngineEvents],
-      (raw: RatchetOptions, modules, { name }, { logger }) => {
+      (given: RatchetOptions, modules, { name }, events) => {
         guardModuleGraph(modules, core);
-        notifyProviderObservers(modules);
+        const raw = connectOptions(given, modules, events);
         const options = namingInstance(name, () => resolveOptions(raw, Boolean(ports.store), name));
-        logger.silence(options.silenceWarnings);
+        events.logger.silence(options.silenceWarnings);
         return options;
       },
     ),

@@ -18,7 +18,8 @@ import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-ident
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { guardModuleGraph, notifyProviderObservers } from '../nest/boot-checks.js';
+import { connectOptions } from '../nest/app-providers.js';
+import { guardModuleGraph } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
 import type { RatchetSettings } from '../nest/options.js';
 import {
@@ -235,17 +236,12 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
   if (mockTransaction !== undefined) readOption(mockTransaction, 'mockTransaction', readMockTransaction);
   return [
     ...manualProviders(() => startMs),
-    factoryProvider(
-      RESOLVED_OPTIONS,
-      [ModulesContainer, Clock, EngineEvents],
-      (modules, clock, { logger }) => {
-        guardModuleGraph(modules, RatchetTestingModule);
-        notifyProviderObservers(modules);
-        const resolved = resolveTestingOptions(options, clock);
-        logger.silence(resolved.silenceWarnings);
-        return resolved;
-      },
-    ),
+    factoryProvider(RESOLVED_OPTIONS, [ModulesContainer, Clock, EngineEvents], (modules, clock, events) => {
+      guardModuleGraph(modules, RatchetTestingModule);
+      const resolved = resolveTestingOptions(connectOptions(options, modules, events), clock);
+      events.logger.silence(resolved.silenceWarnings);
+      return resolved;
+    }),
     factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
     factoryProvider(LockStore, [], missingLocks),

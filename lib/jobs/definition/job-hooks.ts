@@ -62,11 +62,32 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
  */
 export const optionalTransactions = new WeakMap<object, () => boolean>();
 
-/** Guards and interceptors that would replace the restored context. A handler skips such a class while its function returns true. */
-export const contextEnhancers = new Map<unknown, () => boolean>();
+/**
+ * The key under which `fromCls` offers the module option `transaction` if it cannot load the plugin, which the app may have all
+ * the same. Spreading the options keeps this key, and does not replace the app's own `transaction`.
+ */
+export const OFFERED_TRANSACTION = Symbol('ratchet: offered transaction');
 
-/** Functions that are called with the classes of all providers whenever an app boots, before any enqueue or job. */
-export const providerObservers = new Set<(classes: readonly { readonly name: string }[]) => void>();
+/** Each function returns true for a guard or interceptor that would replace the restored context. A handler skips those. */
+export const contextEnhancers = new Set<(enhancer: object) => boolean>();
+
+/** One provider in Nest's container. `instance` changes when Nest creates the provider. */
+export interface AppProvider {
+  readonly token: unknown;
+  readonly metatype: unknown;
+  readonly instance: unknown;
+}
+
+export interface BootingApp {
+  readonly providers: readonly AppProvider[];
+  /** The functions in the module options `context` and `transaction`. */
+  readonly hooks: readonly unknown[];
+  /** See `OwnTransaction.instance`. */
+  readonly instance: object;
+}
+
+/** Functions that are called whenever an instance of Ratchet boots, before any enqueue or job. */
+export const bootObservers = new Set<(app: BootingApp) => void>();
 
 /** The context of the job, as `context.run` receives it. */
 export type HookContext = JobContext & {

@@ -80,7 +80,8 @@ export function subscribingCreator(
   });
 }
 
-const keepsContext = (enhancer: object): boolean => contextEnhancers.get(enhancer.constructor)?.() !== true;
+const keepsContext = (enhancer: object): boolean =>
+  !contextEnhancers.values().some((replacesContext) => replacesContext(enhancer));
 
 /**
  * One call of a handler through its interceptors. If the job is aborted, the interceptors' Observable stays subscribed

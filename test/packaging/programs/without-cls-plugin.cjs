@@ -9,7 +9,7 @@ Module._resolveFilename = function (name, ...rest) {
 const { fromCls } = require('nestjs-ratchet/cls');
 
 try {
-  fromCls({ transactionHost: 'billing' });
+  fromCls({ transactionHost: 'billing' }).transaction();
 } catch ({ code }) {
   console.log(Object.keys(fromCls()).join(), code);
 }

@@ -1,0 +1,2 @@
+/** Declares the types of has-plugin.cjs. */
+export function hasPlugin(): boolean;
