@@ -6,23 +6,15 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
-import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DashboardGuardFunction } from './guard.js';
 
+/** Matches what a template string or a missing `await` makes of a missing value, and the quotes of an empty value. */
+const MISSING_VALUE = /^(?:undefined|null|NaN|false|\[object \w+\]|""|'')$/i;
 /**
- * Matches strings such as `undefined`, `[object Promise]` or `${PASSWORD}`. A template string, a missing `await`, a
- * shell or Kubernetes produces these when the real value is missing.
+ * Matches a variable that a shell, Compose, Kubernetes or a template has not expanded: `$NAME`, `$env:NAME`, `${NAME}`,
+ * `$(NAME)`, `%NAME%` or `{{ name }}`. Docker's `--env-file` also keeps the quotes around such a value.
  */
-const PLACEHOLDER = /^(?:undefined|null|NaN|false|\[object \w+\]|\$\{\w+\}|\$\(\w+\)|""|'')$/i;
-/** Matches an unexpanded variable such as `$OPS_PASSWORD`, whose name shows that it is not a real password. */
-const PASSWORD_VARIABLE = /^\$[A-Z][A-Z0-9_]*_(?:PASSWORD|PASSWD|PASS|PWD)$/;
-/** Matches any `$name`. Such a string may be a real password, so it only causes a warning. */
-const POSSIBLE_VARIABLE = /^\$[a-z_]\w*$/i;
-
-/** Logs the warnings about the passwords of a guard. A guard has no logger, so the dashboard calls this at its start. */
-export const warnersByGuard = new WeakMap<object, (logger: EngineLogger) => void>();
-/** The logger of the dashboard that has received a request. A guard that the app wraps or builds late warns through it. */
-export const loggersByRequest = new WeakMap<object, EngineLogger>();
+const UNEXPANDED = /^(["']?)(?:\$(?:env:)?[a-z_]\w*|\$\{.+\}|\$\(.+\)|%[a-z_]\w*%|\{\{.+\}\})\1$/i;
 
 /** The settings of one user of {@link basicAuthGuard}. */
 export interface BasicAuthUser {
@@ -47,7 +39,8 @@ export interface BasicAuthUser {
  * Creates a dashboard guard that makes the browser ask for a user name and a password. The guard does not limit login
  * attempts, so use HTTPS and long random passwords.
  *
- * @throws `INVALID_OPTION` when there is no user, or a password is missing or is a placeholder such as `"undefined"`.
+ * @throws `INVALID_OPTION` when there is no user, or a password is missing or is a placeholder such as `"undefined"`
+ * or `"$OPS_PASSWORD"`.
  *
  * @example
  * basicAuthGuard({ ops: { password: process.env['OPS_PASSWORD'] } });
@@ -68,12 +61,7 @@ export function basicAuthGuard(
       all.refuse('users', 'must name at least one user, such as { ops: { password } }.');
     return new Map(all.keys().map((name) => [name, readUser(all, name)]));
   });
-  const warn = (logger: EngineLogger | undefined): void => {
-    for (const [user, { password = '' } = {}] of known)
-      if (POSSIBLE_VARIABLE.test(password)) logger?.warn('DASHBOARD_PASSWORD_UNEXPANDED', { user });
-  };
-  const guard: DashboardGuardFunction = ({ basic, access, reveal, request }) => {
-    warn(loggersByRequest.get(request));
+  return ({ basic, access, reveal }) => {
     const user = basic && known.get(basic.name);
     // Compare the password even if the name is unknown, so that the response time does not reveal which names exist.
     const fits = isSameSecret(basic?.password.trim() ?? '', user?.password ?? '');
@@ -81,8 +69,6 @@ export function basicAuthGuard(
     if (reveal && !user.reveal) return false;
     return (access === 'read' || !user.readOnly) && basic.name;
   };
-  warnersByGuard.set(guard, warn);
-  return guard;
 }
 
 /** Validates the settings of one user. The messages must not show the value, because it may contain a password. */
@@ -103,11 +89,11 @@ function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
         'password',
         'is missing, empty or not a string. Check that its environment variable is set.',
       );
-    if (PLACEHOLDER.test(password) || PASSWORD_VARIABLE.test(password)) {
+    if (MISSING_VALUE.test(password) || UNEXPANDED.test(password)) {
       user.refuse(
         'password',
-        'is a placeholder for a missing value, such as "undefined", "null" or "${NAME}", which anybody can guess. ' +
-          'Check that its environment variable is set.',
+        'is a placeholder for a missing value, such as "undefined", "$NAME" or "${NAME}", which anybody can guess. ' +
+          'Check that its environment variable is set and expanded. If this is the real password, choose another.',
       );
     }
     return { password, readOnly: user.flag('readOnly', false), reveal: user.flag('reveal', true) };

@@ -10,7 +10,7 @@ import { isPlainObject } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime } from '../support/timing/clock.js';
-import { type Call, hasLocalhostHeader, Refusal } from './http.js';
+import { type Call, Refusal } from './http.js';
 
 /** The part of a request that Express and Fastify have in common. */
 export interface DashboardRequest {
@@ -219,23 +219,6 @@ export function withSenderCheck(
     return verdict;
   };
 }
-
-/**
- * The access check for a dashboard without a guard. It accepts only direct requests from localhost, so that a
- * production server without NODE_ENV is not open to everyone, either directly or through its proxy.
- */
-export const thisMachineOnly: Gate = ({ raw: { socket, headers } }) => {
-  const isLoopback = /^(::1$|(::ffff:)?127\.)/.test(socket.remoteAddress ?? '');
-  const isProxied = Object.keys(headers).some((name) =>
-    /^(x-forwarded-|forwarded$|x-real-ip$|via$)/.test(name),
-  );
-  if (isLoopback && !isProxied && hasLocalhostHeader(headers)) return 'developer';
-  throw new Refusal(
-    403,
-    'This dashboard has no guard, so it accepts requests only from localhost, and not through a proxy or a container port. ' +
-      'Pass a guard to RatchetDashboardModule.',
-  );
-};
 
 function basicOf({ authorization = '' }: IncomingHttpHeaders): DashboardGuardContext['basic'] {
   const text = Buffer.from(/^basic +(\S+)$/i.exec(authorization)?.[1] ?? '', 'base64').toString();

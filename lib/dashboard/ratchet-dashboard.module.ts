@@ -29,10 +29,8 @@ import {
   createGate,
   takesNoArgument,
   withSenderCheck,
-  thisMachineOnly,
 } from './guard.js';
 import { loggerOfApp } from '../nest/instances/instance-directory.js';
-import { loggersByRequest, warnersByGuard } from './basic-auth.js';
 import { InstanceRouter } from './instance-router.js';
 import {
   stripSegments,
@@ -54,14 +52,10 @@ export interface RatchetDashboardOptions<Request = DashboardRequest> {
    */
   readonly path?: string | undefined;
   /**
-   * Decides who may view the dashboard and who may run actions. Required in production.
-   * @defaultValue no guard, so only requests from localhost are accepted
+   * Decides who may view the dashboard and who may run actions. For development without a guard, use the command
+   * `npx nestjs-ratchet dashboard`.
    */
-  readonly guard?:
-    | DashboardGuardFunction<Request>
-    | DashboardGuard<Request>
-    | Type<DashboardGuard<Request>>
-    | undefined;
+  readonly guard?: DashboardGuardFunction<Request> | DashboardGuard<Request> | Type<DashboardGuard<Request>>;
 }
 
 /** Options of {@link RatchetDashboardModule.forRootAsync}. */
@@ -128,13 +122,13 @@ export class RatchetDashboardModule implements NestModule {
    *
    * @param options - If the guard is a class that injects providers, list their modules in `imports`.
    * @throws `INVALID_OPTION` at startup, if an option is invalid.
-   * @throws `DASHBOARD_UNGUARDED` at startup, if there is no guard in production.
+   * @throws `DASHBOARD_UNGUARDED` at startup, if there is no guard.
    */
   static forRoot<Request = DashboardRequest>(
-    options: RatchetDashboardOptions<Request> & Pick<ModuleMetadata, 'imports'> = {},
+    options: RatchetDashboardOptions<Request> & Pick<ModuleMetadata, 'imports'>,
   ): DynamicModule {
     const given: unknown = options;
-    if (!isPlainObject(given)) readSettings(given);
+    if (!isPlainObject(given)) readSettings(given ?? {});
     const { imports = [], ...rest } = options;
     return this.forRootAsync({ imports, useFactory: () => rest });
   }
@@ -172,7 +166,7 @@ export class RatchetDashboardModule implements NestModule {
   }
 
   async configure(consumer: MiddlewareConsumer): Promise<void> {
-    const { path, guard } = this.settings;
+    const { path } = this.settings;
     const isExcluded = this.config
       .getGlobalPrefixOptions()
       .exclude?.some(({ pathRegex }) => pathRegex.test(path));
@@ -199,19 +193,15 @@ export class RatchetDashboardModule implements NestModule {
         },
       );
     }
-    loggerOf('RatchetDashboard').log(
-      `The dashboard is at ${fullPath}${guard ? '' : ' (localhost only, because it has no guard)'}.`,
-    );
+    loggerOf('RatchetDashboard').log(`The dashboard is at ${fullPath}.`);
   }
 
   async #gate(fullPath: string): Promise<Gate> {
     const { guard } = this.settings;
-    if (!guard) return thisMachineOnly;
     const made = isClass(guard) ? await this.#instanceOf(guard) : guard;
     // Validate the guard again, because `authorize` may be a field that exists only on the instance.
     readSettings({ guard: made });
     const logger = loggerOfApp(this.providers, 'RatchetDashboard');
-    warnersByGuard.get(made)?.(logger);
     const warn = (problem: string): void =>
       void logger.warn('DASHBOARD_GUARD_BLIND', { path: fullPath, problem });
     const ask: DashboardGuardFunction =
@@ -219,11 +209,7 @@ export class RatchetDashboardModule implements NestModule {
     const source = typeof made === 'function' ? made.toString() : made.authorize.toString();
     const isBlind = takesNoArgument(made);
     if (isBlind) warn('takes no argument');
-    const checked = isBlind ? ask : withSenderCheck(ask, source, () => warn('ignores the request'));
-    return createGate((context) => {
-      loggersByRequest.set(context.request, logger);
-      return checked(context);
-    });
+    return createGate(isBlind ? ask : withSenderCheck(ask, source, () => warn('ignores the request')));
   }
 
   /** Returns the app's instance of the guard class. Creates an instance if no module provides the class. */
@@ -266,7 +252,7 @@ function mountOnFastify(fastify: Fastify, path: string, answer: Answer): void {
 }
 
 function readSettings(options: unknown): Settings {
-  const settings = OptionSection.of(OWNER, options, (given) => {
+  const { path, guard } = OptionSection.of(OWNER, options, (given) => {
     const isPath = (text: string): boolean => /^(\/(?!\.)[\w.~-]+)+$/.test(plainPath(text));
     const path = given.text(
       'path',
@@ -281,12 +267,11 @@ function readSettings(options: unknown): Settings {
           'A Nest guard with canActivate() does not work, because it returns no name.',
       );
     }
-    return { path: plainPath(path ?? 'ratchet'), guard: guard as Settings['guard'] };
+    return { path: plainPath(path ?? 'ratchet'), guard: guard as Settings['guard'] | undefined };
   });
-  const environment = process.env['NODE_ENV'] ?? '';
-  if (!settings.guard && /prod|prd|live/i.test(environment))
-    throw ratchetError('DASHBOARD_UNGUARDED', environment);
-  return settings;
+  // No check of a request can replace the guard, because a proxy on the same machine makes every request look local.
+  if (!guard) throw ratchetError('DASHBOARD_UNGUARDED');
+  return { path, guard };
 }
 
 function isClass(guard: unknown): guard is Type<DashboardGuard> {

@@ -20,7 +20,8 @@ import { hasMethods } from '../support/input/shapes.js';
 export interface EncryptionOptions {
   /**
    * Your keys by name. A key has 32 random bytes, given as a Buffer, base64 or hex. The boot fails if a key is
-   * `undefined`, so you can pass an environment variable directly. The names are stored in the database.
+   * `undefined`, so you can pass an environment variable directly. It also fails if the current key is clearly not random.
+   * The names are stored in the database.
    */
   keys?: Readonly<Record<string, Uint8Array | string | undefined>> | undefined;
   /** The name of the key that wraps new data keys. It may be left out if there is only one key. */
@@ -75,6 +76,9 @@ const GENERATE_COMMAND = 'openssl rand -base64 32';
 const HOW_TO_FIX =
   'If this key has been in use, restore its value, because no other key can read the stored jobs. ' +
   `For a first key, run: ${GENERATE_COMMAND}`;
+const WEAK_KEY =
+  `is not random, so anyone with a copy of the database could guess it. For a random key, run: ${GENERATE_COMMAND}. ` +
+  'If the weak key has been in use, keep it in keys, add the random key under a new name, make that name current, and call rotateKey().';
 /** 32 random bytes have about 30 different values. The chance of fewer than this number is below 1 in 10 to the power of 25. */
 const MIN_DIFFERENT_BYTES = 12;
 
@@ -105,17 +109,28 @@ export function readEncryption(options: OptionSection): EncryptionSettings | und
     if (!section.has('wrap') && !section.has('keys'))
       section.refuse('keys', 'is missing. Set keys, such as { first: key }, or set wrap and unwrap.');
     const current = readCurrent(section);
-    return { keys, current, wrap, unwrap, write: readWrite(section) };
+    const write = readWrite(section);
+    if (write && hasWeakCurrentKey({ keys, current }))
+      section.refuse(`keys[${JSON.stringify(current)}]`, WEAK_KEY);
+    return { keys, current, wrap, unwrap, write };
   });
 }
 
-/** Warns of each key that is clearly not random, such as a placeholder of zeros. */
+/** Warns of each weak key that the app has only for reading. Such a key must stay until a rotation has replaced it. */
 export function warnOfWeakKeys(settings: EncryptionSettings | undefined, logger: EngineLogger): void {
   // The command line also passes here, but the app's own boot has already warned.
   if (!settings || settings.isPassive) return;
   for (const [name, key] of settings.keys)
-    if (new Set(key.export()).size < MIN_DIFFERENT_BYTES)
-      logger.warn('ENCRYPTION_KEY_WEAK', { name, command: GENERATE_COMMAND });
+    if (isWeak(key)) logger.warn('ENCRYPTION_KEY_WEAK', { name, command: GENERATE_COMMAND });
+}
+
+export function hasWeakCurrentKey({ keys, current }: Pick<EncryptionSettings, 'keys' | 'current'>): boolean {
+  return current !== undefined && isWeak(keys.get(current));
+}
+
+/** True for a key that is clearly not random, such as a placeholder of zeros. */
+function isWeak(key: KeyObject | undefined): boolean {
+  return key !== undefined && new Set(key.export()).size < MIN_DIFFERENT_BYTES;
 }
 
 type KmsService = Record<'wrap' | 'unwrap', (argument: unknown) => unknown>;

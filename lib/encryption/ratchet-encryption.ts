@@ -8,7 +8,7 @@ import type { EncryptionStatus } from '../events/encryption-status.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { DataKey } from './data-key.js';
-import type { EncryptionSettings } from './encryption-options.js';
+import { type EncryptionSettings, hasWeakCurrentKey } from './encryption-options.js';
 import type { KeyRing } from './key-ring.js';
 import { unwrapKey, wrapKey } from './key-wrapping.js';
 
@@ -72,6 +72,12 @@ export class RatchetEncryption {
         'KEY_ROTATION_FAILED',
         'The key cannot be rotated, because this process lacks the option encryption. ' +
           'The command line reads the option from the file that you pass with --config.',
+      );
+    // With `write: false`, the boot accepts such a key.
+    if (hasWeakCurrentKey(settings))
+      throw ratchetError(
+        'KEY_ROTATION_FAILED',
+        `The key cannot be rotated, because the current key "${settings.current}" is not random. Add a random key, and make it current.`,
       );
     let stored = await store.list();
     if (stored.length === 0)

@@ -116,14 +116,26 @@ describe('a Mongoose connection whose dbName ends with a newline', () => {
 });
 
 describe('a client that names no database', () => {
-  it('causes a warning, unless an option confirms the database "test"', async () => {
+  it('is refused, unless an option confirms the database "test"', async () => {
     const client = new MongoClient(changeUrl(database().url, { database: '' }));
     const link = (options: MongoStoreOptions) =>
       mongoStore({ client, ...options }).connect(standaloneContext());
     await link({ database: 'test' });
     await link({ url: changeUrl(database().url, { database: 'test' }) });
-    expect(apps.lines(/database "test"/)).toEqual([]);
-    await link({ url: database().url });
-    expect(apps.lines(/database "test"/)).toHaveLength(1);
+    await expect(link({})).rejects.toThrow(
+      /^INVALID_OPTION: .*database is missing.*database: "test" to keep/,
+    );
+    await expect(link({ url: database().url })).rejects.toThrow('the client names no database');
   });
+
+  it.each(['wait', 'continue'] as const)(
+    'fails the boot as a Mongoose connection, with onDatabaseDown %j',
+    async (onDatabaseDown) => {
+      const client = mongoose.createConnection(changeUrl(database().url, { database: '' }));
+      connections.push(client);
+      await expect(boot(() => ({ client }), { startup: { onDatabaseDown } })).rejects.toThrow(
+        'the client names no database',
+      );
+    },
+  );
 });

@@ -7,6 +7,7 @@ import { describe, expect, it } from '@jest/globals';
 import { type Db, MongoClient } from 'mongodb';
 import * as ratchet from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { testKey } from '../support/encryption-key.js';
 import { Apps } from '../support/module/app.js';
 import { changeUrl, databaseName, serverUrl } from '../support/mongodb/database.js';
 import { runShellScript } from '../support/mongodb/shell.js';
@@ -73,7 +74,7 @@ it('the commands in docs/security.md turn encryption off', async () => {
   const database = await createDatabase();
   const run = (script: string) => runShellScript(database.url, script);
   const { Handlers, jobs, Baton, options } = defineMixedApp(ratchet, database, 'new');
-  const keys = { first: Buffer.alloc(32, 1) };
+  const keys = { first: testKey() };
   async function deploy(encryption?: ratchet.EncryptionOptions) {
     await apps.closeAll();
     const imports = [ratchet.RatchetModule.forRoot({ ...options, ...database.ownConnection(), encryption })];

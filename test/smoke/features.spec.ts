@@ -34,6 +34,7 @@ import { deferred } from '../support/engine-node.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { until } from '../support/until.js';
+import { testKey } from '../support/encryption-key.js';
 
 const apps = new PostgresApps();
 const echo = (payload: unknown): unknown => payload;
@@ -185,7 +186,7 @@ describe('on PostgreSQL, a job', () => {
           capture: () => tenants.getStore(),
           run: (tenant: string | undefined, _, next) => tenants.run(tenant, next),
         },
-        encryption: { keys: { first: Buffer.alloc(32, 1) } },
+        encryption: { keys: { first: testKey() } },
       },
     );
     const job = await tenants.run('Acme', () => scheduler.enqueueNamed('greet', 'Anastasia'));

@@ -8,6 +8,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { SECRET } from './features.mjs';
 import { withPlainStack } from './workflows.mjs';
+import { encryption } from './encryption.mjs';
 
 export const INSTANCE = 'saas';
 const SOON = '10m';
@@ -56,7 +57,7 @@ export function defineFeatures(ratchet, database, release) {
     group: 'regions',
     ...(isOld && { defaults: '0.3' }),
     concurrency: 20,
-    encryption: { keys: { first: Buffer.alloc(32, 1) } },
+    encryption,
     overrides: { schedules: { nightly: { expression: { every: LATE } } } },
     context: {
       ...hooks,

@@ -7,6 +7,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { withPlainStack } from './workflows.mjs';
+import { encryption } from './encryption.mjs';
 
 export const INSTANCE = 'tenants';
 /** Every encrypted payload contains this text, so no fixture may contain it. */
@@ -44,7 +45,7 @@ export function defineFeatures(ratchet, database, release) {
     schema: INSTANCE,
     concurrency: 20,
     keepLogs: true,
-    encryption: { keys: { first: Buffer.alloc(32, 1) } },
+    encryption,
     context: { capture: () => tenant.getStore(), run: (saved, _ctx, next) => tenant.run(saved, next) },
   };
 

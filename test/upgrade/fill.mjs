@@ -210,10 +210,7 @@ async function callWithoutWorker(ratchet, database, mongoStore) {
     interruption: () => new AbortController().signal,
   };
   const config = fileURLToPath(new URL('ratchet.config.mjs', library));
-  writeFileSync(
-    config,
-    `export const encryption = { keys: { first: '${options.encryption.keys.first.toString('base64')}' } };`,
-  );
+  writeFileSync(config, `export const encryption = ${JSON.stringify(options.encryption)};`);
   async function command(...words) {
     if ((await run([...words, '--schema', options.schema, '--config', config], terminal)) !== 0)
       throw new Error(`The command "${words[0]}" failed.`);

@@ -4,6 +4,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Inject } from '@nestjs/common';
+import { encryption } from './encryption.mjs';
 
 /**
  * @param ratchet - the library of either release.
@@ -112,7 +113,7 @@ export function defineMixedApp(ratchet, database, release) {
     serveLanes: [release, `${release}-unbuffered`, 'failures'],
     heartbeat: { interval: '1s', grace: '4s' },
     poll: { burst: '50ms', min: '50ms', max: '500ms' },
-    encryption: { keys: { first: Buffer.alloc(32, 1) } },
+    encryption,
     context: {
       capture: () => tenant.getStore(),
       run: (saved, _ctx, next) => tenant.run(saved, next),

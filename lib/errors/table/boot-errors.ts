@@ -320,16 +320,16 @@ export const BOOT_ERRORS = {
     ) => ({ text: `Embedded PostgreSQL: ${what}${detail ? `: ${detail}` : '.'}`, options: { cause } }),
   },
   /**
-   * In production the dashboard needs a `guard`.
+   * A dashboard in your app needs a `guard`. For development, run `npx nestjs-ratchet dashboard`.
    *
-   * A guard is required there, because the dashboard shows payloads and can cancel jobs.
+   * A guard is required, because the dashboard shows payloads and can cancel jobs.
    */
   DASHBOARD_UNGUARDED: {
     name: 'DashboardUnguardedError',
-    describe: (environment: string) =>
-      `RatchetDashboardModule needs a guard, because NODE_ENV is ${showValue(environment)}. ` +
-      'Without a guard, anyone who can reach the dashboard could read payloads and cancel jobs. ' +
-      'Add one, such as `guard: basicAuthGuard({ ops: { password } })`.',
+    describe: () =>
+      'RatchetDashboardModule needs a guard, because anyone who can reach the app could otherwise read payloads and cancel jobs. ' +
+      'Add one, such as `guard: basicAuthGuard({ ops: { password } })`. ' +
+      'For development, you can instead remove the module and run `npx nestjs-ratchet dashboard`.',
   },
   /** The app imports the dashboard, but not `RatchetModule.forRoot`. */
   DASHBOARD_WITHOUT_ENGINE: {

@@ -28,7 +28,15 @@ const CONTENTS: readonly [string, CollectionName, Document?][] = [
   ['encryption keys', 'data_key'],
 ];
 
-/** @param client - The driver's client, also if the option `client` is a Mongoose connection. */
+const UNNAMED =
+  'is missing, and the client names no database either. The driver would use the database "test", where other apps on ' +
+  "this server could run your jobs. Set database to the name of your app's database. " +
+  'If Ratchet has already stored jobs for this app, set database: "test" to keep them.';
+
+/**
+ * @param client - The driver's client, also if the option `client` is a Mongoose connection.
+ * @throws `INVALID_OPTION` if neither the options nor the client name a database.
+ */
 export function chooseDatabase(
   options: MongoStoreOptions,
   client: MongoClient,
@@ -46,7 +54,7 @@ export function chooseDatabase(
   const databaseName = [connected, asked].find(Boolean) ?? ofClient;
   const namesTest = (url: unknown): boolean => databaseInUrl(String(url)) === 'test';
   if (databaseName === 'test' && !asked && ![options.url, at(client, 's', 'url')].some(namesTest))
-    logger.warn('MONGODB_DATABASE_UNNAMED');
+    throw ratchetError('INVALID_OPTION', [{ option: 'database', problem: UNNAMED }], undefined, 'mongoStore');
   // This name is not trimmed, because the app keeps its own data in that database.
   if (databaseName !== databaseName.trim())
     logger.warn('MONGODB_DATABASE_UNTRIMMED', { name: databaseName, trimmed: databaseName.trim() });

@@ -26,7 +26,7 @@ export interface MongoStoreOptions {
    * @see docs/clustering.md
    */
   readonly url?: string | undefined;
-  /** The database's name. @defaultValue that of `client`, or else of `url` */
+  /** The database's name. It is required if the client or the URL names none. @defaultValue that of `client`, or else of `url` */
   readonly database?: string | undefined;
   /**
    * Unless `false`, white space around `database` is removed.
@@ -60,7 +60,7 @@ export function checkOptions(given: unknown): MongoStoreOptions {
   if (url !== undefined && !(typeof url === 'string' && isMongoUrl(url)))
     add('url', 'must be a string that starts with mongodb:// or mongodb+srv://.');
   else if (url !== undefined && databaseInUrl(url) === undefined) add('url', INVALID_URL);
-  // The driver would use the database "test". The app's own client keeps its default, because the app's data is there.
+  // The driver would use the database "test". The name of the app's own client is checked when the store connects.
   else if (url !== undefined && client === undefined && database === undefined && !databaseInUrl(url))
     add(
       'url',

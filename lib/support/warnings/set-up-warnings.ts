@@ -80,7 +80,7 @@ export const SET_UP_WARNINGS = {
     process ends.`,
   SPOOL_LANE_UNSERVED: `The option serveLanes of the instance "<instance>" lacks the lane "spool", so this process does
     not move spooled jobs. Add the lane, unless another process serves it.`,
-  /** The option `connection.ssl` weakens or contradicts the TLS settings of the URL. Make the two agree. */
+  /** The option `connection.ssl` and the TLS settings of the URL disagree. Make the two agree. */
   TLS_OPTION_CONFLICT: '<problem>',
   POOLER: `[once] The database is reached through a pooler, which may share sessions with other clients. Ratchet
     therefore keeps no state in a session, and PostgreSQL must plan each statement again. If the pooler is in
@@ -93,9 +93,6 @@ export const SET_UP_WARNINGS = {
     extension for row-level security does. If it starts a transaction, its queries leave your transaction, so a rollback
     keeps their writes and a retry repeats them. For transactions, use the client without such an extension
     (${DOCS}/clients.md#prisma-and-row-level-security).`,
-  MONGODB_DATABASE_UNNAMED: `The client of mongoStore names no database, so Ratchet uses the database "test". Other apps
-    on this server may use that database too, and would then run your jobs. Set the option database of mongoStore. With
-    the value "test", the stored jobs stay in use.`,
   MONGODB_DATABASE_UNTRIMMED: `The client of mongoStore uses the database <name:value>, which begins or ends with white
     space. That is another database than <trimmed:value>. If it holds no data yet, trim the client's dbName. To stay
     there, set database: <name:value> and trimDatabase: false in mongoStore.`,
@@ -106,7 +103,7 @@ export const SET_UP_WARNINGS = {
     occurrences. Close that application, or give this test its own schema.`,
 
   ENCRYPTION_KEY_WEAK: `The key <name:value> in encryption.keys is not random, so anyone with a copy of the database can
-    guess it. Add a key from "<command>" under a new name, make that key current, and call rotateKey(). Remove the weak
+    read what was encrypted with that key. Make a key from "<command>" current, and call rotateKey(). Remove the weak
     key only afterwards.`,
   INSTANCE_UNENCRYPTED: `[once] The instance "<encrypting>" has the option encryption, but the instance "<name>" does
     not, so its jobs are stored unencrypted. Each instance needs the option. If plain jobs are intended, set the option
@@ -117,9 +114,6 @@ export const SET_UP_WARNINGS = {
   DASHBOARD_GUARD_BLIND: `The guard of the dashboard at <path> <problem>. Unless the guard finds the user elsewhere,
     such as in CLS, anybody who gets around your proxy or middleware can read and change jobs. Let the guard read what
     your login has set: guard: ({ request }) => (request.user ?? request.raw?.user)?.email`,
-  DASHBOARD_PASSWORD_UNEXPANDED: `[once for each <user>] basicAuthGuard: The password of <user:value> looks like an
-    environment variable that was not expanded, which is easy to guess. It is used as it is written. Check your
-    configuration, or choose a password that does not start with "$".`,
 
   METRICS_PATH_TAKEN: `The app has its own route for GET <path>, so Ratchet does not serve its metrics there. Set
     prometheus.path to another path, or to false if your route already serves the metrics.`,

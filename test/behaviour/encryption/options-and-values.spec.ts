@@ -179,11 +179,25 @@ describe('an app with encryption', () => {
     },
   );
 
-  it('warns about each key that is not random, and says how to replace it without a loss', async () => {
+  it.each([
+    ['the only key', { keys: { weak: '0'.repeat(64) } }],
+    ['the current key', { keys: { weak: 'deadbeef'.repeat(8), good: KEY }, current: 'weak' }],
+  ])('fails the boot if %s is not random, and says how to replace it without a loss', async (_, given) => {
+    await expect(client(given)).rejects.toThrow(
+      /^INVALID_OPTION: .*keys\["weak"\] is not random.*openssl.*keep it in keys.*rotateKey/,
+    );
+  });
+
+  it('reads with a weak key under write: false, but does not rotate to that key', async () => {
+    const { app } = await client({ keys: { weak: '0'.repeat(64) }, write: false });
+    await expect(app.get(RatchetEncryption).rotateKey()).rejects.toThrow('"weak" is not random');
+  });
+
+  it('warns about each older key that is not random, and says how to get rid of it', async () => {
     const keys = { zeros: '0'.repeat(64), words: 'deadbeef'.repeat(8), good: KEY };
     await client({ keys, current: 'good' });
     expect(apps.lines(/is not random/)).toEqual([
-      expect.stringMatching(/"zeros".*under a new name.*rotateKey/),
+      expect.stringMatching(/"zeros".*current.*rotateKey/),
       expect.stringContaining('"words"'),
     ]);
   });

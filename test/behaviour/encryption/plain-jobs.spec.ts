@@ -5,9 +5,10 @@ import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { createTestStore } from '../../support/test-store.js';
 import { sleep } from '../../support/time.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const apps = new HandlerApps();
-const encryption = { keys: { first: 'ab'.repeat(32) } };
+const encryption = { keys: { first: testKey() } };
 const Mail = defineJob<unknown>('mail', { maxRetries: 0 });
 const Public = defineJob<object>('public', { encrypted: false });
 const HANDLERS = {

@@ -23,6 +23,7 @@ import { EXAMPLES } from '../../../lib/testing/contract/store/attribute-examples
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
+import { testKey } from '../../support/encryption-key.js';
 
 /** The attributes that are options of the same name. */
 const NAMES = [...PLAIN_ATTRIBUTES, 'tags', 'metadata'] as const;
@@ -42,7 +43,7 @@ const Plain = defineJob<object>('plain');
 const Parent = defineJob<object>('parent');
 const Failing = defineJob<object>('failing');
 const Chunked = defineJob<object>('chunked');
-const encryption = { keys: { first: Buffer.alloc(32, 1) } };
+const encryption = { keys: { first: testKey() } };
 
 /** The attributes that each job's `ctx` showed, by the id of the job. */
 const seen = new Map<string, object>();

@@ -16,6 +16,7 @@ import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { cli } from '../../support/terminal.js';
 import { TEST_STORE } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const ROWS = {
   total: 2,
@@ -34,7 +35,7 @@ const apps = new HandlerApps();
 
 describe.each([
   ['plain', {}],
-  ['encrypted', { encryption: { keys: { first: Buffer.alloc(32, 1) } } }],
+  ['encrypted', { encryption: { keys: { first: testKey() } } }],
 ])('the keys of %s values keep their order', (_, options) => {
   it('in the payload, the metadata, the progress and the result, in each attempt and in queries', async () => {
     const seen: string[] = [];

@@ -7,6 +7,7 @@ import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from
 import { type HandlerApps } from '../../support/handler-app.js';
 import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
+import { testKey } from '../../support/encryption-key.js';
 
 export const ALERTS = fileURLToPath(new URL('../../../monitoring/alerts.yml', import.meta.url));
 export const ODD_LANE = 'a"b\\c\n} 1 ✓';
@@ -49,7 +50,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
     },
     {
       spool: { put: () => Promise.resolve(), after: '10s' },
-      encryption: { keys: { first: Buffer.alloc(32, 1) } },
+      encryption: { keys: { first: testKey() } },
     },
     measured(options),
   );

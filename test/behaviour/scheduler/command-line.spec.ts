@@ -15,6 +15,7 @@ import {
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { cli } from '../../support/terminal.js';
 import { TEST_STORE } from '../../support/test-store.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const Report = defineJob<unknown>('report', { lane: 'reports', priority: 'high', version: 3 });
 const storage = new AsyncLocalStorage<unknown>();
@@ -23,7 +24,7 @@ const context: JobContextOptions = {
   capture: () => storage.getStore(),
   run: (saved, _, next) => storage.run(saved, next),
 };
-const encryption = { keys: { first: '11'.repeat(32) } };
+const encryption = { keys: { first: testKey() } };
 const apps = new HandlerApps();
 const folder = mkdtempSync(join(tmpdir(), 'ratchet-enqueue-'));
 let files = 0;

@@ -16,6 +16,7 @@ import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { until } from '../../support/until.js';
+import { testKey } from '../../support/encryption-key.js';
 
 interface Work {
   tenant: string;
@@ -164,7 +165,7 @@ describe('a job that was enqueued without its definition', () => {
 
   it('gets its tags if it has a limit, and is encrypted', async () => {
     const Limited = defineJob<Work>('limited', { tags, concurrency: 1 });
-    const encryption = { keys: { first: 'ab'.repeat(32) } };
+    const encryption = { keys: { first: testKey() } };
     const outsider = (await apps.boot({}, { ...NO_WORKER, encryption })).scheduler;
     const job = await outsider.enqueueNamed('limited', WORK, { metadata: { a: 1 } });
     await apps.boot({ limited: [Limited, () => undefined] }, { ...OPTIONS, encryption });

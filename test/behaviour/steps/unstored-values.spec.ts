@@ -8,9 +8,10 @@ import { lastValueFrom } from 'rxjs';
 import { z } from 'zod';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { bootFlow, failureOf } from './support.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const apps = new HandlerApps();
-const ENCRYPTED: Options = { encryption: { keys: { first: Buffer.alloc(32, 7) } } };
+const ENCRYPTED: Options = { encryption: { keys: { first: testKey() } } };
 const LARGE = 'x'.repeat(300_000);
 let getterCalls = 0;
 

@@ -15,6 +15,7 @@ import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const storage = new AsyncLocalStorage<unknown>();
 const context = {
@@ -187,7 +188,7 @@ describe('the keys of tenants', () => {
   });
 
   itWithTransactions('of an earlier, encrypted job are safe from a cancel in a transaction', async () => {
-    const encryption = { keys: { first: 'ab'.repeat(32) } };
+    const encryption = { keys: { first: testKey() } };
     const data = await apps.testStore.appData();
     const old = await boot(undefined, { encryption, context: { ...context, tenant: undefined } });
     await old.call('b', Global, { businessKey: 'k' });

@@ -18,6 +18,7 @@ import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { until } from '../../support/until.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const apps = new HandlerApps();
 const storage = new AsyncLocalStorage<unknown>();
@@ -163,7 +164,7 @@ describe('removeTenant', () => {
       await ctx.step('charge', () => text, { compensate });
       await ctx.sleep('sleep', '1h');
     };
-    const encryption = { keys: { first: 'ab'.repeat(32) } };
+    const encryption = { keys: { first: testKey() } };
     const scheduler: JobScheduler = (
       await apps.boot({ flow: [Flow, flow], echo: [Echo, () => refund()] }, { ...OPTIONS, encryption })
     ).scheduler;

@@ -19,6 +19,7 @@ import { HandlerApps } from '../../support/handler-app.js';
 import { TEST_STORE } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 import { measured, scrape } from '../metrics/scrape.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const ACME = `acme, 'a%" $x`;
 const Work = defineJob('work', { backoff: { type: 'fixed', delay: 1 } });
@@ -28,7 +29,7 @@ const context: JobContextOptions = {
   capture: () => storage.getStore(),
   run: (saved, _, next) => storage.run(saved, next),
 };
-const encryption = { keys: { first: Buffer.alloc(32, 1) } };
+const encryption = { keys: { first: testKey() } };
 const as = <T>(tenantId: string | undefined, work: () => T): T => storage.run({ tenantId }, work);
 const apps = new HandlerApps();
 

@@ -21,8 +21,9 @@ import { admin, type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { until } from '../../support/until.js';
 import { cli } from '../../support/terminal.js';
+import { testKey } from '../../support/encryption-key.js';
 
-const [OLD, NEW] = ['11', '22'].map((byte) => byte.repeat(32)) as [string, string];
+const [OLD, NEW] = [testKey('old'), testKey('new')];
 const Send = defineJob<{ to: string; password?: string; fails?: true }>('send', { maxRetries: 0 });
 
 class Mailer {

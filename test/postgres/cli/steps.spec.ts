@@ -7,6 +7,7 @@ import { type Options } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
 import { cli } from '../../support/terminal.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const apps = new PostgresApps();
 const ratchet = (line: string | string[]) => cli(apps.database.url, line);
@@ -233,7 +234,7 @@ describe('the command line and a parent whose batch has failed', () => {
   });
 
   it('repairs the parent without the encryption key, although the handler ran a step before it rethrew the error', async () => {
-    const options = { encryption: { keys: { one: '11'.repeat(32) } } };
+    const options = { encryption: { keys: { one: testKey() } } };
     const { id, ran, done, result } = await failedParent(['good', 'bad'], { notifies: true, options });
     expect(await out('jobs --status failed --json')).not.toContain('torn');
 

@@ -8,10 +8,11 @@ import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { until } from '../../support/until.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const Plain = defineJob<object, string>('features.plain');
 const Limited = defineJob<object>('features.limited', { concurrency: 1 });
-const ENCRYPTION = { keys: { first: Buffer.alloc(32, 1) } };
+const ENCRYPTION = { keys: { first: testKey() } };
 const context = { capture: () => 'acme', run: (_: unknown, __: unknown, next: () => unknown) => next() };
 
 @Injectable()

@@ -4,6 +4,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type RatchetConnectionOptions } from 'nestjs-ratchet';
+import { DataSource } from 'typeorm';
 import { toConnectError } from '../../../lib/stores/postgres/connections/classify-fault.js';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
@@ -67,6 +68,24 @@ describe('the option ssl of an app whose URL has an sslmode', () => {
     expect(apps.lines(/TLS|main thread/)).toEqual([]);
   });
 
+  it.each(['wait', 'continue'] as const)(
+    'fails the boot if the URL turns TLS off, with onDatabaseDown %j',
+    async (onDatabaseDown) => {
+      const connection = { url: `${apps.database.url}?sslmode=disable`, ssl: true };
+      await expect(apps.boot({}, { connection, startup: { onDatabaseDown } })).rejects.toThrow(
+        /^INVALID_OPTION: .*connection asks for TLS.*sslmode=verify-full/,
+      );
+    },
+  );
+
+  it('fails the boot if the URL of a DataSource turns TLS off', async () => {
+    const url = `${apps.database.url}?sslmode=disable`;
+    const dataSource = await new DataSource({ type: 'postgres', url, ssl: true }).initialize();
+    await expect(
+      apps.boot({}, { connection: undefined, dataSource }).finally(() => dataSource.destroy()),
+    ).rejects.toThrow(/^INVALID_OPTION: .*dataSource asks for TLS/);
+  });
+
   it('logs one warning at boot if it turns verification off', async () => {
     const { url } = await tlsServer({}, apps.database.url);
     const connection = { url: `${url}?sslmode=verify-full`, ssl: { rejectUnauthorized: false } };
@@ -106,16 +125,8 @@ describe('the option ssl combined with TLS parameters in the URL', () => {
   });
 
   it('lets the URL decide whether TLS is used, and warns if the two contradict each other', async () => {
-    const { url, ca } = await tlsServer();
-    expect(await connect(`${serverUrl()}?sslmode=disable`, { ca })).toEqual([
-      'connected',
-      saying(/not encrypted/),
-    ]);
+    const { url } = await tlsServer();
     expect(await connect(`${url}?sslmode=no-verify`, false)).toEqual(['connected', saying(/so TLS is used/)]);
-    expect(await connect(`${url}?sslmode=no-verify`, { ca })).toEqual([
-      'connected',
-      saying(/ca is not used/),
-    ]);
     expect(await connect(`${url}?sslmode=no-verify`, { rejectUnauthorized: true })).toEqual([
       saying(/trusted CA/),
     ]);
@@ -130,8 +141,18 @@ describe('the option ssl combined with TLS parameters in the URL', () => {
     },
   );
 
-  it('warns that an empty ssl in the URL turns off the TLS of the option', async () => {
-    expect(await connect(`${serverUrl()}?ssl=`, true)).toEqual(['connected', saying(/not encrypted/)]);
+  it.each([
+    ['sslmode=disable', true, /would not be encrypted/],
+    ['sslmode=disable', { rejectUnauthorized: false }, /would not be encrypted/],
+    ['ssl=', true, /would not be encrypted/],
+    ['ssl=off', { ca: 'any' }, /would not be encrypted/],
+    ['sslmode=no-verify', { ca: 'any' }, /ssl.ca, but .* does not verify/],
+  ])('refuses a URL with %s that takes away the protection of ssl: %j', async (query, ssl, problem) => {
+    await expect(connect(`${serverUrl()}?${query}`, ssl)).rejects.toThrow(problem);
+  });
+
+  it('connects without TLS if the URL and the option both say so', async () => {
+    expect(await connect(`${serverUrl()}?sslmode=disable`, false)).toEqual(['connected']);
   });
 
   it.each(['off', 'no', 'False'])('reads ssl=%s in the URL as off', async (word) => {

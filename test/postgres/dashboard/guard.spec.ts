@@ -1,6 +1,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { jest } from '@jest/globals';
-import { Injectable, Logger, type MiddlewareConsumer, Module, UnauthorizedException } from '@nestjs/common';
+import {
+  type DynamicModule,
+  Injectable,
+  type MiddlewareConsumer,
+  Module,
+  UnauthorizedException,
+} from '@nestjs/common';
 import {
   basicAuthGuard,
   type DashboardGuard,
@@ -11,7 +17,7 @@ import { ask, PAUSE, WebApps } from './support.js';
 
 const apps = new WebApps();
 
-async function guardedBy(guard?: DashboardGuardFunction): Promise<string> {
+async function guardedBy(guard: DashboardGuardFunction): Promise<string> {
   return `${(await apps.listen({ imports: [RatchetDashboardModule.forRoot({ guard })] })).url}/ratchet`;
 }
 
@@ -56,6 +62,15 @@ describe('the guard of the dashboard', () => {
     '${OPS_PASSWORD}',
     '$(OPS_PASSWORD)',
     '$OPS_PASSWORD',
+    '$PASSWORD',
+    '$K7_Q2ZP9',
+    '$ops_password',
+    '"$SECRET"',
+    '$env:SECRET',
+    '${SECRET:-}',
+    '${{ secrets.OPS }}',
+    '%SECRET%',
+    '{{ .Values.password }}',
     '""',
   ])('rejects the password %j, which is what a missing value turns into', (password) => {
     expect(() => basicAuthGuard({ ops: { password } })).toThrow(
@@ -64,23 +79,9 @@ describe('the guard of the dashboard', () => {
     expect(() => basicAuthGuard({ ops: { password: `x7${password}` } })).not.toThrow();
   });
 
-  it.each([
-    ['$PASSWORD', 1],
-    ['$K7_Q2ZP9', 1],
-    ['$ops_password', 1],
-    ['$2b$10$abc', 0],
-  ])(
-    'accepts the password %j, which may be real, with %i warnings that do not show it',
-    async (password, count) => {
-      const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => undefined);
-      const guard = basicAuthGuard({ ops: { password } });
-      // The dashboard cannot see a wrapped guard until a request reaches that guard.
-      await ask(await guardedBy((context) => guard(context)));
-      const lines = warn.mock.calls.map(([line]) => String(line));
-      expect(lines).toEqual(Array(count).fill(expect.stringMatching(/"ops" looks like .*variable/)));
-      expect(lines.join()).not.toContain(password);
-    },
-  );
+  it('accepts a password that starts with "$", but is not the name of a variable', () => {
+    expect(() => basicAuthGuard({ ops: { password: '$2b$10$abc' } })).not.toThrow();
+  });
 
   it.each(['undefined', 'null', 'undefined undefined'])(
     'rejects the user name %j, which a template string produces for a missing user',
@@ -101,7 +102,6 @@ describe('the guard of the dashboard', () => {
       object: new Blind(),
       basic: basicAuthGuard({ ops: { password: 'x' } }),
       wrapped: (...given: unknown[]) => given.length > 0 && 'admin',
-      none: undefined,
     };
     await apps.listen({
       imports: Object.entries(guards).map(([path, guard]) => RatchetDashboardModule.forRoot({ path, guard })),
@@ -195,19 +195,25 @@ describe('the guard of the dashboard', () => {
     expect((await ask(`${providing.url}/ratchet/api/session`)).text).toContain('night shift');
   });
 
-  it.each(['production', ' Production\r', 'PROD', '"prd"'])(
+  it.each(['production', 'development', 'test', undefined])(
     'is required under NODE_ENV=%j',
     async (NODE_ENV) => {
       jest.replaceProperty(process, 'env', { ...process.env, NODE_ENV });
-      await expect(guardedBy()).rejects.toMatchObject({ code: 'DASHBOARD_UNGUARDED' });
+      await expect(guardedBy(undefined as never)).rejects.toMatchObject({ code: 'DASHBOARD_UNGUARDED' });
       expect((await ask(await guardedBy(() => 'ops'))).status).toBe(200);
     },
   );
 
-  it('is optional outside production, where only local requests are then allowed', async () => {
-    const url = await guardedBy();
-    expect((await ask(url)).status).toBe(200);
-    expect((await ask(url, { host: 'shop.test' })).status).toBe(403);
-    expect((await ask(url, { 'x-forwarded-for': '192.0.2.1' })).status).toBe(403);
+  it('is required if forRoot has no options, or the factory of forRootAsync returns none', async () => {
+    const error = {
+      code: 'DASHBOARD_UNGUARDED',
+      message: expect.stringContaining('nestjs-ratchet dashboard'),
+    };
+    const boot = async (dashboard: () => DynamicModule) => await apps.listen({ imports: [dashboard()] });
+    await expect(boot(() => RatchetDashboardModule.forRoot(undefined as never))).rejects.toMatchObject(error);
+    const useFactory = () => ({ path: '/jobs' }) as never;
+    await expect(boot(() => RatchetDashboardModule.forRootAsync({ useFactory }))).rejects.toMatchObject(
+      error,
+    );
   });
 });

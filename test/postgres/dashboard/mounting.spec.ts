@@ -60,6 +60,7 @@ class StaffGuard {
 }
 
 const apps = new WebApps();
+const localGuard = () => 'developer';
 
 describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   const inFullApp = () =>
@@ -130,7 +131,11 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   it.each([{}, { bodyParser: false }, { rawBody: true }])(
     'parses request bodies and limits their size with the app options %j',
     async (options) => {
-      const { url } = await apps.listen({ platform, options, imports: [RatchetDashboardModule.forRoot()] });
+      const { url } = await apps.listen({
+        platform,
+        options,
+        imports: [RatchetDashboardModule.forRoot({ guard: localGuard })],
+      });
       const preview = `${url}/ratchet/api/preview`;
       const large = { ...PAUSE, lane: 'x'.repeat(70_000) };
       expect((await ask(preview, {}, PAUSE)).text).toContain('Would pause');
@@ -145,7 +150,11 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   it.each([{}, { bodyParser: false }, { rawBody: true }])(
     'rejects a number that would lose precision, with the app options %j',
     async (options) => {
-      const { url } = await apps.listen({ platform, options, imports: [RatchetDashboardModule.forRoot()] });
+      const { url } = await apps.listen({
+        platform,
+        options,
+        imports: [RatchetDashboardModule.forRoot({ guard: localGuard })],
+      });
       const send = async (field: string) =>
         (await ask(`${url}/ratchet/api/preview`, {}, `{"kind":"signal","signal":"paid",${field}}`)).status;
       expect(await send('"payload":{"id":9007199254740991,"price":0.1}')).toBe(200);
@@ -164,7 +173,11 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
       app.use((request: { complete: boolean }, _response: unknown, next: () => void) => {
         void until(() => request.complete).then(() => setImmediate(next));
       });
-    const { url } = await apps.listen({ platform, prepare, imports: [RatchetDashboardModule.forRoot()] });
+    const { url } = await apps.listen({
+      platform,
+      prepare,
+      imports: [RatchetDashboardModule.forRoot({ guard: localGuard })],
+    });
     expect((await ask(`${url}/ratchet/api/preview`, {}, '{"kind":"signal","signal":"paid"}')).status).toBe(
       200,
     );
@@ -174,7 +187,11 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
     ['/ratchet', (app) => app.setGlobalPrefix('api', { exclude: ['ratchet'] })],
     ['/shop/api/ratchet', (app) => app.setGlobalPrefix('/:tenant/api/')],
   ])('is served at %s according to the global prefix', async (path, prepare) => {
-    const { url } = await apps.listen({ platform, prepare, imports: [RatchetDashboardModule.forRoot()] });
+    const { url } = await apps.listen({
+      platform,
+      prepare,
+      imports: [RatchetDashboardModule.forRoot({ guard: localGuard })],
+    });
     expect((await ask(`${url}${path}/api/session`)).status).toBe(200);
   });
 
@@ -183,7 +200,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
       platform,
       fastifyOptions: { routerOptions: { caseSensitive: false, ignoreDuplicateSlashes: true } },
       prepare: (app) => app.setGlobalPrefix(':tenant/v1'),
-      imports: [RatchetDashboardModule.forRoot({ path: 'Admin/jobs' })],
+      imports: [RatchetDashboardModule.forRoot({ path: 'Admin/jobs', guard: localGuard })],
     });
     for (const path of [
       'v1/Admin/Jobs',
@@ -217,7 +234,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
           request.url = rewriteUrl(request);
           next();
         }),
-      imports: [RatchetDashboardModule.forRoot()],
+      imports: [RatchetDashboardModule.forRoot({ guard: localGuard })],
     });
     expect((await ask(`${url}/Ops/api/session`)).status).toBe(200);
   });
@@ -255,13 +272,17 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
 describe('RatchetDashboardModule', () => {
   it('does nothing in a process without HTTP', async () => {
     await (
-      await NestFactory.createApplicationContext(RatchetDashboardModule.forRoot(), { abortOnError: false })
+      await NestFactory.createApplicationContext(RatchetDashboardModule.forRoot({ guard: localGuard }), {
+        abortOnError: false,
+      })
     ).close();
     expect(apps.logs.filter(({ line }) => line.includes('dashboard is at'))).toEqual([]);
   });
 
   it('boots with RatchetTestingModule, and returns 503 for data that needs a database', async () => {
-    @Module({ imports: [RatchetTestingModule.forRoot(), RatchetDashboardModule.forRoot()] })
+    @Module({
+      imports: [RatchetTestingModule.forRoot(), RatchetDashboardModule.forRoot({ guard: localGuard })],
+    })
     class App {}
     const app = await NestFactory.create(App, { abortOnError: false });
     await app.listen(0, '127.0.0.1');
@@ -274,7 +295,9 @@ describe('RatchetDashboardModule', () => {
   });
 
   it('fails the boot when RatchetModule is not imported', async () => {
-    const app = await NestFactory.create(RatchetDashboardModule.forRoot(), { abortOnError: false });
+    const app = await NestFactory.create(RatchetDashboardModule.forRoot({ guard: localGuard }), {
+      abortOnError: false,
+    });
     await expect(app.init()).rejects.toMatchObject({ code: 'DASHBOARD_WITHOUT_ENGINE' });
   });
 

@@ -2,6 +2,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, RecurringScheduler } from 'nestjs-ratchet';
 import { PostgresApps } from '../../support/postgres-apps.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const Echo = defineJob<object>('echo');
 const echo = [
@@ -57,7 +58,7 @@ describe('the stored order of keys', () => {
     };
     const { app, scheduler } = await apps.boot(
       { echo: [Echo, report] },
-      { encryption: { keys: { first: Buffer.alloc(32, 1) } } },
+      { encryption: { keys: { first: testKey() } } },
     );
     await (await scheduler.enqueue(Echo, UNSORTED, { metadata: UNSORTED })).result();
     await app.get(RecurringScheduler).create({ id: 'plan', every: '1h', job: Echo, payload: UNSORTED });

@@ -7,6 +7,7 @@ import { PostgresApps } from '../../support/postgres-apps.js';
 import { dump } from '../../support/stores/postgres-dump.js';
 import { until } from '../../support/until.js';
 import { cli } from '../../support/terminal.js';
+import { testKey } from '../../support/encryption-key.js';
 
 const apps = new PostgresApps();
 const SECRET = 'ada@secret.example';
@@ -103,7 +104,7 @@ it('says on the command line that a discard by tag cannot see the tags of a job 
 });
 
 it('counts jobs from SQL as plain, but reads only the newest 5 000', async () => {
-  const encryption = { keys: { first: 'ab'.repeat(32) } };
+  const encryption = { keys: { first: testKey() } };
   const { scheduler } = await apps.boot(HANDLERS, { worker: false, encryption });
   await enqueue({}, 5_100);
   const finding = (await scheduler.diagnose()).find(({ code }) => code === 'plain_jobs');

@@ -54,7 +54,7 @@ async function serve(platform: string, { controllers = [Pages], configure, prepa
     imports: [
       RatchetTestingModule.forRoot(),
       RatchetMetricsModule.forRoot({ prometheus: true }),
-      RatchetDashboardModule.forRoot(),
+      RatchetDashboardModule.forRoot({ guard: ({ request }) => request.headers.host }),
     ],
     controllers,
   })

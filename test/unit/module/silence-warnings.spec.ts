@@ -11,11 +11,7 @@ import {
   RatchetModule,
   type RatchetWarningCode,
 } from 'nestjs-ratchet';
-import {
-  basicAuthGuard,
-  type DashboardGuardFunction,
-  RatchetDashboardModule,
-} from 'nestjs-ratchet/dashboard';
+import { RatchetDashboardModule } from 'nestjs-ratchet/dashboard';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { RatchetMetricsModule } from 'nestjs-ratchet/metrics';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
@@ -71,7 +67,7 @@ describe('the option silenceWarnings', () => {
   });
 
   const OF_OTHER_PARTS: RatchetWarningCode[] = [
-    'DASHBOARD_PASSWORD_UNEXPANDED',
+    'DASHBOARD_GUARD_BLIND',
     'MEMORY_STORE_IN_PRODUCTION',
     'METER_PROVIDER_MISSING',
     'WAKEUP_UNRECOGNIZED',
@@ -92,7 +88,7 @@ describe('the option silenceWarnings', () => {
       process.env['NODE_ENV'] = 'production';
       await boot(
         RatchetModule.forRoot({ store: memoryStore(), coordinator: Noisy, silenceWarnings }),
-        RatchetDashboardModule.forRoot({ guard: basicAuthGuard({ ops: { password: '$SECRET' } }) }),
+        RatchetDashboardModule.forRoot({ guard: () => 'ops' }),
         RatchetMetricsModule.forRoot({ openTelemetry: { metrics: true, traces: false } }),
       ).finally(() => (process.env['NODE_ENV'] = before));
       expect(warnings()).toEqual(left);
@@ -121,27 +117,5 @@ describe('the option silenceWarnings', () => {
     ['POOLER', /silenceWarnings must be an array of codes/],
   ])('fails the boot with %j', async (silenceWarnings, message) => {
     await expect(boot(instance({ silenceWarnings: silenceWarnings as never }))).rejects.toThrow(message);
-  });
-});
-
-describe('the warning about an unexpanded password', () => {
-  const weakGuard = () => basicAuthGuard({ ops: { password: '$SECRET' } });
-  const bootWith = (guard: DashboardGuardFunction) =>
-    boot(instance(), RatchetDashboardModule.forRoot({ path: '/jobs', guard }));
-
-  it('is logged by the app that has the guard', async () => {
-    const weak = weakGuard();
-    await bootWith(basicAuthGuard({ ops: { password: 'a long random password' } }));
-    expect(warnings()).toEqual([]);
-    await bootWith(weak);
-    expect(warnings()).toEqual(['DASHBOARD_PASSWORD_UNEXPANDED']);
-  });
-
-  it('is logged once if the guard is built for each request', async () => {
-    const app = await bootWith((context) => weakGuard()({ ...context }));
-    const logs = captureLogs();
-    await app.listen(0, '127.0.0.1');
-    for (let run = 0; run < 2; run++) expect((await fetch(`${await app.getUrl()}/jobs/`)).status).toBe(401);
-    expect(logs.filter(({ line }) => line.endsWith('[DASHBOARD_PASSWORD_UNEXPANDED]'))).toHaveLength(1);
   });
 });

@@ -11,6 +11,7 @@ import { createJobContext } from 'nestjs-ratchet/testing';
 import { MemorySteps } from '../../../lib/stores/memory/steps/memory-steps.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { sleep, useVirtualTime } from '../../support/time.js';
+import { testKey } from '../../support/encryption-key.js';
 
 useVirtualTime();
 const apps = new HandlerApps();
@@ -149,7 +150,7 @@ describe('ctx.enqueue outside a step', () => {
 
   it.each([true, false])('hides the hash in a plain parent if the app encrypts: %s', async (encrypts) => {
     const write = jest.spyOn(MemorySteps.prototype, 'write');
-    const options = encrypts ? { encryption: { keys: { first: 'ab'.repeat(32) } } } : {};
+    const options = encrypts ? { encryption: { keys: { first: testKey() } } } : {};
     const { mails } = await run(
       (ctx) => ctx.enqueue(Mail, 1).then(() => ctx.sleep('s', '1s')),
       { encrypted: false },

@@ -7,7 +7,7 @@ import { ratchetError } from '../../../errors/catalogue.js';
 import type { DataSource } from '../../../jobs/definition/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
 import { requirePostgresUrlParser } from '../../../support/input/require-parsers.cjs';
-import { type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';
+import { findLostProtection, type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';
 
 /** Connection settings, with the same names as the options of a TypeORM DataSource. */
 export interface ConnectionSettings {
@@ -57,19 +57,22 @@ const APP_ONLY_SETTINGS = new Set([
  * master are used. A `password` function is passed on, so `pg` calls it for each new connection.
  *
  * @throws `DATA_SOURCE_UNSUPPORTED` if the DataSource is not of type `postgres`.
+ * @throws `INVALID_OPTION` if the DataSource's URL turns off the protection that its option `ssl` asks for.
  */
 export function connectionConfigOf(dataSource: DataSource): () => Promise<ClientConfig> {
   const options = dataSource.options as { type: string; replication?: { master: ConnectionSettings } };
   if (options.type !== 'postgres') throw ratchetError('DATA_SOURCE_UNSUPPORTED', options.type);
   const common = options as ConnectionSettings;
   const endpoint = options.replication?.master ?? common;
-  // Pass the DataSource's URL and `ssl` option to `pg` without merging their TLS settings. The DataSource has already
-  // connected with exactly these values, and merged values might not work.
-  return configOf({
+  const settings = {
     ...endpoint,
     ...(common.connectTimeoutMS === undefined ? {} : { connectTimeoutMS: common.connectTimeoutMS }),
     ...(common.extra === undefined ? {} : { extra: common.extra }),
-  });
+  };
+  requireAskedProtection('dataSource', settings);
+  // Pass the DataSource's URL and `ssl` option to `pg` without merging their TLS settings. The DataSource has already
+  // connected with exactly these values, and merged values might not work.
+  return configOf(settings);
 }
 
 /**
@@ -77,15 +80,26 @@ export function connectionConfigOf(dataSource: DataSource): () => Promise<Client
  * the TLS parameters of the URL.
  *
  * @param warn - Called if the option `ssl` weakens or contradicts the URL.
+ * @throws `INVALID_OPTION` if the URL turns off the protection that the option `ssl` asks for.
  */
 export function clientConfigOf(
   settings: ConnectionSettings | string,
   warn?: (message: string) => void,
 ): () => Promise<ClientConfig> {
   const given: ConnectionSettings = typeof settings === 'string' ? { url: settings } : settings;
-  const tls = mergeTls(urlParametersOf(given), given.extra?.['ssl'] ?? given.ssl);
+  requireAskedProtection('connection', given);
+  const tls = mergeTls(urlParametersOf(given), sslOptionOf(given));
   if (tls?.warning) warn?.(tls.warning);
   return configOf(given, tls);
+}
+
+function requireAskedProtection(option: string, settings: ConnectionSettings): void {
+  const problem = findLostProtection(urlParametersOf(settings), sslOptionOf(settings));
+  if (problem) throw ratchetError('INVALID_OPTION', [{ option, problem }]);
+}
+
+function sslOptionOf({ extra, ssl }: ConnectionSettings): unknown {
+  return extra?.['ssl'] ?? ssl;
 }
 
 /**

@@ -43,6 +43,27 @@ export function mergeTls(query: URLSearchParams, option: unknown): MergedTls | u
 }
 
 /**
+ * Says which protection of the option `ssl` the URL takes away, as a sentence that follows the option's name. Returns
+ * `undefined` if the connection is encrypted and verified as the option says.
+ */
+export function findLostProtection(query: URLSearchParams, option: unknown): string | undefined {
+  const url = parametersOf(query);
+  if (!option || !TLS_PARAMETERS.some((name) => name in url)) return undefined;
+  const given = readOption(option);
+  const mode = modeOf(url, given);
+  if (mode === 'disable') {
+    return (
+      'asks for TLS with the option ssl, but its URL turns TLS off, so the connections would not be encrypted. ' +
+      'To use TLS, set sslmode=verify-full in the URL. To connect without TLS, remove the option ssl.'
+    );
+  }
+  return mode === 'no-verify' && given.ca !== undefined && given.rejectUnauthorized === undefined
+    ? "has the option ssl.ca, but the sslmode of its URL does not verify the server's TLS certificate, so another server could " +
+        'pose as the database. Set sslmode=verify-full in the URL, or remove ssl.ca.'
+    : undefined;
+}
+
+/**
  * Converts a string value of `ssl`, from the options or from a URL, to a TLS mode. As in `pg` 8, `prefer` and `require`
  * mean full verification.
  */
@@ -169,12 +190,7 @@ function fileReader(path: string): () => string {
 }
 
 function warningOf(mode: Mode, option: unknown, given: ConnectionOptions): string | undefined {
-  if (mode === 'disable') {
-    return option === false
-      ? undefined
-      : 'The connection URL turns TLS off, so connection.ssl is ignored and the connections are not encrypted. ' +
-          'To use TLS, set sslmode=verify-full in the URL.';
-  }
+  if (mode === 'disable') return undefined;
   if (option === false) {
     return (
       'connection.ssl is false, but the connection URL asks for TLS, so TLS is used. ' +
@@ -183,12 +199,6 @@ function warningOf(mode: Mode, option: unknown, given: ConnectionOptions): strin
   }
   if (mode === 'no-verify') {
     if (given.rejectUnauthorized) return undefined;
-    if (given.ca !== undefined) {
-      return (
-        "The sslmode of the connection URL does not verify the server's TLS certificate, so connection.ssl.ca is not used. " +
-        'To verify it, set sslmode=verify-full in the URL.'
-      );
-    }
     const asksToVerify = option === true || (given.secureContext ?? given.checkServerIdentity) !== undefined;
     return asksToVerify && given.rejectUnauthorized !== false
       ? "connection.ssl asks to verify the server's TLS certificate, but the sslmode of the connection URL turns that off. " +
