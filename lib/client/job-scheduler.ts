@@ -40,7 +40,7 @@ import type {
 } from '../jobs/job-filter.js';
 import { diagnose, explain } from '../diagnosis/examiner.js';
 import type { Explanation, Finding } from '../diagnosis/explanation.js';
-import { type ExecutionView, inAnyScope, type JobQuery } from '../store/jobs/job-control.js';
+import type { ExecutionView } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import {
   cursorAfter,
@@ -48,37 +48,26 @@ import {
   filterRefusal,
   isSingleJob,
   readBatchId,
-  readFilter,
   readJobId,
   readLast,
   readMove,
   readPage,
   readWhen,
 } from './job-arguments.js';
-import type { JobControl } from './control/job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { recordActions } from './replayable-actions.js';
 import { sendSignal } from './workflows/signals.js';
-import { controlOf, type JobReaders, type JobSchedulerParts } from './job-scheduler-parts.js';
+import type { JobSchedulerParts } from './job-scheduler-parts.js';
 import { AwaitableHandle, enqueueMany, enqueueOne } from './enqueue/job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/rules/tenants.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenants/tenant-remover.js';
-import { explainUnseen, readersOfTenant } from './tenants/tenant-scope.js';
-import { ActionReach } from './control/action-reach.js';
-import type { JobMaker } from './enqueue/job-maker.js';
+import { explainUnseen } from './tenants/tenant-scope.js';
+import { CallersJobs, partsWithMaker, tenantMethodsOf } from './tenants/callers-jobs.js';
 
 export type { JobSchedulerParts };
-
-/** A new method of `JobScheduler` is not available to tenants until it is listed here. */
-// prettier-ignore
-const TENANT_METHODS = [
-  'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
-  'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
-  'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
-] as const;
 
 /** The methods of {@link JobScheduler} for one tenant. `JobScheduler.forTenant` returns this. */
 export type TenantScheduler = Omit<
@@ -106,7 +95,7 @@ export type TenantScheduler = Omit<
 export class JobScheduler {
   static {
     rejectTransactions(this.prototype, ['restore'], filterRefusal);
-    const rules = { label: 'scheduler', tenantOf: (self: JobScheduler) => self.#tenant() };
+    const rules = { label: 'scheduler', tenantOf: (self: JobScheduler) => self.#caller.tenant() };
     const inTransaction = (self: JobScheduler): boolean => self.#parts.intake.inTransaction();
     recordActions(this.prototype, ['cancel'], { ...rules, inTransaction });
     recordActions(
@@ -117,12 +106,12 @@ export class JobScheduler {
   }
 
   readonly #parts: JobSchedulerParts;
-  /** Serves every action of an app without tenants. */
-  #plainControl: JobControl | undefined;
+  readonly #caller: CallersJobs;
   #forAllTenants: JobScheduler | undefined;
 
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
+    this.#caller = new CallersJobs(parts);
   }
 
   /**
@@ -237,9 +226,9 @@ export class JobScheduler {
    * @throws `INVALID_STEP` if `id` is not a batch id.
    */
   batch<Result = unknown>(id: string): BatchHandle<Result> {
-    return this.#readers().steps.batches.handle(
-      readStepInput('batch', 'id', id, readBatchId),
-    ) as BatchHandle<Result>;
+    return this.#caller
+      .readers()
+      .steps.batches.handle(readStepInput('batch', 'id', id, readBatchId)) as BatchHandle<Result>;
   }
 
   /**
@@ -283,7 +272,7 @@ export class JobScheduler {
       input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
     );
     if (!isUuid(id)) return [];
-    return markUndone(await this.#readers().steps.store.steps(id, results));
+    return markUndone(await this.#caller.readers().steps.store.steps(id, results));
   }
 
   /**
@@ -304,7 +293,7 @@ export class JobScheduler {
   handle(...args: readonly unknown[]): JobHandle {
     const { id, about } = readHandleTarget(args, this.#parts.maker.route);
     const { results } = this.#parts;
-    const { scope } = this.#readers();
+    const { scope } = this.#caller.readers();
     const result: typeof results.result = (job, options) => results.result({ ...job, scope }, options);
     return new AwaitableHandle({ result }, { id, created: false }, about);
   }
@@ -325,7 +314,7 @@ export class JobScheduler {
    */
   watch<Result = unknown>(id: string, options?: WatchOptions): JobWatch<Result> {
     const text = typeof id === 'string' ? id.toLowerCase() : readJobId('watch', id);
-    return this.#parts.results.watch(text, options, this.#readers().scope) as JobWatch<Result>;
+    return this.#parts.results.watch(text, options, this.#caller.readers().scope) as JobWatch<Result>;
   }
 
   /**
@@ -340,7 +329,7 @@ export class JobScheduler {
    */
   async get(id: string): Promise<JobInfo | undefined> {
     if (typeof id === 'string' && !isUuid(id)) return undefined;
-    const view = await this.#readers().store.get(readJobId('get', id));
+    const view = await this.#caller.readers().store.get(readJobId('get', id));
     return view && jobInfo(view);
   }
 
@@ -359,7 +348,7 @@ export class JobScheduler {
     options?: { readonly last?: number | undefined },
   ): Promise<readonly ExecutionView[]> {
     const last = readLast('executions', options);
-    const executions = await this.#readers().store.executions(readJobId('executions', id), last);
+    const executions = await this.#caller.readers().store.executions(readJobId('executions', id), last);
     return last === undefined ? executions : executions.slice(-last);
   }
 
@@ -375,7 +364,7 @@ export class JobScheduler {
    */
   async explain(id: string): Promise<Explanation> {
     const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
-    const { reasons, spoolReasons, store, scope } = this.#readers();
+    const { reasons, spoolReasons, store, scope } = this.#caller.readers();
     const why = await explain(reasons, text, spoolReasons, store);
     return scope && why.reason === 'not_found' ? await explainUnseen(scope, why) : why;
   }
@@ -405,7 +394,7 @@ export class JobScheduler {
    */
   async logs(id: string): Promise<readonly JobLogLine[]> {
     if (typeof id === 'string' && !isUuid(id)) return [];
-    return await this.#readers().logs.read(readJobId('logs', id));
+    return await this.#caller.readers().logs.read(readJobId('logs', id));
   }
 
   /**
@@ -420,8 +409,8 @@ export class JobScheduler {
    * const next = cursor && (await scheduler.find({ name: SendInvoice, status: 'failed' }, { limit: 20, cursor }));
    */
   async find(filter?: JobFilter, options?: FindOptions): Promise<JobPage> {
-    const query = this.#query('find', filter);
-    const { jobs, more } = await this.#readers().store.find(query, defined(readPage('find', options)));
+    const query = this.#caller.query('find', filter);
+    const { jobs, more } = await this.#caller.readers().store.find(query, defined(readPage('find', options)));
     const last = jobs.at(-1);
     return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorAfter(last.id) : undefined };
   }
@@ -436,7 +425,7 @@ export class JobScheduler {
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
    */
   findAll(filter?: JobFilter): AsyncIterableIterator<JobInfo> {
-    return iterateJobs(this.#readers().store, this.#query('findAll', filter));
+    return iterateJobs(this.#caller.readers().store, this.#caller.query('findAll', filter));
   }
 
   /**
@@ -449,7 +438,7 @@ export class JobScheduler {
    * const waiting = await scheduler.count({ lane: 'mail', status: 'pending' });
    */
   async count(filter?: JobFilter): Promise<number> {
-    return await this.#readers().store.count(this.#query('count', filter));
+    return await this.#caller.readers().store.count(this.#caller.query('count', filter));
   }
 
   /**
@@ -482,7 +471,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions & CancelOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control().cancelTarget(this.#parts.intake, target, options);
+    return await this.#caller.control().cancelTarget(this.#parts.intake, target, options);
   }
 
   /**
@@ -504,7 +493,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control().act('abandon', { kind: 'cancel', abandon: true }, target, options);
+    return await this.#caller.control().act('abandon', { kind: 'cancel', abandon: true }, target, options);
   }
 
   /**
@@ -530,7 +519,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control().act('pause', { kind: 'pause' }, target, options);
+    return await this.#caller.control().act('pause', { kind: 'pause' }, target, options);
   }
 
   /**
@@ -552,7 +541,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control().act('resume', { kind: 'resume' }, target, options);
+    return await this.#caller.control().act('resume', { kind: 'resume' }, target, options);
   }
 
   /**
@@ -582,8 +571,8 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<void | BulkOutcome | BulkPreview> {
     return isSingleJob('redrive', target, options)
-      ? await this.#control().redrive(readJobId('redrive', target))
-      : await this.#control().bulk('redrive', { kind: 'redrive' }, target, options);
+      ? await this.#caller.control().redrive(readJobId('redrive', target))
+      : await this.#caller.control().bulk('redrive', { kind: 'redrive' }, target, options);
   }
 
   /**
@@ -608,8 +597,8 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     return isSingleJob('discard', target, options)
-      ? await this.#control().discard(readJobId('discard', target), this.#parts.results)
-      : await this.#control().discardAll(target, options, this.#parts.results);
+      ? await this.#caller.control().discard(readJobId('discard', target), this.#parts.results)
+      : await this.#caller.control().discardAll(target, options, this.#parts.results);
   }
 
   /**
@@ -638,7 +627,7 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     const due = readWhen('reschedule', when);
-    return await this.#control().act('reschedule', { kind: 'reschedule', ...due }, target, options);
+    return await this.#caller.control().act('reschedule', { kind: 'reschedule', ...due }, target, options);
   }
 
   /**
@@ -668,7 +657,7 @@ export class JobScheduler {
     to: JobDestination,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#control().act('move', readMove(to), target, options);
+    return await this.#caller.control().act('move', readMove(to), target, options);
   }
 
   /**
@@ -679,9 +668,7 @@ export class JobScheduler {
    * @throws `INVALID_TENANT` if the id is missing or empty, or if the module has no option `context.tenant`.
    */
   forTenant(id: TenantId): TenantScheduler {
-    const scheduler = this.#with(this.#parts.maker.forTenant(id));
-    const methods = TENANT_METHODS.map((name) => [name, scheduler[name].bind(scheduler)]);
-    return Object.fromEntries(methods) as Pick<JobScheduler, (typeof TENANT_METHODS)[number]>;
+    return tenantMethodsOf(new JobScheduler(partsWithMaker(this.#parts, this.#parts.maker.forTenant(id))));
   }
 
   /**
@@ -695,7 +682,7 @@ export class JobScheduler {
   forAllTenants(): JobScheduler {
     const { maker } = this.#parts;
     if (maker.context?.tenant === undefined) return this;
-    return (this.#forAllTenants ??= this.#with(maker.forAllTenants()));
+    return (this.#forAllTenants ??= new JobScheduler(partsWithMaker(this.#parts, maker.forAllTenants())));
   }
 
   /**
@@ -709,33 +696,5 @@ export class JobScheduler {
     this.#parts.maker.requireTenant('removeTenant', id);
     this.#parts.intake.warnCannotJoin('scheduler.removeTenant');
     return await this.#parts.remover.remove(id, options);
-  }
-
-  #query(call: string, filter: JobFilter | undefined): JobQuery {
-    const query = readFilter(call, filter, this.#parts.maker.route);
-    return this.#parts.mayHaveTenants ? inAnyScope(query) : query;
-  }
-
-  #with(maker: JobMaker): JobScheduler {
-    const { steps } = this.#parts;
-    const batches = steps.batches.with({ maker });
-    return new JobScheduler({ ...this.#parts, maker, steps: { ...steps, maker, batches } });
-  }
-
-  /** Each method asks for the tenant before its first `await`, so a handle, iterator or Observable keeps that tenant. */
-  #tenant(): string | undefined {
-    return this.#parts.maker.origins.callerTenant();
-  }
-
-  #readers(): JobReaders {
-    const [parts, tenant] = [this.#parts, this.#tenant()];
-    return tenant === undefined ? parts : readersOfTenant(parts, tenant, parts.maker.context?.tenant);
-  }
-
-  #control(): JobControl {
-    const { store, maker, mayHaveTenants } = this.#parts;
-    if (!mayHaveTenants) return (this.#plainControl ??= controlOf(this.#parts));
-    const caller = { tenant: this.#tenant(), isForAllTenants: maker.isForAllTenants };
-    return controlOf(this.#parts, new ActionReach(store, caller, maker.context?.tenant));
   }
 }

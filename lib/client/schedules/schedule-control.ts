@@ -24,14 +24,7 @@ import { areOtherTenants, contextAs, scopedKey, unscoped } from '../../jobs/rule
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { notifyScheduleDue } from '../../schedules/recurring-parts.js';
-import { resolveDates } from '../../schedules/schedule-dates.js';
-import {
-  refuseLongJitter,
-  scheduleRefusal,
-  scheduleSpecOf,
-  templateOf,
-  withOptions,
-} from '../../schedules/schedule-options.js';
+import { refuseLongJitter, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { whyNotStored } from '../../schedules/schedule-overrides.js';
 import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
@@ -59,6 +52,7 @@ import type { JobMaker } from '../enqueue/job-maker.js';
 import { isPassed } from '../enqueue/transaction-option.js';
 import { keptContext } from './kept-context.js';
 import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
+import { patchedSpec } from './schedule-patch.js';
 import { certainTenantOf, isVisibleTo, schedulePages, tenantOfSchedule } from './tenant-schedules.js';
 
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
@@ -668,66 +662,4 @@ function withContextOf(row: ScheduleRow, spec: ScheduleSpec): ScheduleSpec {
   const { context } = parseExtras(row.template.extras);
   if (own.context === undefined || context === undefined) return spec;
   return { ...spec, template: { ...spec.template, extras: jsonText({ ...own, context }) } };
-}
-
-/**
- * Returns the schedule with a patch applied. This function has no side effects.
- *
- * @param payload - The new payload as JSON, or `undefined` to keep the current payload.
- * @param version - The version of the definition that the new payload is for.
- * @throws `RECURRING_BAD_EXPRESSION`, `RECURRING_BAD_TIME_ZONE`, `INVALID_RECURRING_OPTION`
- */
-function patchedSpec(
-  spec: ScheduleSpec,
-  patch: ReadPatch,
-  payload: string | undefined,
-  version: number,
-): ScheduleSpec {
-  const { source, options, businessKey, clears } = patch;
-  const isTimed = source !== undefined || options.timeZone !== undefined;
-  const parsed =
-    isTimed || options.jitterMs !== undefined
-      ? parseRule(source ?? spec.expression, options.timeZone ?? spec.timeZone, {
-          hashSeed: spec.id,
-          owner: patch.label,
-          // A form may send the stored expression back together with another change.
-          isStored: source === undefined || source === spec.expression,
-          isZoneStored: options.timeZone === undefined || options.timeZone === spec.timeZone,
-        })
-      : undefined;
-  if (parsed) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, parsed);
-  const rule = (isTimed && parsed) || spec;
-  const changed = withOptions(
-    { ...spec, template: withJob(spec.template, patch, payload, version) },
-    options,
-  );
-  const { template } = changed;
-  return {
-    ...changed,
-    expression: rule.expression,
-    timeZone: rule.timeZone,
-    ...resolveDates(patch.dates, rule.timeZone, scheduleRefusal(patch.label), spec),
-    businessKey: businessKey === undefined ? spec.businessKey : (businessKey ?? undefined),
-    template: {
-      ...template,
-      backoff: clears.backoff ? undefined : template.backoff,
-      timeoutMs: clears.timeout ? undefined : template.timeoutMs,
-    },
-  };
-}
-
-/**
- * Applies a new payload or job definition to the schedule's job template. A caller may pass the current definition
- * again just to get a typed payload, so the other job settings are replaced only if the job name changes.
- */
-function withJob(
-  template: JobTemplate,
-  { job }: ReadPatch,
-  payload: string | undefined,
-  version: number,
-): JobTemplate {
-  if (payload === undefined) return template;
-  if (!job || job.name === template.name)
-    return { ...template, payload, version, ...(job?.encrypted === false && { isPlain: true }) };
-  return { ...templateOf(job, payload), tags: template.tags };
 }

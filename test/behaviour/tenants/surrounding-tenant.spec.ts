@@ -104,13 +104,14 @@ describe("the jobs in a tenant's context", () => {
       await ctx.waitForSignal('go', Go);
       return changed;
     };
-    let { scheduler, app } = await apps.boot({ work: [Work, handler] }, { context });
+    const first = await apps.boot({ work: [Work, handler] }, { context });
+    let { scheduler } = first;
     await north(() => scheduler.enqueue(Mail, '', { ...LATER, tags: ['user:7'] }));
     const { id } = await scheduler.enqueue(Work, '');
     await until(async () => (await scheduler.get(id))?.status === 'waiting');
-    await app.close();
+    await first.app.close();
     order = ['south', 'north'];
-    ({ scheduler, app } = await apps.boot({ work: [Work, handler] }, { context }));
+    ({ scheduler } = await apps.boot({ work: [Work, handler] }, { context }));
     await scheduler.signal(Go);
     expect(await scheduler.handle(id).result()).toEqual({ north: 1, south: 0 });
   });
