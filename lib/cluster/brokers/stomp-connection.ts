@@ -44,6 +44,11 @@ export class StompConnection {
     this.ended = new Promise((resolve) => this.#socket.on('close', () => resolve(this.destroy())));
   }
 
+  /** True while the server has accepted the connection, but TLS has not started. */
+  get isInTlsHandshake(): boolean {
+    return Boolean(this.#server.tls) && !this.#socket.connecting && this.#socket.bytesWritten === 0;
+  }
+
   async logIn(): Promise<void> {
     const { tls, username, password, virtualHost } = this.#server;
     const frame = writeFrame('CONNECT', {

@@ -71,7 +71,12 @@ async function connectToFirst(servers: readonly StompServer[], link: BrokerLink)
         realTime,
         timeoutMs,
         connection.logIn(),
-        () => new Error(`no login within ${timeoutMs} ms`),
+        () =>
+          new Error(
+            connection.isInTlsHandshake
+              ? `TLS failed: no reply to the handshake within ${timeoutMs} ms, so the port may have no TLS`
+              : `no login within ${timeoutMs} ms`,
+          ),
       );
       return connection;
     } catch (error) {

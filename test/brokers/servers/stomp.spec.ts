@@ -103,7 +103,8 @@ describe('StompCoordinator with TLS', () => {
     [
       'the port has no TLS',
       () => ({ url: urlOf(server.port), tls: { ca: ca() } }),
-      /\(TLS failed: wrong version number/,
+      // ActiveMQ reads the random bytes of the handshake as a frame, and either rejects that frame or waits for its end.
+      /\(TLS failed: (wrong version number|no reply to the handshake)/,
     ],
     ['the URL lacks +ssl', () => ({ url: urlOf(ports.tls, 'stomp') }), /may need stomp\+ssl/],
   ])('does not connect when %s', async (_when, source, warning) => {
@@ -128,3 +129,10 @@ it('StompCoordinator reconnects after the broker was killed, and sends the wakeu
   proxy.refuse(false);
   await listener.hears('kept');
 }, 120_000);
+
+it('StompCoordinator names TLS as the cause if the server does not reply to the handshake', async () => {
+  const silent = parties.closing(await createTcpProxy(server.url));
+  silent.freeze();
+  await parties.add(new StompCoordinator(silent.url.replace('stomp:', 'stomp+ssl:'), QUICK)).is('down');
+  expect(parties.lines).toEqual([expect.stringContaining('TLS failed: no reply to the handshake')]);
+});
