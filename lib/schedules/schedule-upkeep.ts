@@ -97,7 +97,7 @@ export class DormancyWatch {
   }
 }
 
-export interface ScheduleSweepParts extends LeftJobParts, Pick<RecurringParts, 'logger'> {
+export interface ScheduleSweepParts extends Pick<RecurringParts, 'store' | 'logger'> {
   /** A `@Recurring` schedule is removed after it has been dormant for this many milliseconds. */
   readonly convergenceMs: number;
   /** How long occurrences are kept, in milliseconds. This is the retention time of the job history. */
@@ -114,7 +114,6 @@ export class ScheduleSweep {
     const [period, their] = [roundedDuration(convergenceMs), removed.length === 1 ? 'Its' : 'Their'];
     if (removed.length > 0)
       logger.warn('SCHEDULES_REMOVED', { count: removed.length, period, ids: shownIds(removed), their });
-    await cancelLeftJobs(this.parts);
   }
 
   async forget(signal?: AbortSignal): Promise<void> {

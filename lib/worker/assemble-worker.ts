@@ -480,7 +480,7 @@ function assembleBackground(
 
 /** Builds the maintenance for one identity of the node, because the leases of its tasks name that identity. */
 function assembleMaintenance(
-  { store, locks, buckets, schedules, archive, settings, clock, events, messages }: WorkerInput,
+  { store, locks, buckets, schedules, archive, settings, clock, events }: WorkerInput,
   { logger, faults }: NodePlan,
   node: NodeRef,
   upkeep: StoreUpkeep | undefined,
@@ -515,7 +515,7 @@ function assembleMaintenance(
     upkeep,
     buckets,
     lanes,
-    schedules: new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger, events, messages }),
+    schedules: new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger }),
     retention,
     archiver,
     reasons: store.reasons,

@@ -222,6 +222,18 @@ describe('the dashboard in a browser', () => {
     expect(await shop.scheduler.count({ status: 'canceled' })).toBe(2);
   });
 
+  it('shows a schedule that no node declares as dormant, and deletes it', async () => {
+    const recurring = shop.recurring;
+    await recurring.create({ id: 'old-purge', every: '1d', job: defineJob('reminder') });
+    await shop.database.query(`update ratchet.schedule set origin = 'annotation' where id = 'old-purge'`);
+    await signIn();
+    await go('schedules?search=old-purge');
+    await sees('dormant', row('old-purge'));
+    await shoot('dormant');
+    await confirm(button('Delete'), 'Would delete');
+    await sees('No schedules match this search');
+  });
+
   it('moves one job to another priority, and the jobs of a filter to another lane', async () => {
     const options = { delay: '3h', tags: ['moving'] } as const;
     const { id } = await shop.scheduler.enqueue(defineJob('reminder'), undefined, options);

@@ -167,6 +167,7 @@ export async function openShop() {
     url: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/outer/api/jobs`,
     database,
     scheduler,
+    recurring: app.get(RecurringScheduler),
     jobs,
     node,
     handlers: app.get(ShopJobs),

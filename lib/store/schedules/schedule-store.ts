@@ -124,7 +124,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract cancelLeftJobs(jobIds?: readonly string[]): Promise<readonly LeftJob[]>;
   /**
    * Marks the schedules that have been dormant for `windowMs` as removed (see {@link ScheduleRow.removedAt}), and treats
-   * their jobs as `delete` does. Then works like `updateDormancy`. Returns the ids of the removed schedules.
+   * their jobs as `delete` does. Also does the work of `updateDormancy` and `cancelLeftJobs`. Returns the ids of the
+   * removed schedules.
    */
   abstract sweep(windowMs: number): Promise<readonly string[]>;
   /**

@@ -225,6 +225,28 @@ describe('the command enqueue', () => {
   });
 });
 
+describe('the command delete-schedule', () => {
+  if (TEST_STORE === 'memory') return;
+
+  it('deletes a schedule that the command schedules shows as dormant, and no other schedule', async () => {
+    class Tasks {
+      @Recurring('0 0 1 1 *', { id: 'purge' })
+      purge(): void {}
+    }
+    const { app } = await apps.boot({}, {}, { providers: [Tasks] });
+    await app.get(RecurringScheduler).create({ id: 'made', every: '1d', job: Report, payload: 1 });
+    await fails('delete-schedule purge', 4, 'Remove the decorator');
+    await app.close();
+    expect(await done('schedules purge')).toMatchObject({
+      schedule: { dormant: true },
+      err: saying('delete-schedule'),
+    });
+    expect(await done('delete-schedule made')).toMatchObject({ changed: 0, sentence: saying('run time') });
+    expect(await done('delete-schedule purge')).toMatchObject({ changed: 1 });
+    expect(await done('schedules')).toMatchObject({ schedules: [{ id: 'made' }] });
+  });
+});
+
 describe('the command trigger', () => {
   if (TEST_STORE === 'memory') return;
   const yearly = { id: 'yearly', expression: '0 0 1 1 *', job: Report, payload: 'zebra' };

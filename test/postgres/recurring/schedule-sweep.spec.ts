@@ -36,8 +36,6 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
         convergenceMs: CONVERGENCE_MS,
         historyMs: HOUR_MS,
         logger: testLogger(logger),
-        events: node.events,
-        messages: node.messages,
       }),
     };
   }

@@ -237,7 +237,9 @@ describe('error handling in the schedule store', () => {
     const holder = await fixture.database.connect();
     // What a registration does, held open between its writes and its commit.
     await holder.query(
-      `begin; update ratchet.schedule set orphaned_at = null where id = 'a' and orphaned_at is not null`,
+      `begin; update ratchet.schedule set orphaned_at = null where id = 'a' and orphaned_at is not null;
+       insert into ratchet.node (id, epoch, host, pid, version, lanes, handlers, state, started_at, heartbeat_at, schedules)
+       values ('starting', nextval('ratchet.node_epoch'), 'h', 1, '1', '{}', '{}', 'running', now(), now(), '{a}')`,
     );
     const swept = fixture.schedules.sweep(0);
     await fixture.blocked();

@@ -77,7 +77,6 @@ describe('a @Recurring method', () => {
     const handlers = await discover([ReportJobs]);
     expect(handlers.schedules()).toEqual([
       {
-        method: 'daily',
         jobName: 'digest#recurring',
         takesPayload: false,
         spec: {

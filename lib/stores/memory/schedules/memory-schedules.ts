@@ -236,6 +236,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         removed.push(id);
       }
       updateDormancy(this.session.data, now, true);
+      cancelLeftJobs(this.session.data, now);
       return removed;
     });
   }

@@ -153,6 +153,7 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
       const annotated = await schedulesOf(database)
         .find({ origin: 'annotation' }, { projection, batchSize: 10_000 })
         .toArray();
+      await cancelLeftJobs(database);
       if (annotated.length === 0) return [];
       const declared = new Set<unknown>(await database.nodes.distinct('schedules'));
       const removed: string[] = [];

@@ -24,13 +24,13 @@ update ${schema}.job j
  where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = any (${ids}) and ${condition}
    and (j.undo is distinct from ${UNDO.begun} or j.metadata ->> '${HOLD_KEY}' is not null)`;
 
-/** `$1` is the clock offset. */
+/** `$1` is the clock offset. The jobs are selected in index order, so that the planner does not scan the table. */
 const cancelText = (schema: string, condition: string): string => `
 with clock as materialized (select ${storeClock('$1')} as now),
 found as materialized (
   select j.* from ${schema}.job j
    where ${condition} and j.status = ${STATUS.paused} and j.metadata ->> '${HOLD_KEY}' = 'deleted'
-   limit ${CHUNK} for update of j skip locked
+   order by j.metadata ->> '${RECURRENCE_KEYS.schedule}' limit ${CHUNK} for update of j skip locked
 ),
 resumed as (
   update ${schema}.job j set status = ${STATUS.pending} from found f where j.id = any (array[f.id]) and f.undo = ${UNDO.begun}

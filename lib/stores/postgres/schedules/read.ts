@@ -40,7 +40,7 @@ export const SCHEDULE_COLUMNS = `
        ${epochMs('s.removed_at')} as removed_at, ${epochMs('s.dormant_at')} as dormant_at`;
 
 /** SQL for the rule `isDormant` in store/rules/dormancy.ts, for the schedule `s`. */
-const isDormant = (schema: string, now: string): string => `
+export const isDormant = (schema: string, now: string): string => `
          (s.origin = 'annotation' and s.removed_at is null and not exists (
             select from ${schema}.node n where s.id = any (n.schedules) and n.state = 'running'
                and (coalesce(n.grace_ms, 0) = 0 or n.heartbeat_at >= ${now} - n.grace_ms * interval '1 millisecond')))`;

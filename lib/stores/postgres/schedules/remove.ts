@@ -12,8 +12,10 @@ import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { updateDormancy } from './dormancy.js';
-import { holdingLeftJobs } from './left-jobs.js';
+import { cancelLeftJobs, holdingLeftJobs } from './left-jobs.js';
+import { isDormant } from './read.js';
 import { nextRevision } from './write.js';
+import { HOLD_KEY } from '../sql/job-columns.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /** The maximum number of occurrences (the stored runs of a schedule) that one statement deletes. */
@@ -51,6 +53,9 @@ delete from ${schema}.schedule where id = any ($1::text[])`,
  * milliseconds.
  */
 const CANCEL_CHUNK = 500;
+
+/** A sweep looks for a held job among this many paused jobs. Any other held job is found when the nodes next change. */
+const MAX_CHECKED_PAUSED = 5_000;
 
 const SCHEDULE_ID_OF_JOB = `j.metadata ->> '${RECURRENCE_KEYS.schedule}'`;
 
@@ -122,7 +127,8 @@ const cancelJobsOfRemoved: MakeStatement = (schema) => ({
  * cluster/nodes.ts).
  *
  * Newly removed schedules are returned with the tag `removed`. Schedules that were removed earlier, but whose jobs
- * still have to be canceled, are returned with the tag `left`.
+ * still have to be canceled, are returned with the tag `left`. A row with the tag `held` says that some schedule is
+ * dormant or some job is held. Without that row, an idle cluster needs no further statement.
  */
 export const sweepSchedules: MakeStatement = (schema) => ({
   name: 'ratchet-schedules-sweep',
@@ -143,7 +149,12 @@ swept as (
   returning s.id
 )
 select 'removed' as tag, id from swept
-union all select 'left', id from left_over`,
+union all select 'left', id from left_over
+union all select 'held', null from clock c
+ where exists (select from ${schema}.schedule s
+                where s.origin = 'annotation' and s.removed_at is null and (s.dormant_at is not null or ${isDormant(schema, 'c.now')}))
+    or exists (select from (select metadata from ${schema}.job where status = ${STATUS.paused} order by lane, id limit ${MAX_CHECKED_PAUSED}) j
+                where j.metadata ->> '${HOLD_KEY}' is not null)`,
 });
 
 /**
@@ -253,9 +264,12 @@ export class ScheduleRemoval {
   async sweep(windowMs: number): Promise<readonly string[]> {
     const { session } = this;
     const rows = await retryOnRollback(() => session.service(sweepSchedules, [session.offsetMs, windowMs]));
-    const ids = rows.map((row) => row['id'] as string);
+    const ids = rows.flatMap((row) => (row['id'] as string | null) ?? []);
     if (ids.length > 0) await this.#complete(ids);
-    await updateDormancy(session, true);
+    if (rows.some((row) => row['tag'] === 'held')) {
+      await updateDormancy(session, true);
+      await cancelLeftJobs(session);
+    }
     return rows.filter((row) => row['tag'] === 'removed').map((row) => row['id'] as string);
   }
 

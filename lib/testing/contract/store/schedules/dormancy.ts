@@ -80,6 +80,17 @@ export function describeDormancy(bench: ScheduleBench): void {
     each.expect([await statusOf(each, jobId), (await each.row(id)).waiting]).toEqual(['pending', 1]);
   });
 
+  bench.it('sweep cancels a job that a deleted schedule has left', async (each) => {
+    const { id, other } = await declared(each);
+    const { jobId } = await each.createLiveJob(id);
+    await each.claim();
+    await each.store.delete([id]);
+    await each.nodes.removeNode(each.node);
+    await each.nodes.rescueLost({ node: other, maxCrashRedeliveries: 5 });
+    await each.store.sweep(GRACE_MS);
+    each.expect(await statusOf(each, jobId)).toBe('canceled');
+  });
+
   for (const end of ['dormant', 'deleted'] as const)
     bench.it(`the running job of a ${end} schedule is not claimed again after its rescue`, async (each) => {
       const { id, own, other } = await declared(each);
