@@ -38,10 +38,10 @@ const VARIANTS = [
   { title: 'key, no tenant', hasKey: true },
   { title: 'key, tenant', hasKey: true, context: TENANT },
   {
-    title: 'key, perTenant',
+    title: 'key, global',
     hasKey: true,
     context: TENANT,
-    job: defineJob('bench.own', { perTenant: true }),
+    job: defineJob('bench.own', { perTenant: false }),
   },
 ];
 

@@ -47,6 +47,8 @@ export interface Call extends Span {
   /** The tenant of the app's context, and the tenant that `ctx` shows. */
   readonly tenant: string | undefined;
   readonly ownTenant: string | undefined;
+  /** The value of `ctx.idempotencyKey`. */
+  readonly ownKey?: string | undefined;
   end?: 'returned' | 'threw' | 'snoozed' | 'canceled' | 'suspended' | 'killed';
   error?: { readonly name: string; readonly code: string | undefined; readonly message: string };
   abort?: { readonly cause: string; readonly atMs: number };

@@ -15,6 +15,8 @@ const QUICK = {
   poll: { burst: '50ms', min: '50ms', max: '500ms' },
 } as const;
 
+const withGlobalKeys = <Job extends object>(job: Job): Job => ({ ...job, perTenant: false });
+
 export function describeTenants(fixture: Fixture): void {
   const apps = new Apps();
   const errors: unknown[] = [];
@@ -135,23 +137,26 @@ export function describeTenants(fixture: Fixture): void {
     });
 
     it.each([{ idempotencyKey: 'global key' }, { businessKey: 'global key', onConflict: 'return' } as const])(
-      'a global key returns its job to the same tenant, and is a conflict for another tenant (%j)',
+      'a key that was stored as global returns its job to the same tenant, and is free for another tenant (%j)',
       async (key) => {
         const { id } = await the('acme', 'global key');
         expect(await as('acme').enqueue(jobs.Echo, {}, key)).toMatchObject({ id, created: false });
-        await expect(as('globex').enqueue(jobs.Echo, {}, key)).rejects.toMatchObject({
+        await expect(as('globex').enqueue(withGlobalKeys(jobs.Echo), {}, key)).rejects.toMatchObject({
           code: 'TENANT_CONFLICT',
         });
+        const own = await as('globex').enqueue(jobs.Echo, {}, { ...key, delay: '1h' });
+        expect([own.created, await scheduler.cancel(own.id)]).toEqual([true, true]);
+        await scheduler.discard(own.id);
       },
     );
 
     it('an idempotency key keeps its job name and its tenant although its job is gone', async () => {
       const key = { idempotencyKey: 'dropped' };
       expect(await as('acme').enqueue(jobs.Dropped, {}, key)).toMatchObject({ created: false });
-      await expect(as('acme').enqueue(jobs.Echo, {}, key)).rejects.toMatchObject({
+      await expect(as('acme').enqueue(withGlobalKeys(jobs.Echo), {}, key)).rejects.toMatchObject({
         code: 'IDEMPOTENCY_KEY_HELD',
       });
-      await expect(as('globex').enqueue(jobs.Dropped, {}, key)).rejects.toMatchObject({
+      await expect(as('globex').enqueue(withGlobalKeys(jobs.Dropped), {}, key)).rejects.toMatchObject({
         code: 'TENANT_CONFLICT',
       });
     });

@@ -62,7 +62,7 @@ export function defineMixedApp(ratchet, database, release) {
       );
     },
     async Failing(_payload, ctx) {
-      await note(ctx, 'fail');
+      await note(ctx, 'fail', ctx.idempotencyKey);
       throw new Error(`down on ${release}`);
     },
     async Parent({ childLane }, ctx) {

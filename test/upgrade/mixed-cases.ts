@@ -187,15 +187,64 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
       expect(await callOn(first, keyed('return'))).toEqual({ id: heir.id, created: false });
     });
 
-    it('both nodes return a holder of another name, and the new node stores no idempotency key for it', async () => {
-      const keys = { businessKey: `shared ${first}`, onConflict: 'return' } as const;
-      const holder = await scheduler.enqueue(mixed.jobs.Failing, {}, { ...later, ...keys });
-      const callFrom = (lane: string) =>
-        callOn(lane, { job: 'Echo', options: { ...later, ...keys, idempotencyKey: `${first} ${lane}` } });
-      for (const lane of [first, second])
-        expect(await callFrom(lane)).toEqual({ id: holder.id, created: false });
-      await scheduler.cancel(holder.id);
-      expect(await callFrom('new')).toMatchObject({ created: true });
+    it('the new node neither returns nor replaces a job of another name', async () => {
+      const businessKey = `shared ${first}`;
+      const holder = await callOn(first, { job: 'Failing', options: { ...later, businessKey } });
+      for (const onConflict of ['return', 'replace'] as const)
+        expect(await callOn('new', { job: 'Echo', options: { ...later, businessKey, onConflict } })).toEqual({
+          code: 'BUSINESS_KEY_HELD',
+        });
+      expect(await scheduler.cancel(holder.id!)).toBe(true);
+    });
+
+    it.each(['old', 'new'])(
+      'both nodes show the same ctx.idempotencyKey for the job of a tenant that the %s node has enqueued',
+      async (enqueuer) => {
+        const options = { lane: first, idempotencyKey: `${first} ${enqueuer}` };
+        const keysOf = async (tenant: string, lane: string): Promise<string[]> => {
+          const id = (await callOn(lane, { job: 'Failing', options }, tenant)).id!;
+          await until(async () => (await scheduler.get(id))?.failures === 1);
+          await scheduler.move(id, { lane: second });
+          await scheduler.reschedule(id, { delay: 0 });
+          await expect(scheduler.handle(id).result()).rejects.toThrow(`down on ${second}`);
+          return (await database.calls()).flatMap(({ job, key }) => (job === id ? key : []));
+        };
+        const [acme, globex] = [await keysOf('acme', enqueuer), await keysOf('globex', 'new')];
+        expect([acme, globex]).toEqual([
+          [acme[0], acme[0]],
+          [globex[0], globex[0]],
+        ]);
+        expect(new Set([acme[0], globex[0], '']).size).toBe(3);
+      },
+    );
+
+    it('the other node respects the keys that a tenant or a webhook has taken for a job without perTenant', async () => {
+      for (const tenant of ['acme', undefined])
+        for (const key of [
+          { idempotencyKey: `${tenant} ${first}` },
+          { businessKey: `${tenant} ${first}`, onConflict: 'return' as const },
+        ]) {
+          const call = { job: 'Echo', options: { ...later, ...key } } as const;
+          const { id } = await callOn(first, call, tenant);
+          expect(await callOn(second, call, 'acme')).toEqual({ id, created: false });
+          expect(await callOn('new', call, 'globex')).toMatchObject({ created: tenant !== undefined });
+        }
+    });
+
+    it("a tenant's debounced job from one node runs on the other, with the last payload", async () => {
+      const ids: unknown[] = [];
+      const caller = scheduler.forTenant(`debounce ${first}`);
+      for (const [no, lane] of [first, second].entries())
+        ids.push(await (await caller.enqueue(mixed.jobs.Debouncer, { no }, { lane })).result());
+      const lanes = [second, first];
+      for (const [no, id] of (ids as string[]).entries()) {
+        await scheduler.move(id, { lane: lanes[no] });
+        await until(async () => {
+          await scheduler.reschedule(id, { delay: 0 });
+          return (await scheduler.get(id))?.status === 'succeeded';
+        });
+        expect(await scheduler.handle(id).result()).toMatchObject({ release: lanes[no], payload: { no } });
+      }
     });
 
     it("the other node uses the job's last retry, and the failure handler runs once", async () => {
@@ -221,9 +270,6 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
         expect(await callOn(second, call, 'acme')).toEqual({ id, created: false });
         expect(await callOn(second, call, 'globex')).toMatchObject({ created: true });
       }
-      const shared = { job: 'Echo', options: { ...later, idempotencyKey: `shared ${first}` } } as const;
-      await callOn(first, shared, 'acme');
-      expect(await callOn(second, shared, 'globex')).toEqual({ code: 'TENANT_CONFLICT' });
     });
 
     it("its signal reaches only its tenant's job on the other node", async () => {

@@ -14,9 +14,10 @@ import type { StoredResult } from '../values/recorded.js';
 export interface IdempotencyKey {
   key: string;
   /**
-   * How long another enqueue with this key returns the first job instead of creating a new job.
+   * How long another enqueue with this key returns the first job instead of creating a new job. This period ends even if
+   * that job is still live.
    *
-   * @defaultValue the module option `idempotencyExpiry`, which defaults to `'24h'`
+   * @defaultValue the module option `idempotencyExpiry`, which defaults to `'24h'`, or longer while the job is live
    */
   expiresIn?: Duration | undefined;
 }
@@ -257,11 +258,8 @@ export interface JobHandle<Result = unknown> {
    */
   readonly created: boolean;
   /**
-   * The name of the job with this `id`. All job names share their keys, so a call with `created: false` can get a job of
-   * another name. The name is `undefined` for a handle from `JobScheduler.handle`, which does not read the job.
-   *
-   * @example
-   * if (job.name !== ShipOrder.name) throw new ConflictException(`The order is busy with ${job.name}.`);
+   * The name of the job with this `id`. The name is `undefined` for a handle from `JobScheduler.handle`, which does not
+   * read the job.
    */
   readonly name?: string | undefined;
   /**

@@ -40,6 +40,16 @@ import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
  */
 export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
   /**
+   * `false` lets all tenants share the job's keys, and with `true` every enqueue needs a tenant.
+   *
+   * The keys are the idempotency keys, business keys and debounce keys. With `true`, an enqueue without a tenant throws
+   * `TENANT_REQUIRED`.
+   *
+   * @see docs/tenants.md#keys
+   * @defaultValue none: a key belongs to the caller's tenant, and a call without a tenant takes its key for all tenants
+   */
+  perTenant?: boolean | undefined;
+  /**
    * `true` gives each tenant its own limit of this job, and with `false` all tenants share that limit and its keys.
    *
    * The job's own limit consists of its `concurrency`, `rateLimit` and `breaker`. In an app with tenants, this option is

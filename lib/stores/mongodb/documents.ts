@@ -136,6 +136,8 @@ export interface NodeDocument extends Omit<NodeRegistration, 'id' | 'disabled' |
   readonly epoch: string;
   /** The epoch as a number, for comparisons. */
   readonly epochNumber: number;
+  /** Absent for a node of 0.4.0, which does not know `lastsWhileLive`. */
+  readonly keepsHeldKeys?: true;
   /** The node's `NodeProfile` as JSON text, because it has job names as keys. */
   readonly profile?: string | undefined;
   readonly disabled: readonly { readonly lane: string; readonly priorities: readonly PriorityRank[] }[];
@@ -189,6 +191,8 @@ export interface KeyDocument {
   readonly expiresAt: Date;
   /** True if the key stays taken after `expiresAt`, while its job is live. Absent if an older release has written the document. */
   readonly lastsWhileLive?: boolean | undefined;
+  /** The end of the key's period, if history/held-keys.ts has moved `expiresAt`. */
+  readonly periodEndsAt?: Date;
   /** The notice of a job that was discarded before the heartbeat of its node had fetched the notice. */
   readonly notice?: JobDocument['notice'];
 }

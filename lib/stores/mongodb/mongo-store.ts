@@ -56,7 +56,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     archive: new MongoArchive(database),
     actions: new MongoActionLog(database),
     dataKeys: new MongoDataKeys(database),
-    upkeep: (_clock, logger) => upkeepOf(database.logger.writingTo(logger)),
+    upkeep: (_clock, logger) => upkeepOf(database, database.logger.writingTo(logger)),
 
     // Transactions
     transactions: new MongoTransactions(database, options.client),

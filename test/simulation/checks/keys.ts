@@ -33,10 +33,29 @@ export const KEY_RULES: Rules = {
         ({ action: other }) => other.idempotencyKey === key && other.definition !== definition,
       );
       const job = facts.job(jobId);
-      if (job && job.name !== definition && !mayHaveGotHolder(facts, request, job))
+      if (job && job.name !== definition)
         yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
       if (errorCode === 'IDEMPOTENCY_KEY_HELD' && !hasOtherName)
         yield problem(`Job ${action.job.label} was rejected for the key ${key}.`);
+    }
+  },
+
+  *'a call returns or replaces only a job of its own name'(facts) {
+    for (const { action, jobId } of facts.requests('enqueue')) {
+      const replaced = facts.jobs.find(({ endings }) => endings.at(-1)?.error === `superseded by ${jobId}`);
+      for (const job of [facts.job(jobId), replaced])
+        if (job && job.name !== action.definition)
+          yield problem(`The call ${action.job.label} for ${action.definition} affected the job.`, job);
+    }
+  },
+
+  *'ctx.idempotencyKey stays the same for a job, and differs between the keys of tenants'(facts) {
+    const keyed = facts.calls.filter(([call]) => call.ownKey !== undefined);
+    for (const [[first, a], [second, b]] of pairsOf(keyed)) {
+      if (a === b && first.ownKey !== second.ownKey)
+        yield problem(`${first.ownKey} became ${second.ownKey}.`, a);
+      if (a.definition.perTenant && a.plan.tenant !== b.plan.tenant && first.ownKey === second.ownKey)
+        yield problem(`Two tenants had the key ${first.ownKey}.`, a, b);
     }
   },
 
@@ -173,15 +192,6 @@ export const KEY_RULES: Rules = {
       }
   },
 };
-
-/** True if the call has asked for the holder of its business key, and the job may have held that key during the call. */
-function mayHaveGotHolder(facts: Facts, { action: { businessKey }, fromMs }: Enqueue, job: Job): boolean {
-  return (
-    businessKey?.onConflict === 'return' &&
-    businessKey.key === facts.enqueueOf(job)?.action.businessKey?.key &&
-    facts.endOf(job).toMs >= fromMs - (facts.isVirtual ? 0 : 2_000)
-  );
-}
 
 /** True if `later` certainly follows `job` under the same key, and was live or had succeeded during the whole redrive. */
 function supersedes(facts: Facts, later: Job, job: Job, { fromMs, toMs }: Request): boolean {

@@ -92,6 +92,7 @@ export function defineJobs(workload: Workload): Map<string, JobDefinition<Payloa
       const schema = has(plan, 'generatesDefault') ? schemaWithDefault<Payload>() : undefined;
       const policy = {
         ...policyOf(plan),
+        ...(workload.settings.tenancy && !plan.omitsPerTenant && { perTenant: plan.perTenant ?? false }),
         ...(own && { ...settingsOf(own), limitPerTenant: own.perTenant ?? false }),
         limits: used,
         ...(schema && { schema }),
@@ -141,7 +142,6 @@ function policyOf({
   perTenant,
 }: DefinitionPlan) {
   return {
-    perTenant,
     lane,
     maxRetries,
     backoff: {

@@ -174,6 +174,7 @@ class Handler {
       priority: ctx.priority,
       tenant: currentTenant(),
       ownTenant: ctx.tenant,
+      ownKey: ctx.idempotencyKey,
       failures: ctx.failures,
       maxRetries: ctx.maxRetries,
       isLastAttempt: ctx.isLastAttempt,

@@ -159,7 +159,7 @@ export class Operator {
           ? scheduler.enqueueNamed(name, payloadOf(job), {
               ...(!this.workload.settings.hasOverrides && { lane }),
               priority: definition.priority,
-              orderKey: limits?.[0]?.perTenant ? bareKey(job.key) : job.key,
+              orderKey: limits?.[0]?.perTenant !== false ? bareKey(job.key) : job.key,
               ...options,
               ...more,
             })

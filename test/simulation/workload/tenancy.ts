@@ -1,5 +1,5 @@
 /**
- * Turns on the module option `context.tenant` in a workload, and makes some of its definitions `perTenant`.
+ * Turns on the module option `context.tenant` in a workload, and gives its keys either to all tenants or to each tenant.
  *
  * A plan writes a key that is separate for each tenant as `tenant/key`, but Ratchet only gets the part after the slash. So
  * the ordinary rules about keys and limits also check that Ratchet keeps the tenants apart.
@@ -24,16 +24,13 @@ export function varyTenancy(workload: Workload, choose: Random): Workload {
   const limits = workload.limits.map((limit) =>
     hasOnlyKeys(limit) && !hasHold ? { ...limit, perTenant: true } : limit,
   );
-  // The option of a definition also applies to its own limit.
-  const isPerTenant = (name: string): boolean =>
-    limits.every((limit) => limit.name !== name || limit.perTenant);
   const vary = (event: Event): Event => {
     if (event.kind === 'setLimit' && event.key)
       return { ...event, key: `${choose.one(TENANTS)}/${event.key}` };
     if (event.kind !== 'enqueue' && event.kind !== 'schedule') return event;
     const { tenant = choose.one(TENANTS), key } = event.job;
     const job = { ...event.job, tenant, key: `${tenant}/${key}` };
-    if (event.kind === 'schedule' || !isPerTenant(event.definition)) return { ...event, job };
+    if (event.kind === 'schedule') return { ...event, job };
     const { idempotencyKey, businessKey } = event;
     return {
       ...event,
@@ -42,9 +39,11 @@ export function varyTenancy(workload: Workload, choose: Random): Workload {
       ...(businessKey && { businessKey: { ...businessKey, key: `${tenant}/${businessKey.key}` } }),
     };
   };
-  const definitions = workload.definitions.map((each) =>
-    isPerTenant(each.name) ? { ...each, perTenant: true } : each,
-  );
+  const definitions = workload.definitions.map((each, no) => ({
+    ...each,
+    perTenant: true,
+    ...(no % 2 === 0 && { omitsPerTenant: true }),
+  }));
   return { ...workload, settings, limits, definitions, events: workload.events.map(vary) };
 }
 

@@ -122,7 +122,10 @@ export interface DefinitionPlan {
     readonly hasKey: boolean;
     readonly splits?: boolean;
   };
+  /** True if the keys belong to the tenant. Otherwise the definition has `perTenant: false` in an app with tenants. */
   readonly perTenant?: boolean;
+  /** True if the definition leaves the option `perTenant` out, so that the keys belong to the tenant by default. */
+  readonly omitsPerTenant?: boolean;
   readonly hasFailureHandler?: boolean;
   readonly dropsHistory?: boolean;
   /** The handler writes in its own transaction, on a store that has transactions. */

@@ -13,7 +13,7 @@ export const SECTIONS: Sections = {
         endedAt: 'Finds ended jobs, for retention and for the latest failures.',
         heldKey: 'Lets only one live job hold a business key.',
         businessKey: 'Finds the live and ended jobs with a business key.',
-        bareKey: 'Finds the jobs of all tenants with a business key, also if the jobs are `perTenant`.',
+        bareKey: 'Finds the jobs of all tenants with a business key, also if the key belongs to a tenant.',
         heldBareKey: 'Lets a tenant hold a business key only once while a deploy switches `perTenant`.',
         parentId: 'Finds the children of a job.',
         tenant: 'Finds the jobs of a tenant.',
@@ -43,9 +43,10 @@ export const SECTIONS: Sections = {
     },
     key: {
       about:
-        'The job that each idempotency key refers to, until the key expires. The receipts of the spool and of debounced calls, and the notes about discarded jobs are here too.',
+        'The job that each idempotency key refers to, until the key expires. The receipts of the spool and of debounced calls, the notes about discarded jobs, and the locks between calls with and without a tenant are here too.',
       parts: {
-        bareKey: 'Finds the `perTenant` keys that a call without a tenant may repeat.',
+        bareKey:
+          'Finds the keys of tenants, and their announcements, that a call without a tenant may repeat.',
         tenant: 'Finds the keys of a tenant, to remove them.',
         expiresAt: 'Finds expired keys, for retention.',
         'notice.nodeId':

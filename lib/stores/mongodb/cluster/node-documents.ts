@@ -94,6 +94,7 @@ async function prepare(database: Database, node: NodeRegistration): Promise<Node
     _id: id,
     epoch: String(epochs),
     epochNumber: epochs,
+    keepsHeldKeys: true,
     ...changeableFieldsOf(node),
     state: 'running',
     startedAt: now,

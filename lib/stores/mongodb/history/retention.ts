@@ -29,6 +29,7 @@ import {
   EXPIRY_TIMEOUT_MS,
   nextEnded,
 } from './expired-jobs.js';
+import { heldKeysTask } from './held-keys.js';
 import { readArchiveState } from './mongo-archive.js';
 import { findOldestJob, neededAmong } from './needed.js';
 
@@ -122,7 +123,7 @@ export class Retention {
     const expired = keysOf(database).find(isExpired, { batchSize: CHUNK_DOCUMENTS });
     await this.#repeat(async () => {
       const rows = (await expired.hasNext()) ? expired.readBufferedDocuments() : [];
-      const liveUntilMs = await readLifetimes(database, rows);
+      const liveUntilMs = await readLifetimes(database, rows, undefined, now);
       const isHeld = (row: KeyDocument) => mayOutlastPeriod(row) && liveUntilMs(row.jobId) === Infinity;
       const ids = rows.flatMap((row) => (isHeld(row) ? [] : row._id));
       if (ids.length > 0)
@@ -154,10 +155,10 @@ export class Retention {
   }
 }
 
-/** Returns the store's upkeep. MongoDB needs no tasks of its own, but a deletion because of size deserves a warning. */
-export function upkeepOf(logger: EngineLogger): StoreUpkeep {
+/** Returns the store's upkeep. A deletion because of size deserves a warning. */
+export function upkeepOf(database: Database, logger: EngineLogger): StoreUpkeep {
   return {
-    tasks: [],
+    tasks: [heldKeysTask(database)],
     logRetention(result, { historyBytes = Infinity }) {
       const { historyDeleted, deadLettersDeleted, deletedForSize } = result as MongoRetentionResult;
       if (historyDeleted + deadLettersDeleted > 0)

@@ -62,7 +62,7 @@ async function restoreWithin(
   };
   const nowMs = database.now.getTime();
   const known = await readTenants(database, session, unsaved, [...rows.values()]);
-  const liveUntilMs = await readLifetimes(database, rows.values(), session);
+  const liveUntilMs = await readLifetimes(database, rows.values(), session, new Date(nowMs));
   const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs, { ...known, liveUntilMs });
   const sent = unsaved.filter(({ id }) => !decided.has(id));
   const inserted = await insertWithin(database, session, sent, NO_KEYS);

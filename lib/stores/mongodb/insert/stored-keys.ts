@@ -76,18 +76,21 @@ export async function readTenants(
   return { tenants: new Set(owners.map(({ tenant }) => tenant)), metadataOf: (id) => byId.get(id) };
 }
 
-export function keyRowOf({ jobId, name, tenant, expiresAt, lastsWhileLive }: KeyDocument): KeyRow {
-  return { id: jobId, name, tenant, expiresAtMs: expiresAt.getTime(), lastsWhileLive };
+export function keyRowOf(document: KeyDocument): KeyRow {
+  const { jobId, name, tenant, expiresAt, periodEndsAt = expiresAt, lastsWhileLive } = document;
+  return { id: jobId, name, tenant, expiresAtMs: periodEndsAt.getTime(), lastsWhileLive };
 }
 
-/** Reads the `liveUntilMs` of `KnownTenants`. Sends a command only if an expired key may still be held by its job. */
+/** Reads the `liveUntilMs` of `KnownTenants`. Sends a command only if a key whose period is over `at` that time may be held by its job. */
 export async function readLifetimes(
   database: Database,
   rows: Iterable<KeyDocument>,
   session?: ClientSession,
+  at = database.now,
 ): Promise<(id: string) => number | undefined> {
-  const { now } = database;
-  const ids = [...rows].flatMap((row) => (row.expiresAt <= now && mayOutlastPeriod(row) ? row.jobId : []));
+  const ids = [...rows].flatMap((row) =>
+    (row.periodEndsAt ?? row.expiresAt) <= at && mayOutlastPeriod(row) ? row.jobId : [],
+  );
   const options = { session, projection: { status: 1, endedAt: 1 } };
   const found = await readInParts(ids, ($in) => database.jobs.find({ _id: { $in } }, options));
   const byId = new Map(found.map((job) => [job._id, isLive(job) ? Infinity : job.endedAt?.getTime()]));
@@ -140,7 +143,7 @@ export async function readKeys(
       ? { id: job._id, name: job.name, tenant: job.tenant, createdAt: job.createdAt, state: job }
       : undefined;
   const { now } = database;
-  const liveUntilMs = await readLifetimes(database, rows.values(), session);
+  const liveUntilMs = await readLifetimes(database, rows.values(), session, now);
   const heads = [...holders.values(), ...lastJobs.values()];
   return {
     ...(await readTenants(database, session, jobs, [...rows.values(), ...heads])),
