@@ -1,5 +1,6 @@
 /** Tests that the injected services act as the tenant of the request or job that calls them. `scope.spec.ts` tries each method. */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
 import {
   defineJob,
@@ -212,34 +213,34 @@ describe("a tenant's action that names a job without a tenant", () => {
   });
 });
 
-describe.each([{}, { encryption: { keys: { first: 'ab'.repeat(32) } } }])(
-  'a job from before context.tenant, with the options %j',
-  (options) => {
-    it('is found and changed by its id only in the context of the tenant that it has saved', async () => {
-      const old = await boot(undefined, { ...options, context: hooks });
-      const { id } = await north(() => old.scheduler.enqueue(Mail, 'north', LATER));
-      const batch = await north(() => old.scheduler.enqueueBatch(Work, ['']));
-      const { scheduler } = await boot({ mail: [Mail, () => 'sent'] }, options);
-      await as('south', async () => {
-        expect([await scheduler.get(id), await scheduler.cancel(id)]).toEqual([undefined, false]);
-        expect(await scheduler.cancel({ id })).toMatchObject({ matched: 0 });
-        await expect(scheduler.batch(batch.id).cancel()).rejects.toMatchObject({ code: 'BATCH_NOT_FOUND' });
-      });
-      await north(async () => {
-        expect(await scheduler.get(id)).toMatchObject({ payload: 'north' });
-        expect(await scheduler.explain(id)).toMatchObject({ status: 'pending' });
-        expect(await scheduler.pause({ id })).toMatchObject({ changed: 1 });
-        expect([await scheduler.resume(id), await scheduler.reschedule(id, { delay: 0 })]).toEqual([
-          true,
-          true,
-        ]);
-        expect(await scheduler.handle(id).result()).toBe('sent');
-        expect(await scheduler.discard(id)).toBe(true);
-        await scheduler.batch(batch.id).cancel();
-      });
+describe.each([
+  ['a plain', {}],
+  ['an encrypted', { encryption: { keys: { first: randomBytes(32) } } }],
+])('%s job from before context.tenant', (_, options) => {
+  it('is found and changed by its id only in the context of the tenant that it has saved', async () => {
+    const old = await boot(undefined, { ...options, context: hooks });
+    const { id } = await north(() => old.scheduler.enqueue(Mail, 'north', LATER));
+    const batch = await north(() => old.scheduler.enqueueBatch(Work, ['']));
+    const { scheduler } = await boot({ mail: [Mail, () => 'sent'] }, options);
+    await as('south', async () => {
+      expect([await scheduler.get(id), await scheduler.cancel(id)]).toEqual([undefined, false]);
+      expect(await scheduler.cancel({ id })).toMatchObject({ matched: 0 });
+      await expect(scheduler.batch(batch.id).cancel()).rejects.toMatchObject({ code: 'BATCH_NOT_FOUND' });
     });
-  },
-);
+    await north(async () => {
+      expect(await scheduler.get(id)).toMatchObject({ payload: 'north' });
+      expect(await scheduler.explain(id)).toMatchObject({ status: 'pending' });
+      expect(await scheduler.pause({ id })).toMatchObject({ changed: 1 });
+      expect([await scheduler.resume(id), await scheduler.reschedule(id, { delay: 0 })]).toEqual([
+        true,
+        true,
+      ]);
+      expect(await scheduler.handle(id).result()).toBe('sent');
+      expect(await scheduler.discard(id)).toBe(true);
+      await scheduler.batch(batch.id).cancel();
+    });
+  });
+});
 
 describe("the statistics in a tenant's context", () => {
   it("show only that tenant's jobs and errors, unless they are asked for all tenants", async () => {
