@@ -8,12 +8,14 @@ import { StepParts } from '../client/workflows/step-parts.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';
 import { providerWithServices } from '../nest/services.js';
 import { LimitStore } from '../store/limits/limit-store.js';
+import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { optionRefusal, readOption } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
 import { wallClockMs } from '../support/timing/clock.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
 import { ManualRuntime } from './manual-runtime.js';
+import { declaredHere } from './schedule-rows.js';
 import { SharedStore } from './shared-store.js';
 import { readScheduleFilter, type ScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { RecordingIntake, type Traces } from './traces.js';
@@ -91,6 +93,9 @@ function overrides(ownOnly: boolean, fires: ScheduleFilter): FactoryProvider[] {
     providerWithServices(Intake, INTAKE_SERVICES, (given) => new RecordingIntake(intakeOptions(given))),
     providerWithServices(LimitStore, ['store', 'intake'], ({ store: { limits }, intake }) =>
       tracesOf(intake).watchLimits(limits),
+    ),
+    providerWithServices(ScheduleStore, ['store', 'handlers'], ({ store, handlers }) =>
+      declaredHere(store.schedules, handlers),
     ),
     providerWithServices(StepParts, STEP_SERVICES, (given) =>
       stepParts(given, tracesOf(given.intake).watchSteps(given.store.steps)),

@@ -20,12 +20,13 @@ import {
 } from '../store/limits/limit-store.js';
 import type { Inserted, NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
-import type { ScheduleRow, ScheduleStore } from '../store/schedules/schedule-store.js';
+import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StepStore, StepWrite } from '../store/steps/step-store.js';
 import type { Store, StoreConnection } from '../store/store.js';
 import type { Clock } from '../support/timing/clock.js';
 import { type Treatments, withMembers, withTreatments } from '../support/with-members.js';
 import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
+import { declaredHere, withMappedRows } from './schedule-rows.js';
 import { registerSchedules } from './job-source.js';
 import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { bareKey } from '../jobs/rules/job-rules.js';
@@ -74,7 +75,7 @@ function privateConnection(
         within: (mock) => Promise.resolve(limitsInMock(limits, mock as MockTransaction | undefined)),
       }),
     ),
-    schedules: after(register, servedHere(schedules, handlers)),
+    schedules: after(register, declaredHere(servedHere(schedules, handlers), handlers)),
     steps: privateSteps(steps),
     close: () => Promise.resolve(),
   });
@@ -184,34 +185,11 @@ function withoutDurations(write: StepWrite): StepWrite {
 }
 
 /**
- * Makes the store report that a node can run a schedule if this app has a handler for its job, and that no schedule is
- * dormant. This applies even before the tester has registered as a node.
+ * Makes the store report that a node can run a schedule if this app has a handler for its job. This applies even before
+ * the tester has registered as a node.
  */
 function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleStore {
-  const marked = (rows: readonly ScheduleRow[]): ScheduleRow[] =>
-    rows.map((row) => ({ ...row, served: handlers.find(row.template.name) !== undefined, dormant: false }));
-  return withTreatments(store, {
-    list: async (request) => marked(await store.list(request)),
-    async byIds(ids) {
-      const found = await store.byIds(ids);
-      return { ...found, schedules: marked(found.schedules) };
-    },
-    now: 'returns no rows',
-    write: 'returns no rows',
-    mark: 'returns no rows',
-    delete: 'returns no rows',
-    within: 'returns no rows',
-    due: 'returns no rows',
-    fire: 'returns no rows',
-    promote: 'returns no rows',
-    trigger: 'returns no rows',
-    occurrences: 'returns no rows',
-    liveJobId: 'returns no rows',
-    updateDormancy: 'returns no rows',
-    cancelLeftJobs: 'returns no rows',
-    sweep: 'returns no rows',
-    forget: 'returns no rows',
-  } satisfies Treatments<ScheduleStore, 'returns no rows'>);
+  return withMappedRows(store, (row) => ({ ...row, served: handlers.find(row.template.name) !== undefined }));
 }
 
 export interface ImmediateIntakeParts extends IntakeOptions {

@@ -14,7 +14,9 @@ import {
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
-import { itWithTransactions } from '../../support/test-store.js';
+import { deferred } from '../../support/engine-node.js';
+import { itWithTransactions, TEST_STORE } from '../../support/test-store.js';
+import { until } from '../../support/until.js';
 import { TransactionalApps } from '../worker/transactional-apps.js';
 
 const fixture = new TransactionalApps();
@@ -110,5 +112,71 @@ describe('@Recurring with transactional', () => {
 
     await job!.result();
     expect(await fixture.notes()).toEqual(['closing after 1 failure']);
+  });
+});
+
+describe('a schedule that is deleted while its transactional job runs', () => {
+  itWithTransactions('commits together with the writes of the job that deletes it', async () => {
+    const Last = defineJob('last');
+    @Injectable()
+    class Jobs {
+      @Job(Last, { transactional: true })
+      async last(_: unknown, ctx: TransactionalJobContext): Promise<void> {
+        await app.get(RecurringScheduler).delete('last');
+        await fixture.write(ctx, 'done');
+      }
+    }
+    const { app } = await fixture.boot(Jobs);
+    const recurring = app.get(RecurringScheduler);
+    await recurring.create({ id: 'last', every: '1h', job: Last });
+
+    await (await recurring.trigger('last')).job!.result();
+
+    expect([await fixture.notes(), await recurring.get('last')]).toEqual([['done'], undefined]);
+  });
+
+  itWithTransactions(
+    'does not start that job again, and keeps its writes only if it has succeeded',
+    async () => {
+      const Last = defineJob('last');
+      const [started, deleted] = [deferred(), deferred()];
+      @Injectable()
+      class Jobs {
+        @Job(Last, { transactional: true })
+        async last(_: unknown, ctx: TransactionalJobContext): Promise<void> {
+          await fixture.write(ctx, 'done');
+          started.resolve();
+          await deleted.promise;
+        }
+      }
+      const { app, scheduler } = await fixture.boot(Jobs);
+      const recurring = app.get(RecurringScheduler);
+      await recurring.create({ id: 'last', every: '1h', job: Last });
+      const { id } = (await recurring.trigger('last')).job!;
+      await started.promise;
+
+      await recurring.delete('last');
+      deleted.resolve();
+
+      await until(async () => (await scheduler.get(id))?.endedAt, 10_000);
+      // On MongoDB, any change of a running job rolls back the job's transaction.
+      const [status, notes] = TEST_STORE === 'mongodb' ? ['canceled', []] : ['succeeded', ['done']];
+      expect([await scheduler.get(id), await fixture.notes()]).toMatchObject([
+        { status, executions: 1 },
+        notes,
+      ]);
+    },
+  );
+});
+
+describe('manualRatchet', () => {
+  it('does not show the schedules of the app under test as dormant', async () => {
+    @Injectable()
+    class Jobs {
+      @Recurring('@yearly', { id: 'report' })
+      report(): void {}
+    }
+    const recurring = (await bootManually(Jobs)).get(RecurringScheduler);
+    expect(await recurring.get('report')).toMatchObject({ dormant: false });
   });
 });
