@@ -137,6 +137,8 @@ export interface HandlerTransactionSource {
   isSuspended?(transaction: unknown): boolean;
   /** @internal The method with which the app begins its own transactions on the same client. */
   readonly callbacks?: CallbackMethod;
+  /** @internal The method that fires the client's hooks, if those can write in a transaction after its callback has returned. */
+  readonly hooks?: CallbackMethod;
 }
 
 /** @internal A method that calls a callback with a new transaction, such as `db.transaction`. No member may throw. */
@@ -152,6 +154,8 @@ export interface CallbackMethod extends CallbackClient {
    */
   owns(handle: unknown, receiver: unknown): boolean;
   isOnReplica?(handle: unknown): boolean;
+  /** Set if the method takes no callback, but calls the app's code itself. Returns the handle that the code works with, if any. */
+  handleIn?(given: readonly unknown[]): unknown;
   /** True if the client leaves the transaction open when the callback returns something other than a promise. */
   readonly mayEndByHand?: true;
 }

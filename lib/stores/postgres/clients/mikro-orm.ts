@@ -5,6 +5,7 @@
 import { ratchetError } from '../../../errors/catalogue.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { MikroOrmHandle } from '../../../jobs/definition/transaction-types.js';
+import { OwnTransaction } from '../../../jobs/own-transaction.js';
 import { hasLeftTransaction, watchEnds } from '../../../store/transactions/mikro-orm-ends.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
@@ -60,16 +61,16 @@ export function fromMikroOrm(
   const em = (at(orm, 'em') ?? orm) as Manager;
   requireRoot('fromMikroOrm', mikroOrm.owns(em), 'an instance of MikroORM or its EntityManager');
   watchEnds(em);
+  const ofThisOrm = {
+    owns: (fork: unknown) => at(fork, 'config') === em.config,
+    isOpen: (fork: Manager) => Boolean(fork.getTransactionContext()),
+  };
   return {
     poolSize: poolSizeOf(options, at(em.config.get('pool'), 'max')),
     run: (work, isolationLevel) => withHooksMoved(em.fork()).transactional(work, { isolationLevel }),
     afterBegin: (fork: Manager, fire) => hooksOf(fork).start(fire),
-    callbacks: {
-      object: em,
-      name: 'transactional',
-      owns: (fork) => at(fork, 'config') === em.config,
-      isOpen: (fork: Manager) => Boolean(fork.getTransactionContext()),
-    },
+    callbacks: { ...ofThisOrm, object: em, name: 'transactional' },
+    hooks: { ...ofThisOrm, object: em.getEventManager(), name: 'dispatchEvent', handleIn: forkOfWriteHook },
     flush: (fork: Manager) => fork.flush(),
     async beforeCommit(fork: Manager) {
       // The app's `context.run` may have changed entities after the handler returned. Even an empty flush fires hooks.
@@ -83,6 +84,17 @@ export function fromMikroOrm(
       return !fork.getTransactionContext() || (current !== fork && hasLeftTransaction(current));
     },
   };
+}
+
+/** MikroORM's last flush and the commit follow the app's callback, so their hooks must join by themselves. */
+const WRITE_HOOK = /^(?:before|on|after)(?:Flush|Create|Update|Upsert|Delete)$|^beforeTransactionCommit$/;
+
+function forkOfWriteHook([event, args]: readonly unknown[]): Manager | undefined {
+  if (!WRITE_HOOK.test(event as string)) return undefined;
+  const fork = at(args, 'em') as Manager | undefined;
+  // The transaction of a job has rules of its own.
+  if (!fork?.getTransactionContext() || fork === OwnTransaction.current()?.handle) return undefined;
+  return hasLeftTransaction(fork) ? undefined : fork;
 }
 
 const hooksOfFork = new WeakMap<Manager, TransactionHooks>();

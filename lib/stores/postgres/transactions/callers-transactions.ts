@@ -71,7 +71,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       reaches: (transaction) => store.reachedBy(transaction),
       join: (runner, job) => this.#joined.of(runner, this.#afterCommit.watch(runner), job),
     });
-    const methods = [dataSource && callbacksOf(dataSource), source?.callbacks];
+    const methods = [dataSource && callbacksOf(dataSource), source?.callbacks, source?.hooks];
     this.#callbacks = new FollowedCallbacks(
       methods.filter((method) => method !== undefined),
       modules,

@@ -70,7 +70,7 @@ function follow(holder: object, method: CallbackMethod): () => void {
   const { name } = method;
   const known = wrappings.get(holder);
   const isInPlace = (wrapping: Wrapping): boolean => Reflect.get(holder, name) === wrapping.wrapper;
-  const wrapping = known && isInPlace(known) ? known : wrap(holder, name);
+  const wrapping = known && isInPlace(known) ? known : wrap(holder, method);
   wrapping.followers.add(method);
   return () => {
     wrapping.followers.delete(method);
@@ -80,10 +80,13 @@ function follow(holder: object, method: CallbackMethod): () => void {
   };
 }
 
-function wrap(holder: object, name: string): Wrapping {
+function wrap(holder: object, method: CallbackMethod): Wrapping {
+  const { name } = method;
   const original = Reflect.get(holder, name) as Method;
   const followers = new Set<CallbackMethod>();
   function wrapper(this: unknown, ...given: unknown[]): unknown {
+    const handle = method.handleIn?.(given);
+    if (handle !== undefined) return followed(() => original.apply(this, given), followers, this)(handle);
     const index = given.findIndex((each) => typeof each === 'function');
     if (index >= 0) given[index] = followed(given[index] as Method, followers, this);
     return original.apply(this, given);
