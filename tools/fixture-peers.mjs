@@ -87,4 +87,10 @@ for (const [version, cwd] of Object.entries({ 6: 'older', 7: '.' })) {
     new RegExp(`^(?!failed:)[^]*MikroORM ${version} on MongoDB`),
   );
 }
+await rm(join(folder, 'node_modules/@nestjs-cls'), { recursive: true });
+checks.equal(
+  'peers: nestjs-cls with a plugin that only the app can import',
+  await node(['older/src/cls.js'], await emptyDatabases(server)),
+  WITH_CLS.join('\n'),
+);
 checks.finish();
