@@ -34,7 +34,7 @@ const ORDINARY_WORDS = new Set(
   `a absent access account already an and are at auth authentication authorization bad blank can cannot connect
   connection could credentials denied did disabled does empty error expected expired failed failure false field
   forbidden format found from has header in incorrect input insufficient invalid is it jwt malformed may mismatch missing
-  must no none not null of only option or password permission please read received refresh refused rejected renew request
+  must no none not null of only option or password permission please profile read received refresh refused rejected renew request
   required requires reset revoked rotate scheme should signature string that the this timed timeout to token tokens too
   true unable unauthorized unavailable undefined unexpected unknown unset unsupported user value was with wrong you your`.split(
     /\s+/,

@@ -216,10 +216,10 @@ function isHarmless(before: string, key: string, separator: string, after: strin
   if (isBare && before.endsWith('"') && /^(?:[a-z]{1,12}(?:[.:#-][a-z]{1,12})*|\d{1,3})\\*"/.test(value))
     return true;
   if (isHeader || isChosenByPeople(key)) return false;
-  // A generated secret is neither a port nor a line number, and is not the first of several plain words.
+  // A generated secret is neither a port nor a line number, and does not read like the start of a sentence.
   return isBare
     ? /^(?:\d{1,5}(?![\w+=-]|\.\w)|:[A-Z])/.test(value)
-    : /^[A-Za-z][a-z]{0,9} [a-z]+\b(?![=:])/.test(value);
+    : /^(?:[A-Z][a-z]{1,11}|[a-z]{2,10}(?:ed|ing)) [a-z]+\b(?![=:])/.test(value);
 }
 
 /**

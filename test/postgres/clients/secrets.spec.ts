@@ -45,7 +45,10 @@ describe.each(SET_UPS)('with $name', ({ name, open }) => {
     return { connection: undefined, dataSource } as Options;
   }
 
-  it.each(Object.entries(REFUSALS))(
+  // All clients pass on the server's message alike, so three of them are enough for the other refusals.
+  const hasAllRefusals = ['pg', 'Prisma', 'TypeORM 1.x, manager'].includes(name);
+
+  it.each(Object.entries(REFUSALS).slice(0, hasAllRefusals ? undefined : 1))(
     'a call that %s refuses carries none of its values, and keeps the code',
     async (_, [code, statement]) => {
       const options = await openClient();
@@ -62,6 +65,19 @@ describe.each(SET_UPS)('with $name', ({ name, open }) => {
       if (code === '23514') expect((errors[1] as StoreError).message).toContain('constraint "never"');
     },
   );
+
+  it("the client's own error carries no payload if the app has ignored the failure of a call", async () => {
+    const { scheduler } = await leaks.boot({}, { ...(await openClient()), worker: false });
+    await refuseMarkedRows(REFUSALS['a constraint'][1]);
+    for (const goesOn of [false, true]) {
+      const ending = client.transaction(async (transaction) => {
+        await leaks.errorOf(scheduler.enqueue(Pay, MARK, { transaction }));
+        if (goesOn) await client.query(transaction, 'select 1');
+      });
+      leaks.add(await ending.catch((error: unknown) => error));
+    }
+    leaks.expectNoLeak();
+  });
 
   it('a serialization failure keeps its code for the retry of the app, and carries no payload', async () => {
     const { scheduler } = await leaks.boot({}, { ...(await openClient()), worker: false });

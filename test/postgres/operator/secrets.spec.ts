@@ -155,6 +155,52 @@ describe('an error with secrets', () => {
   });
 });
 
+describe('an error that 0.4.0 has stored with its secrets', () => {
+  const OLD = 'Error: GET https://maps.test/?key=hunter2 with Bearer hunter2 failed';
+
+  it('is redacted in explanations, on the dashboard and on the command line', async () => {
+    const { app, scheduler } = await apps.boot({ run: [Payroll, refuseSalary] });
+    const job = await scheduler.enqueue(Payroll, { salary: '1' });
+    await failureOf(scheduler, job);
+    for (const table of ['dead_letter', 'execution'])
+      await apps.database.query(`update ratchet.${table} set error = '${OLD}'`);
+    const operator = app.get(Operator);
+    const shown = [
+      (await scheduler.explain(job.id)).sentence,
+      await operator.job(job.id),
+      await operator.deadLetter(),
+      await cli(apps.database.url, `explain ${job.id}`),
+    ];
+    for (const one of shown)
+      expect(JSON.stringify(one)).toContain('key=[redacted] with Bearer [redacted] failed');
+    expect(JSON.stringify([shown, await scheduler.diagnose()])).not.toContain('hunter2');
+  });
+
+  it("is replayed as the first execution saw it, and is redacted in the job's new error and the log", async () => {
+    const seen: string[] = [];
+    const { scheduler, start } = await bootFlow(apps, async (ctx) => {
+      const error = await ctx
+        .step('call', () => Promise.reject(new UnrecoverableError('no')))
+        .catch((one: unknown) => one);
+      await ctx.waitForSignal('answer', Answered.for('7'));
+      seen.push((error as Error).message);
+      throw error;
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const value = JSON.stringify({ name: 'Error', message: OLD });
+    await apps.database.query(
+      `update ratchet.step set error = '${OLD}', value = '${value}' where name = 'call'`,
+    );
+    await scheduler.signal(Answered, { by: 'ann' }, { key: '7' });
+    const stored = await failureOf(scheduler, job);
+    await until(() => apps.lines(/dead letter/).length > 0);
+    expect(seen[0]).toContain(OLD);
+    expect(stored).toContain('Bearer [redacted]');
+    expect([stored, ...apps.lines(/./)].join()).not.toContain('hunter2');
+  });
+});
+
 describe('the message of an error', () => {
   async function failWith(messages: string[]) {
     const { app, scheduler } = await apps.boot({

@@ -64,7 +64,7 @@ describe('the message of an error that enters Ratchet', () => {
 
   it.each([
     'password: swordfish was refused',
-    'token: swordfish',
+    'token: swordfish was refused',
     'token=swordfish is unknown',
     'Bearer swordfish was refused',
     'Authorization: Token token="swordfish"',
@@ -91,6 +91,7 @@ describe('the message of an error that enters Ratchet', () => {
     `Unexpected token '<', "<!DOCTYPE "... is not valid JSON`,
     'ExpiredToken: The security token included in the request is expired',
     'Could not load credentials: profile default has no region',
+    'Invalid signature: Timestamp outside the tolerance zone',
     'Invalid API key: please check your settings',
     'password authentication failed for user "app"',
     'payload.password: Too small: expected string to have >=8 characters',

@@ -39,12 +39,18 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
       // A statement of postgres.js starts when its `then` is called, which `await` does only in a later microtask. A
       // statement that the app starts in the meantime, such as a rollback to a savepoint, would overtake this
       // statement.
-      return sql.unsafe(text, values).then((rows) => [...rows]);
+      return sql.unsafe(text, values).then((rows) => [...rows], rethrowWithoutValues);
     },
     // This timeout ends the session between two statements. If a running statement were cut off instead, postgres.js 3
     // would keep the error and later throw it as an uncaught exception.
     discardNow: async () => sql.unsafe('set local idle_in_transaction_session_timeout = 1'),
   };
+}
+
+/** postgres.js keeps the error of a failed statement, and `sql.begin()` later rejects with that same object. */
+function rethrowWithoutValues(error: object): never {
+  for (const key of ['parameters', 'args', 'detail', 'where']) Reflect.deleteProperty(error, key);
+  throw error;
 }
 
 /**
