@@ -3,7 +3,6 @@
  * this is the one place where their secrets are removed. User code can throw anything, so these functions must never
  * throw themselves.
  */
-import { isDeepStrictEqual } from 'node:util';
 import { withoutUrlCredentials } from './credentials.js';
 import { RATCHET_ERROR_MARK } from './ratchet-error.js';
 import { redactAndCut, redactErrorText, redactMessage, redactTokens } from './secret-text.js';
@@ -30,7 +29,8 @@ const descriptions = new WeakMap<
   { readonly raw: RawError; readonly description: ErrorDescription }
 >();
 
-type RawError = Record<keyof ErrorDescription, string | undefined>;
+const PARTS = ['name', 'message', 'code', 'stack'] as const;
+type RawError = Record<(typeof PARTS)[number], string | undefined>;
 
 /**
  * Describes any thrown value, and never throws. This also holds for `null`, getters that throw, revoked proxies and
@@ -57,7 +57,7 @@ export function describeError(error: unknown): ErrorDescription {
   if (raw.message === undefined && raw.stack === undefined)
     return { ...redacted(error, raw), message: shownObject(error) };
   const known = descriptions.get(error);
-  if (known && isDeepStrictEqual(known.raw, raw)) return known.description;
+  if (known && PARTS.every((part) => known.raw[part] === raw[part])) return known.description;
   const description = redacted(error, raw);
   descriptions.set(error, { raw, description });
   return description;
