@@ -17,7 +17,7 @@ const inFull = (value: unknown): string =>
 /** Returns the text that Nest's logger prints for a value. */
 class Printer extends ConsoleLogger {
   print(value: unknown): string {
-    return String(this.stringifyMessage(value, 'error'));
+    return this.stringifyMessage(value, 'error');
   }
 }
 
@@ -52,7 +52,7 @@ export class LeakWatch {
   }
 
   add(value: unknown): void {
-    this.#seen.push(inFull(value), new Printer().print(value), JSON.stringify(value) ?? '');
+    this.#seen.push(inFull(value), new Printer().print(value), JSON.stringify([value]));
   }
 
   /** Collects and returns the error with which a call rejects. */

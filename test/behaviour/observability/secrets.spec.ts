@@ -26,6 +26,10 @@ const CLEAN = 'GET https://maps.test/v1?key=[redacted] with Bearer [redacted] fa
 const POLICY = { maxRetries: 1, backoff: AT_ONCE, keepLogs: true } as const;
 const Work = defineJob('work', POLICY);
 
+function raise(thrown: unknown): never {
+  throw thrown;
+}
+
 function fail(): never {
   throw new Error(TEXT);
 }
@@ -55,8 +59,8 @@ describe('a secret in an error is not stored, logged, emitted, traced or sent', 
     ['a handler throws it', fail],
     ['it is a cause', () => Promise.reject(new Error('no', { cause: new Error(TEXT) }))],
     ['it is in an AggregateError', () => Promise.any([Promise.reject(new Error(TEXT))])],
-    ['a string is thrown', () => Promise.reject(TEXT)],
-    ['an object is thrown', () => Promise.reject({ reason: TEXT, token: MARK })],
+    ['a string is thrown', () => raise(TEXT)],
+    ['an object is thrown', () => raise({ reason: TEXT, token: MARK })],
     ['a step throws it', (ctx) => ctx.step('call', fail)],
     [
       'a handler returns the error of a step',
@@ -151,7 +155,7 @@ describe('a call that Ratchet rejects', () => {
       () => scheduler.enqueue(Pay, large),
       () => scheduler.enqueue(Pay, null, { metadata: large }),
       () => scheduler.enqueue(Pay, null, whole(value)),
-      () => scheduler.enqueue(whole(value) as typeof Pay, Pay),
+      () => scheduler.enqueue(whole(value), whole(Pay)),
       () => scheduler.enqueue(defineJob('tagged', { tags: whole }), whole(value)),
       () => scheduler.enqueue(defineJob('limited', { concurrency: { limit: 1, key: whole } }), whole(value)),
       () => scheduler.enqueueMany(Pay, whole([MARK])),

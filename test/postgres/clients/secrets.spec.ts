@@ -1,7 +1,7 @@
 /** Tests that a call which PostgreSQL refuses carries none of its values, whichever client has sent it. */
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type StoreError } from 'nestjs-ratchet';
-import { type DataSource, type EntityManager } from 'typeorm';
+import { type DataSource } from 'typeorm';
 import { type Options } from '../../support/handler-app.js';
 import { LeakWatch, MARK } from '../../support/leak-watch.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
@@ -41,7 +41,7 @@ describe.each(SET_UPS)('with $name', ({ name, open }) => {
   async function openClient(): Promise<Options> {
     client = await open(apps.database.url);
     if (!name.startsWith('TypeORM')) return { handlerTransactions: client.source };
-    const dataSource = Reflect.get(client.root as EntityManager, 'connection') as DataSource;
+    const { connection: dataSource } = client.root as unknown as { connection: DataSource };
     return { connection: undefined, dataSource } as Options;
   }
 

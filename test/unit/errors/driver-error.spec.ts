@@ -23,7 +23,7 @@ const server = () =>
 describe('the error of a failed statement', () => {
   it.each<[string, Error]>([
     ['pg', server()],
-    ['TypeORM', errorWith(REFUSED, { ...server(), parameters: ['hunter2'], driverError: server() })],
+    ['TypeORM', Object.assign(server(), { parameters: ['hunter2'], driverError: server() })],
     ['Drizzle', errorWith('Failed query: insert\nparams: hunter2', { params: ['hunter2'], cause: server() })],
     ['Sequelize', errorWith(REFUSED, { parameters: ['hunter2'], original: server(), parent: server() })],
     ['Knex', errorWith(`insert into job values ('hunter2 - a') - ${REFUSED}`, { code: '23514' })],

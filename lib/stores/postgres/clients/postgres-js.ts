@@ -48,7 +48,7 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
 }
 
 /** postgres.js keeps the error of a failed statement, and `sql.begin()` later rejects with that same object. */
-function rethrowWithoutValues(error: object): never {
+function rethrowWithoutValues(error: Error): never {
   for (const key of ['parameters', 'args', 'detail', 'where']) Reflect.deleteProperty(error, key);
   throw error;
 }
