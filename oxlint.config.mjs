@@ -133,8 +133,8 @@ const instanceofError = {
 const rawErrorInLog = {
   selector:
     'CallExpression[callee.property.name=/^(debug|log|warn|error)$/] TemplateLiteral ' +
-    ':matches(MemberExpression[property.name="message"], CallExpression[callee.name=/^error(Headline|Text)$/])',
-  message: 'An error text may hold secrets. Log it with redactedMessage or redactedHeadline.',
+    'MemberExpression[property.name="message"]',
+  message: 'The message of an error may hold secrets. Log it with errorMessage or errorHeadline.',
 };
 const bareLogger = {
   selector: "NewExpression[callee.name='Logger']",
