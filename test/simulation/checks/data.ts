@@ -1,6 +1,7 @@
 /** Checks what happens to the app's values: payloads, contexts, encryption, transactions and retention. */
 import { RETENTION_MS } from '../cluster/cluster.js';
 import { type Result } from '../cluster/handlers.js';
+import { API_KEY } from '../cluster/service.js';
 import { type Call } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
 import { AFTERMATH_MS, type Facts, type Job, problem, type Rules } from './facts.js';
@@ -54,6 +55,13 @@ export const DATA_RULES: Rules = {
   *'with encryption, the store gets no readable value'({ history }) {
     for (const request of history.plaintextRequests)
       yield problem(`The request ${request} had a readable secret.`);
+  },
+
+  *'the secret in an error is neither stored nor logged'({ jobs, history }) {
+    for (const job of jobs)
+      for (const { error } of job.endings)
+        if (error?.includes(API_KEY)) yield problem(`The job shows "${error}".`, job);
+    for (const { line } of history.logs) if (line.includes(API_KEY)) yield problem(line);
   },
 
   *'the writes of a transactional handler or step commit once, with its record'(facts) {

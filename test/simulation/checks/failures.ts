@@ -1,4 +1,5 @@
 /** Checks how errors and crashes are counted, when they end a job, and that its failure handler then runs. */
+import { API_KEY } from '../cluster/service.js';
 import { FAILURE_SUFFIX } from '../cluster/observer.js';
 import { type Call, type Ending } from '../history.js';
 import {
@@ -117,7 +118,7 @@ export const FAILURE_RULES: Rules = {
           job.endings.some(isUndoFailure)
         )
           continue;
-        if (!ending.error?.includes(call.error.message.split('\n', 1).join()))
+        if (!ending.error?.includes(call.error.message.replace(API_KEY, '[redacted]').split('\n', 1).join()))
           yield problem(`The job shows "${ending.error}" instead of "${call.error.message}".`, job);
       }
   },

@@ -5,6 +5,9 @@ import { type Fault, type JobPlan, type Trouble } from '../workload/workload.js'
 import { currentTenant, SECRET } from './definitions.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
+/** Every error of the service quotes this key. */
+export const API_KEY = 'k3y-0f-th3-s3rv1c3';
+
 /** An error that the workload has planned. */
 export class ServiceError extends Error {
   override readonly name = 'ServiceError';
@@ -66,7 +69,7 @@ export class Service {
     // A kill has already ended the work.
     work.end ??= this.#endOf(trouble, heeded);
     work.toMs = Math.min(work.toMs, this.history.nowMs);
-    const message = `The request ended with ${work.end}, and the reply was ${SECRET}.`;
+    const message = `The request with ?key=${API_KEY} ended with ${work.end}, and the reply was ${SECRET}.`;
     if (work.end === 'done') return id;
     if (work.end === 'aborted') throw signal.reason;
     if (work.end === 'unrecoverable') throw new UnrecoverableError(message);
