@@ -150,7 +150,8 @@ export function toStoreError(error: unknown): unknown {
   const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
   const setUpError = (text: string): StoreError =>
     new StoreError('fatal', text, sourceCode, { cause: error, refused: 'set_up' });
-  if (message.includes(UNKNOWN_HINT)) return setUpError(INDEX_MISSING);
+  // The server gives this reason after the query, which `message` leaves out.
+  if (errorMessage(error).includes(UNKNOWN_HINT)) return setUpError(INDEX_MISSING);
   if (code === CODE.unauthorized)
     return setUpError(
       `MongoDB refused a command: ${message}. Connect as a database user with the role "readWrite".`,
