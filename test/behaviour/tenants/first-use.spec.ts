@@ -20,7 +20,6 @@ import {
   type RatchetTestingOptions,
 } from 'nestjs-ratchet/testing';
 import { type Work } from '../limits/support.js';
-import { captureLogs } from '../../support/engine-node.js';
 import { Stage } from '../../support/testing/limited-jobs.js';
 
 interface Saved {
