@@ -294,7 +294,7 @@ function idOf({ key, tenant = '', size }: Pick<Chunk, 'key' | 'tenant' | 'size'>
  */
 function keepsOthersOut({ isTrial, permits = [] }: ClaimedJob, chunk: Chunk): boolean {
   if (isTrial) return true;
-  const ownKeys = ['', keyText(chunk.key), chunk.handler.definition.perTenant && chunk.tenant];
+  const ownKeys = ['', keyText(chunk.key), chunk.handler.definition.perTenant !== false && chunk.tenant];
   return permits.some(
     ({ limit, key }) => limit.endsWith(DEBOUNCE_SUFFIX) && ownKeys.includes(unscoped(key).key),
   );

@@ -122,6 +122,17 @@ describe('a chunk that cannot grow', () => {
     await sees('succeeded', 1);
   });
 
+  it("starts if a tenant's job is debounced without a key", async () => {
+    const Debounced = defineJob<Row>('row.debounced', { debounce: { period: 1 } });
+    const { provider } = chunkHandler(Debounced, { size: 50, wait: '1h' });
+    const { scheduler } = await apps.boot(
+      {},
+      { context: { capture: () => undefined, run: (_saved, _ctx, next) => next(), tenant: 'shop' } },
+      { providers: [provider] },
+    );
+    await (await scheduler.forTenant('north').enqueue(Debounced, { no: 0 })).result();
+  });
+
   it('starts if its key is that of debounce, but gathers the jobs of several such keys', async () => {
     const Debounced = defineJob<Row>('row.debounced', { debounce: { key: byNo, period: 1 } });
     const { calls, sees, trickle } = await boot(Debounced, {
