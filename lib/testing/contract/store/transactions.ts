@@ -202,6 +202,15 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(answers).toEqual(transactions.watchRollback ? expected : expected.map(() => undefined));
   });
 
+  it('surroundingCallback, if the store has it, finds no callback for work that outlasts a transaction', async (scene) => {
+    const ended = Promise.withResolvers<void>();
+    const { late } = await scene.opened.inTransaction(() =>
+      Promise.resolve({ late: ended.promise.then(() => transactionsOf(scene).surroundingCallback?.()) }),
+    );
+    ended.resolve();
+    expect(await late).toBe(undefined);
+  });
+
   it('openedByHandler, if the store has it, ignores a transaction that no handler has opened', async (scene) => {
     const found = await scene.opened.inTransaction(() =>
       Promise.resolve(transactionsOf(scene).openedByHandler?.()),
