@@ -203,7 +203,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
   });
 
   it('surroundingCallback, if the store has it, finds no callback for work that outlasts a transaction', async (scene) => {
-    const ended = Promise.withResolvers<void>();
+    const ended: PromiseWithResolvers<void> = Promise.withResolvers();
     const { late } = await scene.opened.inTransaction(() =>
       Promise.resolve({ late: ended.promise.then(() => transactionsOf(scene).surroundingCallback?.()) }),
     );
