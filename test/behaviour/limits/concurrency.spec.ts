@@ -89,7 +89,7 @@ describe('a cluster-wide concurrency limit', () => {
     'starts the next job of a key without a poll when %s replaces the first job with a delayed job',
     async (method) => {
       const Call = defineJob<Work>('call', { concurrency: ONE_A_KEY, backoff: LATE });
-      const Free = defineJob<Work>('free');
+      const Free = defineJob<Work>(Call.name);
       const seen = new Witness();
       const poll = { burst: '1m', min: '1m', max: '1m' } as const;
       const { app, scheduler } = await apps.boot({ call: [Call, seen.handler(failOnce('a0'))] }, { poll });

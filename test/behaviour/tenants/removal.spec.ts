@@ -40,7 +40,7 @@ const BY = { actor: 'ann', via: 'cli' } as const;
 const LATER = { delay: '1h' } as const;
 
 const key = (text: string) => text;
-const Echo = defineJob<string>('echo', { keepLogs: true });
+const Echo = defineJob<string>('echo', { keepLogs: true, perTenant: false });
 const Flow = defineJob<string>('flow', { keepLogs: true });
 const Dropped = defineJob<string>('dropped', {
   history: 'drop',

@@ -28,6 +28,7 @@ const as = <T>(org: unknown, work: () => T): T => storage.run({ org, plan: 'pro'
 const field = (name: string) => (_: unknown, saved: unknown) => String((saved as Saved | undefined)?.[name]);
 
 const Digest = defineJob<string>('digest', {
+  perTenant: false,
   maxRetries: 0,
   tags: (_, saved) => [field('plan')(_, saved)],
 });
@@ -179,7 +180,7 @@ describe('the schedule of a tenant', () => {
     expect(await as('b', () => recurring.cancelRecurringJobByBusinessKey('k'))).toBe(true);
 
     // This is the schedule as it was saved before the job became perTenant.
-    await recurring.update('a', { job: defineJob('own') });
+    await recurring.update('a', { job: defineJob('own', { perTenant: false }) });
     expect(await recurring.trigger('a')).toMatchObject({ outcome: 'skipped', heldBy });
     await scheduler.cancel(heldBy);
     await as('b', () => scheduler.enqueue(Digest, 'manual', { businessKey }));

@@ -20,6 +20,7 @@ const apps = new HandlerApps();
 const Work = defineJob<string, string>('work', { keepLogs: true });
 const Dropped = defineJob<string>('dropped', { history: 'drop' });
 const Ordered = defineJob<string>('ordered', {
+  perTenant: false,
   concurrency: { limit: 1, key: () => 'shared', onFailure: 'hold' },
   limitPerTenant: false,
 });

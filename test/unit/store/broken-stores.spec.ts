@@ -189,10 +189,10 @@ const BREAKAGES: readonly Control[] = [
       });
     },
   ],
-  ignoring('keyCheck', 'keyCheck reports the status and another name'),
+  ignoring('keyCheck', 'keyCheck reports the status of the owner'),
   ignoring('metadata', 'a global businessKey never gives a tenant'),
   ignoring('tenantField', 'a global idempotencyKey never gives a tenant'),
-  ignoring('isScopeUnknown', 'a businessKey with isScopeUnknown'),
+  ignoring('isScopeUnknown', 'a businessKey with isScopeUnknown gets'),
   ignoring('receipt', 'a debounced call with a receipt'),
   ignoring('calledAtMs', 'between calledAtMs and its insert'),
   [
