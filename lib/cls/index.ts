@@ -109,8 +109,8 @@ export function fromCls<Saved = SavedValues>(
   const hooks = [transaction, run, capture];
   const context = { ...settings, keepInSchedules, capture, run };
   if (transactionHost === false) return { context };
-  const isExpected = transactionHost !== undefined || hasPlugin();
-  return { context, [isExpected ? 'transaction' : OFFERED_TRANSACTION]: transaction };
+  if (transactionHost !== undefined || hasPlugin()) return { context, transaction };
+  return { context: Object.assign(context, { [OFFERED_TRANSACTION]: transaction }) };
 }
 
 async function resolveForJob(app: AppCls, proxies: true | unknown[], saved: unknown): Promise<void> {

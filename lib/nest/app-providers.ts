@@ -23,7 +23,7 @@ export function connectOptions<Options>(
 ): Options {
   if (bootObservers.size === 0 || typeof options !== 'object' || options === null) return options;
   const given = at(options, 'transaction');
-  const transaction: unknown = given ?? Reflect.get(options, OFFERED_TRANSACTION);
+  const transaction = given ?? at(options, 'context', OFFERED_TRANSACTION);
   const hooks = [transaction, at(options, 'context', 'capture'), at(options, 'context', 'run')];
   for (const observe of bootObservers) observe({ providers: providersOf(modules), hooks, instance });
   return (transaction ?? given) === given ? options : { ...options, transaction };

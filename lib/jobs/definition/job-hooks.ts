@@ -63,8 +63,8 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
 export const optionalTransactions = new WeakMap<object, () => boolean>();
 
 /**
- * The key under which `fromCls` offers the module option `transaction` if it cannot load the plugin, which the app may have all
- * the same. Spreading the options keeps this key, and does not replace the app's own `transaction`.
+ * The key in `context` under which `fromCls` offers the module option `transaction` if it cannot load the plugin, which the app
+ * may have all the same. Spreading the result of `fromCls` then does not replace the app's own `transaction`.
  */
 export const OFFERED_TRANSACTION = Symbol('ratchet: offered transaction');
 
