@@ -67,6 +67,14 @@ describe.each(KINDS)('an %s', (kind) => {
       expect(await call(tenant, key)).toMatchObject({ id, created: false });
   });
 
+  it('gives a tenant the result of the job that has taken it without a tenant', async () => {
+    const { call } = await boot();
+    await call(undefined, key);
+    const repeat = await call('north', key);
+    await boot({ invoice: [Invoice, () => 'sent'] });
+    expect(await as('north', () => repeat.result())).toBe('sent');
+  });
+
   it('goes either to the tenants or to the call without a tenant, when all call at once', async () => {
     const callers = [await boot(), await boot(), await boot()];
     for (let no = 0; no < 15; no += 1) {

@@ -103,6 +103,22 @@ export function describeTakenKeys({ it, expect }: Cases): void {
         }
   });
 
+  it('a spooled call repeats an expired idempotency key whose job was live at the time of that call', async (scene) => {
+    const idempotencyKey = { key: 'webhook', expiresInMs: HOUR_MS, lastsWhileLive: true } as const;
+    const { id } = await scene.node.inserted(scene.node.job({ idempotencyKey }));
+    const spooled = async () => {
+      scene.travel(2 * HOUR_MS);
+      const acceptedAt = await scene.jobs.now();
+      return { ...scene.node.job({ idempotencyKey }), acceptedAt, runAt: acceptedAt };
+    };
+    const [first, second] = [await spooled(), await spooled()];
+    expect(await scene.jobs.restore([first])).toMatchObject([{ ...EXISTING, id }]);
+    scene.travel(HOUR_MS);
+    await scene.jobs.cancel(id);
+    expect(await scene.jobs.restore([second])).toMatchObject([{ ...EXISTING, id }]);
+    expect(await scene.jobs.restore([await spooled()])).toMatchObject([CREATED]);
+  });
+
   it("a job with a tenant's idempotency key is claimed with the value for its handler", async (scene) => {
     const job = await scene.node.claimOne(jobOf(scene, 'idempotencyKey', 'ключ', scoped(A)));
     expect(job.idempotencyKey).toBe(handlerKeyOf(scopedKey('a', 'ключ')));
