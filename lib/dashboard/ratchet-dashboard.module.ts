@@ -55,7 +55,7 @@ export interface RatchetDashboardOptions<Request = DashboardRequest> {
    * Decides who may view the dashboard and who may run actions. For development without a guard, use the command
    * `npx nestjs-ratchet dashboard`.
    */
-  readonly guard?: DashboardGuardFunction<Request> | DashboardGuard<Request> | Type<DashboardGuard<Request>>;
+  readonly guard: DashboardGuardFunction<Request> | DashboardGuard<Request> | Type<DashboardGuard<Request>>;
 }
 
 /** Options of {@link RatchetDashboardModule.forRootAsync}. */

@@ -82,7 +82,7 @@ describe('the option ssl of an app whose URL has an sslmode', () => {
     const url = `${apps.database.url}?sslmode=disable`;
     const dataSource = await new DataSource({ type: 'postgres', url, ssl: true }).initialize();
     await expect(
-      apps.boot({}, { connection: undefined, dataSource }).finally(() => dataSource.destroy()),
+      apps.boot({}, { connection: undefined, dataSource } as never).finally(() => dataSource.destroy()),
     ).rejects.toThrow(/^INVALID_OPTION: .*dataSource asks for TLS/);
   });
 
