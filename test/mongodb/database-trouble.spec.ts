@@ -43,7 +43,7 @@ async function openApp(options?: MongoClientOptions) {
   client = await MongoClient.connect(servers.url, options);
   const entries = await client.db().createCollection<{ what: string }>('entry');
   return {
-    options: { store: mongoStore({ client }) },
+    options: { store: mongoStore({ client, database: 'test' }) },
     write: async (session: unknown, what: string) => {
       await entries.insertOne({ what }, { session: session as ClientSession });
     },
