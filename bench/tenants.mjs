@@ -147,7 +147,7 @@ async function firstPage(database) {
   const { scheduler, close } = await database.start({ context: TENANT, worker: false });
   await database.fill(scheduler);
   const read = await database.readBy(async () => {
-    const { jobs } = await scheduler.find({ tenant: 7 }, { limit: JOBS_PER_TENANT });
+    const { jobs } = await scheduler.forTenant(7).find({}, { limit: JOBS_PER_TENANT });
     if (jobs.length !== JOBS_PER_TENANT) throw new Error(`The page has ${jobs.length} jobs.`);
   });
   await close();

@@ -2978,7 +2978,6 @@ declare
   own_tenant text;
   own_key text;
   has_key boolean;
-  checks_scopes boolean;
   is_replacing boolean;
   looks_first boolean;
   twin record;
@@ -3020,17 +3019,19 @@ begin
       if not found then reply := 'rejected fenced'; exit decision; end if;
     end if;
     if given ?| '{key,business_key,is_scope_unknown}' then
-      new_job.idempotency_key := handler_key(given ->> 'key');
+      new_job.idempotency_key := given ->> 'key';
       if is_alone then perform set_config('lock_timeout', '2s', true); end if;
-      checks_scopes := own_tenant is null and (given ?| '{tenant_field,is_part}' or has_tenants());
-      if (checks_scopes or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
-        perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
-      end if;
-      -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
-      if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
-         or checks_scopes and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
-        reply := 'rejected missing';
-        exit decision;
+      if own_tenant is not null or given ? 'tenant_field' or has_tenants() then
+        new_job.idempotency_key := handler_key(new_job.idempotency_key);
+        if (own_tenant is null or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
+          perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
+        end if;
+        -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
+        if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
+           or own_tenant is null and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
+          reply := 'rejected missing';
+          exit decision;
+        end if;
       end if;
     end if;
 
@@ -4717,8 +4718,8 @@ begin
   end if;
   if needs_tenant and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif own_tenant is not null and coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then
-    scope := twin_key('', own_tenant);
+  elsif own_tenant is not null then
+    if coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then scope := twin_key('', own_tenant); end if;
   end if;
 
   setting := nullif(current_setting('ratchet.payload_bytes', true), '');

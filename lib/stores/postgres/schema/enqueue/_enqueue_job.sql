@@ -107,8 +107,8 @@ begin
   end if;
   if needs_tenant and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif own_tenant is not null and coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then
-    scope := twin_key('', own_tenant);
+  elsif own_tenant is not null then
+    if coalesce(new_job.idempotency_key, new_job.business_key) is not null and not has_global_keys(job_name) then scope := twin_key('', own_tenant); end if;
   end if;
 
   setting := nullif(current_setting('ratchet.payload_bytes', true), '');
