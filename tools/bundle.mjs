@@ -7,6 +7,7 @@
  */
 import { chmod, cp, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { decode, encode } from '@jridgewell/sourcemap-codec';
 import { build } from 'esbuild';
 import { restoreNames } from './restore-names.mjs';
@@ -54,6 +55,16 @@ async function loadCompiled({ path }) {
   return { contents: contents.join('\n'), loader: 'js' };
 }
 
+/** Puts the text of the migrations into one CommonJS file, which the CommonJS copy of the package can share. */
+function shareMigrations({ onResolve, onLoad }) {
+  const folder = 'stores/postgres/migrations';
+  onResolve({ filter: /^\.\/generated\/index\.js$/ }, () => ({ path: join(LIB, folder, 'migrations.cjs') }));
+  onLoad({ filter: /[\\/]migrations\.cjs$/ }, async () => {
+    const migrations = await import(pathToFileURL(join(BUILD, folder, 'generated/index.js')).href);
+    return { contents: `module.exports = ${JSON.stringify(migrations.default, null, 2)};\n`, loader: 'copy' };
+  });
+}
+
 async function bundle(options) {
   const { outputFiles, warnings } = await build({
     absWorkingDir: ROOT,
@@ -69,7 +80,10 @@ async function bundle(options) {
     chunkNames: `${CHUNKS}/[name]-[hash]`,
     sourcemap: true,
     sourcesContent: false,
-    plugins: [{ name: 'compiled', setup: ({ onLoad }) => onLoad({ filter: /\.ts$/ }, loadCompiled) }],
+    plugins: [
+      { name: 'compiled', setup: ({ onLoad }) => onLoad({ filter: /\.ts$/ }, loadCompiled) },
+      { name: 'migrations', setup: shareMigrations },
+    ],
     write: false,
     ...options,
   });

@@ -25,7 +25,7 @@ const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validato
 const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
 /** Node needs about a millisecond for each module. */
 const MAX_LOADED_FILES = 20;
-/** The CommonJS copy takes 3.3 MB of this. */
+/** The CommonJS copy takes 2.7 MB of this. */
 const MAX_UNPACKED_BYTES = 12_300_000;
 
 async function install() {
