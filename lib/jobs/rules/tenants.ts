@@ -35,7 +35,13 @@ export function readTenant(input: Input): string {
 
 /** Rejects options that have the key `tenant` without a value. Such a mistake must not select all tenants, or none. */
 export function refuseUnsetTenant(input: Input): Input {
-  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
+  if (!isPlainObject(input.value) || !('tenant' in input.value)) return input;
+  const tenant = input.at('tenant');
+  if (tenant.value === undefined)
+    tenant.refuse(
+      "must be a tenant's id, but it is undefined. If the call is not about one tenant, leave the key out.",
+    );
+  readTenant(tenant);
   return input;
 }
 

@@ -206,8 +206,12 @@ export function readSignalBranches(
 export function requireTenantFor(branches: readonly Branch[], tenant: string | undefined): void {
   for (const { signal, perTenant } of branches) {
     if (signal === undefined) continue;
-    if (tenant === undefined && perTenant)
-      throw ratchetError('TENANT_REQUIRED', `The signal ${JSON.stringify(signal)}`);
+    if (tenant === undefined && perTenant) {
+      const problem =
+        "the job that waits for it has no tenant. Enqueue this job in a tenant's context, or with forTenant(id). " +
+        'With createJobContext, pass its option tenant.';
+      throw ratchetError('TENANT_REQUIRED', `The signal ${JSON.stringify(signal)}`, problem);
+    }
     if (tenant !== undefined && perTenant === undefined) refuseMissingChoices([signalChoice(signal)]);
   }
 }

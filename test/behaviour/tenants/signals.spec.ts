@@ -70,7 +70,7 @@ describe('a perTenant signal', () => {
   it('needs a tenant', async () => {
     const { scheduler, start } = await boot(Scoped);
     await expect(scheduler.signal(Scoped, 'x')).rejects.toThrow(/TENANT_REQUIRED.*forTenant/);
-    expect(await failureOf(scheduler, await start())).toContain('TENANT_REQUIRED');
+    expect(await failureOf(scheduler, await start())).toMatch(/TENANT_REQUIRED.*Enqueue this job.*forTenant/);
   });
 
   it('keeps the waits, signals and ids from the time when it was global', async () => {
