@@ -83,8 +83,12 @@ export class DormancyWatch {
       this.#haveNodesChanged = false;
       if (isAll) await this.#try(() => this.parts.store.updateDormancy());
       await this.#try(() => cancelLeftJobs(this.parts, isAll ? undefined : jobIds));
-    } while (this.#unregister.length > 0 && (this.#haveNodesChanged || this.#jobIds.length > 0));
+    } while (this.#hasWork());
     this.#running = undefined;
+  }
+
+  #hasWork(): boolean {
+    return this.#unregister.length > 0 && (this.#haveNodesChanged || this.#jobIds.length > 0);
   }
 
   /** A failed request is not repeated, because the next sweep does the same work. */
