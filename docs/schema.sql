@@ -3597,6 +3597,10 @@ begin
   if current_setting('transaction_isolation') <> 'read committed' then
     begin
       foreach square in array other_squares loop
+        -- Usually the square is empty. A search would then only make serializable transactions with other keys fail each other.
+        insert into key_lock (area) values (square) on conflict do nothing;
+        continue when found;
+        -- A point that the transaction can see may hide one that it cannot see.
         delete from key_lock l where l.area && square;
         insert into key_lock (area) values (square) on conflict do nothing;
       end loop;

@@ -236,12 +236,36 @@ describe.each(KEYS)('%s of a job without the option perTenant', (_, keyed) => {
       await enqueue(one, { tenant: first, ...key });
       const result = await enqueue(two, { tenant: second, ...key }).then(
         () => 'created',
-        ({ code }: { code: string }) => code,
+        (error: unknown) => (error as { code: string }).code,
       );
       await two.query('rollback');
       expect(result).toBe(outcome);
     },
   );
+
+  it('does not make the serializable transactions of two tenants fail each other', async () => {
+    const { scheduler, one, two } = await boot();
+    // PostgreSQL tracks reads by page, so the index of the keys must have several pages. A quiet app has no rows in key_lock.
+    const items = Array.from({ length: 500 }, (_item, no) => ({ payload: 1, options: keyed(String(no)) }));
+    await scheduler.forTenant('west').enqueueMany(Bill, items);
+    await one.query('truncate ratchet.key_lock');
+    for (const client of [one, two]) await client.query('begin isolation level serializable');
+    for (const name of ['first', 'second']) {
+      await enqueue(one, { tenant: 'north', ...keyed(`${name} of north`) });
+      await enqueue(two, { tenant: 'south', ...keyed(`${name} of south`) });
+    }
+    for (const client of [one, two]) expect((await client.query('commit')).command).toBe('COMMIT');
+  });
+
+  it('fails a stricter transaction that sees an earlier call without a tenant, but not the latest', async () => {
+    const { scheduler, one, two } = await boot();
+    const shortLived = 'idempotencyKey' in key ? { idempotencyKey: { key: 'k', expiresIn: 1 } } : key;
+    await scheduler.cancel((await scheduler.enqueue(Bill, 1, shortLived)).id);
+    await two.query('begin isolation level repeatable read; select 1');
+    await enqueue(one, key);
+    await expect(enqueue(two, { tenant: 'north', ...key })).rejects.toMatchObject({ code: '40001' });
+    await two.query('rollback');
+  });
 
   it("locks more keys in one transaction than the server's lock table could hold", async () => {
     const { north, one } = await boot();

@@ -147,8 +147,12 @@ export class RatchetLimits {
   static {
     rejectTransactions(this.prototype, ['pause', 'unblock'], limitRefusal);
     const inTransaction = (self: RatchetLimits): boolean => self.#parts.intake.inTransaction();
-    recordActions(this.prototype, ['set', 'clear'], { label: 'limits', inTransaction });
-    recordActions(this.prototype, ['pause', 'resume', 'hold', 'unblock'], { label: 'limits' });
+    const rules = {
+      label: 'limits',
+      tenantOf: (self: RatchetLimits) => self.#parts.maker?.origins.callerTenant(),
+    };
+    recordActions(this.prototype, ['set', 'clear'], { ...rules, inTransaction });
+    recordActions(this.prototype, ['pause', 'resume', 'hold', 'unblock'], rules);
   }
 
   readonly #parts: RatchetLimitsParts;

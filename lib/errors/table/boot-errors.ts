@@ -3,7 +3,7 @@
  * the format.
  */
 import { describeError } from '../describe-error.js';
-import { showValue, withFullStop, wrongValue } from '../wording.js';
+import { withFullStop, wrongValue } from '../wording.js';
 import type { ErrorTable, WithCause } from './row.js';
 
 /** One invalid option in an error with the code `INVALID_OPTION`. */

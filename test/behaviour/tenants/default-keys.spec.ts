@@ -8,6 +8,7 @@ import {
   type JobContext,
   RecurringScheduler,
 } from 'nestjs-ratchet';
+import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 
@@ -83,7 +84,7 @@ describe.each(KINDS)('an %s', (kind) => {
         tenants.map((tenant, at) =>
           callers[(at + no) % 3]!.call(tenant, keyed(kind, String(no))).then(
             ({ created }) => created,
-            ({ code }: { code: string }) => code,
+            (error: unknown) => (error as { code: string }).code,
           ),
         ),
       );
@@ -161,7 +162,7 @@ describe('a debounce key', () => {
     "does not make a tenant wait for another tenant's job",
     async (key) => {
       const Index = defineJob<string>('index', { debounce: { period: 1, key } });
-      const [started, southRan] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+      const [started, southRan] = [deferred(), deferred()];
       const handler = async (_: string, { tenant }: JobContext): Promise<void> => {
         started.resolve();
         if (tenant === 'north') await southRan.promise;

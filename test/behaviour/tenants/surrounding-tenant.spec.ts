@@ -4,6 +4,8 @@ import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
 import {
   defineJob,
+  defineLimit,
+  RatchetLimits,
   defineSignal,
   type JobContext,
   type JobFilter,
@@ -115,6 +117,30 @@ describe("the jobs in a tenant's context", () => {
     ({ scheduler } = await apps.boot({ work: [Work, handler] }, { context }));
     await scheduler.signal(Go);
     expect(await scheduler.handle(id).result()).toEqual({ north: 1, south: 0 });
+  });
+
+  it('make a replay change the limit of a tenant that the first execution has not seen', async () => {
+    const Go = defineSignal('go', { perTenant: false });
+    const Plan = defineLimit('plan', { concurrency: 1, perTenant: true });
+    const Planned = defineJob('planned', { limits: [Plan] });
+    let tenants = ['north'];
+    const handler = async (_: string, ctx: JobContext) => {
+      for (const tenant of tenants) await as(tenant, () => limits.set(Plan, { concurrency: 5 }));
+      await ctx.waitForSignal('go', Go);
+    };
+    const start = () =>
+      apps.boot({ work: [Work, handler], planned: [Planned, () => undefined] }, { context });
+    const first = await start();
+    let limits = first.app.get(RatchetLimits);
+    const { id } = await first.scheduler.enqueue(Work, '');
+    await until(async () => (await first.scheduler.get(id))?.status === 'waiting');
+    await first.app.close();
+    tenants = ['south'];
+    const { app, scheduler } = await start();
+    limits = app.get(RatchetLimits);
+    await scheduler.signal(Go);
+    await scheduler.handle(id).result();
+    expect((await limits.get(Plan, { tenant: 'south' })).concurrency).toBe(5);
   });
 
   it('are not listed if the tenant is invalid', async () => {
