@@ -104,12 +104,14 @@ const TOKEN_FORMS = [
 const FILE_NAME = String.raw`[\w/%.-]{1,200}\.[a-z]{2,4}\d?(?![\w/%.+=-])`;
 /** Matches a value of `?code=` that is a status or the name of an error. An authorization code is random. */
 const STATUS_CODE = String.raw`(?:\d{1,3}|(?:[A-Z]{1,16}[_-]){0,5}[A-Z]{1,12}|(?:[a-z]{1,16}[_-]){1,5}[a-z]{1,12})(?![\w/%+=-]|\.\w)`;
+/** Matches the character before a parameter, also as HTML and the JSON of some languages escape it. */
+const QUERY_START = String.raw`(?:[?&]|&amp;|\\u0026)`;
 const QUERY_VALUE = String.raw`[^\s&#"'\\]*[^\s&#"'\\).,;:]`;
 
 /** Patterns for secrets that the words before them announce. The first group is kept, and the rest is redacted. */
 const ANNOUNCED_FORMS = [
-  new RegExp(String.raw`([?&](?:[Kk]ey|KEY|appid|APPID)=)(?!${FILE_NAME})${QUERY_VALUE}`, 'g'),
-  new RegExp(String.raw`([?&](?:[Cc]ode|CODE)=)(?!${STATUS_CODE})${QUERY_VALUE}`, 'g'),
+  new RegExp(String.raw`(${QUERY_START}(?:[Kk]ey|KEY|appid|APPID)=)(?!${FILE_NAME})${QUERY_VALUE}`, 'g'),
+  new RegExp(String.raw`(${QUERY_START}(?:[Cc]ode|CODE)=)(?!${STATUS_CODE})${QUERY_VALUE}`, 'g'),
   // Matches a parameter of a URL that is itself a parameter.
   /((?:%3F|%26)[\w-]{0,30}(?:key|token|secret|password|signature)%3D)(?:[\w.~+-]|%(?!26))+/gi,
   /(\bbearer(?: +|%20))(?!(?:realm|error|scope)=)[\w.~+/=%|-]*[\w~+/=-]/gi,

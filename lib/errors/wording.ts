@@ -179,7 +179,9 @@ function showWithoutSecrets(value: unknown): string {
  */
 export function wrongValue(value: unknown, allowed: string, path = ''): string {
   if (allowed.startsWith('is ')) return withFullStop(allowed);
-  const isData = typeof value === 'string' ? DATA_PATH.test(path) : OBJECT_DATA_PATH.test(path);
+  // A string of JSON is as likely to be a misplaced payload as an object.
+  const isPlainText = typeof value === 'string' && !/^\s*[[{]/.test(value);
+  const isData = (isPlainText ? DATA_PATH : OBJECT_DATA_PATH).test(path);
   if (/^(cannot|must|needs|has) /.test(allowed)) {
     const isSimple = ['string', 'number', 'boolean'].includes(typeof value) && !isData;
     return withFullStop(isSimple ? `${showWithoutSecrets(value)} ${allowed}` : allowed);

@@ -156,6 +156,7 @@ describe('a call that Ratchet rejects', () => {
       () => scheduler.enqueue(Pay, null, { metadata: large }),
       () => scheduler.enqueue(Pay, null, whole(value)),
       () => scheduler.enqueue(whole(value), whole(Pay)),
+      () => scheduler.enqueue(whole(JSON.stringify([MARK])), whole(Pay)),
       () => scheduler.enqueue(defineJob('tagged', { tags: whole }), whole(value)),
       () => scheduler.enqueue(defineJob('limited', { concurrency: { limit: 1, key: whole } }), whole(value)),
       () => scheduler.enqueueMany(Pay, whole([MARK])),

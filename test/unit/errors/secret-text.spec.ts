@@ -8,6 +8,8 @@ const messageOf = (message: string): string => describeError(new Error(message))
 const PLACES = [
   'GET https://maps.test/api?address=Oslo&key=§ failed with 403',
   'GET /v1/models?key=§: 400',
+  'GET /v1/models?a=1&amp;key=§&amp;b=2',
+  'GET /v1/models?a=1\\u0026key=§\\u0026b=2',
   'https://weather.test/data?q=Oslo&appid=§',
   'https://fn.test/api/run?code=§',
   '/login?next=%2Fcb%3Faccess_token%3D§%26page%3D2',
