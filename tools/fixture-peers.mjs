@@ -78,6 +78,11 @@ for (const app of Object.keys(APPS)) {
   const env = await emptyDatabases(server);
   checks.equal(`peers: nestjs-cls in ${app}`, await node([`${app}/cls.js`], env), WITH_CLS.join('\n'));
   checks.equal(`peers: the others in ${app}`, await node([`${app}/others.js`], env), WITH_OTHERS.join('\n'));
+  checks.equal(
+    `peers: the brokers in ${app}`,
+    await node([`${app}/brokers.js`]),
+    /^Redis .*, Redis .*, NATS .*, AMQP /,
+  );
 }
 for (const [version, cwd] of Object.entries({ 6: 'older', 7: '.' })) {
   const test = ['--test', '--test-reporter=spec', '--test-timeout=20000', 'mikro-orm.mjs'];

@@ -11,6 +11,7 @@ import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { Action } from '../admin/operator/action.js';
 import { readFilterText } from '../admin/operator/filter-text.js';
 import { Operator } from '../admin/operator/operator.js';
+import { acrossTenants } from '../client/tenants/across-tenants.js';
 import { timeOfCursor } from '../client/job-arguments.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/control/ratchet-buckets.js';
@@ -86,15 +87,14 @@ export function createApi(providers: Providers) {
 function servicesOf(providers: Providers) {
   const anywhere = { strict: false };
   try {
-    // The app's middleware may have set a tenant for the dashboard's requests too.
-    const statistics = providers.get(RatchetStatistics, anywhere).forAllTenants();
+    const statistics = acrossTenants(providers.get(RatchetStatistics, anywhere));
     return {
       operator: providers.get(Operator, anywhere),
-      scheduler: providers.get(JobScheduler, anywhere).forAllTenants(),
+      scheduler: acrossTenants(providers.get(JobScheduler, anywhere)),
       statistics,
       buckets: providers.get(RatchetBuckets, anywhere),
       monitor: providers.get(RatchetMonitor, anywhere),
-      recurring: providers.get(RecurringScheduler, anywhere).forAllTenants(),
+      recurring: acrossTenants(providers.get(RecurringScheduler, anywhere)),
       // A cache that lets all dashboard users share the results of identical queries. `RatchetStatistics` has its own
       // cache.
       shared: new QueryCache(realTime),

@@ -22,6 +22,7 @@ import { JobMetadataAccessor } from './handlers/job-metadata.accessor.js';
 import { JobExplorer } from './handlers/job.explorer.js';
 import { textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
+import { acrossTenants } from '../client/tenants/across-tenants.js';
 import { Intake, type IntakeOptions } from '../client/enqueue/intake/intake.js';
 import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
 import { DefinitionTags } from '../store/wrappers/definition-tags.js';
@@ -502,10 +503,9 @@ function operatorProvider(): Provider {
     ({ store, options, handlers, bucketControl: buckets, limitControl: limits, ...rest }) =>
       new Operator({
         ...rest,
-        // The dashboard may be mounted behind middleware that sets a tenant.
-        scheduler: rest.scheduler.forAllTenants(),
-        recurring: rest.recurring.forAllTenants(),
-        statistics: rest.statistics.forAllTenants(),
+        scheduler: acrossTenants(rest.scheduler),
+        recurring: acrossTenants(rest.recurring),
+        statistics: acrossTenants(rest.statistics),
         buckets,
         limits,
         redact: options.redact,

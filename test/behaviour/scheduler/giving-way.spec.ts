@@ -268,13 +268,17 @@ describe('an outdated debounced job', () => {
     expect(started).toEqual([1, 2, 1]);
   });
 
-  it('does not give way to the job of another tenant', async () => {
+  it('does not give way to the job of another tenant that shares its key', async () => {
     const context = {
       capture: () => undefined,
       run: (_saved: unknown, _job: unknown, next: () => Promise<unknown>) => next(),
       tenant: 'org',
     };
-    const { scheduler, Index, started, runNow, untilAtRest } = await boot({ 1: fail }, {}, { context });
+    const { scheduler, Index, started, runNow, untilAtRest } = await boot(
+      { 1: fail },
+      { perTenant: false },
+      { context },
+    );
     const old = await scheduler.forTenant('a').enqueue(Index, { key: 'a', no: 1 });
     await untilAtRest(old.id);
     await scheduler.forTenant('b').enqueue(Index, { key: 'a', no: 2 });

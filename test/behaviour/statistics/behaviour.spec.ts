@@ -130,8 +130,8 @@ describe.each([new ListKit(), new StoreKit()])('RatchetStatistics with $name', (
 
   if (kit instanceof ListKit) return;
 
-  it('truncates a long error at a word boundary, so that no part of a secret is shown', async () => {
-    const { statistics } = await boot(`cannot reach password=${'s'.repeat(600)}`);
+  it('truncates a long error at a word boundary, so that no part of an unrecognized secret is shown', async () => {
+    const { statistics } = await boot(`cannot reach ${'s'.repeat(600)}`);
     expect((await statistics.search()).jobs).toMatchObject([{ error: 'Error: cannot reach ...' }]);
   });
 });
