@@ -15,6 +15,8 @@ import { withShownKey } from '../jobs/rules/permits.js';
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key' | 'tenant'>;
 
+const ASK_ALL_TENANTS = 'call `forAllTenants().explain(id)`';
+
 /**
  * Explains why a limit holds the job back. Returns `undefined` if the job's limits would let it start, so that the next
  * rule in reasons.ts is tried.
@@ -61,7 +63,12 @@ function describeCause(
   now: Date,
 ): Pick<Because, 'sentence' | 'fix'> | undefined {
   const { limit, cause, behind, until } = waitingFor;
-  const [first = 'ID'] = behind;
+  // A tenant's view leaves out the jobs that are not its own.
+  const [first] = behind;
+  const checkFirst = (which: string): string =>
+    first
+      ? `Wait, or run ${command('explain', first)} to check ${which}.`
+      : `Wait, or ${ASK_ALL_TENANTS} to find ${which}.`;
   const where = limitNamed(waitingFor);
   const time = until && `${roundedDuration(msBetween(now, until))}, at ${isoText(until)}`;
   const others =
@@ -71,7 +78,7 @@ function describeCause(
   if (limit.endsWith(DEBOUNCE_SUFFIX) && (cause === 'order' || cause === 'concurrency')) {
     return {
       sentence: `The job is waiting, because jobs with the same debounce key run one at a time.${others}`,
-      fix: `Wait, or run ${command('explain', first)} to check the earlier job.`,
+      fix: checkFirst('the earlier job'),
     };
   }
   switch (cause) {
@@ -93,13 +100,20 @@ function describeCause(
       return {
         sentence:
           `The job is waiting, because too many jobs have failed and the circuit breaker of ${where} is open. ` +
-          (time ? `One trial job may start in ${time}.` : `Job ${first} is running as a trial.`) +
+          (time
+            ? `One trial job may start in ${time}.`
+            : `${first ? `Job ${first}` : 'Another job'} is running as a trial.`) +
           ' Waiting uses no retries.',
         fix:
           'Wait until a trial job succeeds. To close the breaker now, run ' +
           `${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`,
       };
     case 'blocked':
+      if (!first)
+        return {
+          sentence: `The job is waiting, because the queue for ${where} is blocked by a job that this tenant cannot see. That job has failed or is paused.`,
+          fix: `To find the blocking job, ${ASK_ALL_TENANTS}.`,
+        };
       return {
         sentence: `The job is waiting, because the queue for ${where} is blocked by job ${first}, which has failed or is paused.`,
         fix: `If the blocking job is paused, run ${command('resume', first)}. If it has failed, ${unblockAdvice(waitingFor, first)}`,
@@ -112,7 +126,7 @@ function describeCause(
     case 'order':
       return {
         sentence: `The job is waiting for earlier jobs in the queue for ${where}.${others}${time ? ` The first waiting job is due in ${time}.` : ''}`,
-        fix: `Wait, or run ${command('explain', first)} to check the first job in the queue.`,
+        fix: checkFirst('the first job in the queue'),
       };
     case 'concurrency':
       return {

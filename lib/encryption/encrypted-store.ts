@@ -8,6 +8,7 @@
  */
 import type { ArchiveStore } from '../store/upkeep/archive-store.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
+import type { LimitStore } from '../store/limits/limit-store.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
@@ -16,6 +17,7 @@ import { withMembers } from '../support/with-members.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
 import { encryptedSchedules } from './encrypted-schedules.js';
+import { sendWithOwners } from './key-owners.js';
 import {
   readEnded,
   readExecution,
@@ -42,13 +44,14 @@ export function encryptedStore(store: StoreConnection, parts: EncryptedStorePart
 }
 
 function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
-  const { jobs, steps, reasons, archive, statistics } = store;
+  const { jobs, steps, reasons, archive, statistics, limits } = store;
   return wrapStore<'client reads'>(store, {
     jobs: readableJobs(jobs, cipher),
     steps: readableSteps(steps, cipher),
     reasons: readableReasons(reasons, cipher),
     archive: readableArchive(archive, cipher),
     statistics: readableStatistics(statistics, cipher),
+    limits: readableLimits(limits, cipher),
   });
 }
 
@@ -91,6 +94,18 @@ function readableJobs(jobs: JobRecords, cipher: Cipher): Readers['jobs'] {
       const lines = await jobs.logs(id);
       return cipher.read((reader) =>
         lines.map((line) => withFault(reader, { ...line, message: reader.text('log line', line.message) })),
+      );
+    },
+  };
+}
+
+function readableLimits(limits: LimitStore, cipher: Cipher): Readers['limits'] {
+  return {
+    async queueFronts(queues, tenant) {
+      const entries = await limits.queueFronts(queues, tenant);
+      if (tenant === undefined) return entries;
+      return cipher.read((reader) =>
+        entries.map((entry) => withFault(reader, { ...entry, metadata: reader.metadata(entry.metadata) })),
       );
     },
   };
@@ -166,13 +181,19 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
       insert(given, transaction) {
         const send = (writer: ValueWriter) => {
           const stored = given.map((job) => storedJob(writer, job));
-          return jobs.insert(stored, transaction);
+          return sendWithOwners(cipher, stored, (all) => jobs.insert(all, transaction));
         };
         // Jobs that opt out do not wait for a slow KMS.
         return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send, transaction);
       },
       restore: (given) =>
-        cipher.write((writer) => jobs.restore(given.map((job) => ({ ...job, ...storedJob(writer, job) })))),
+        cipher.write((writer) =>
+          sendWithOwners(
+            cipher,
+            given.map((job) => ({ ...job, ...storedJob(writer, job) })),
+            (all) => jobs.restore(all),
+          ),
+        ),
     },
     steps: {
       signal: (signal, transaction) =>

@@ -2,6 +2,7 @@
  * Lists, for each record of the `Store` interface, the fields that hold users' data, and converts them. The wrappers of
  * the store call these functions. A new field with users' data must be added here, or it is stored plain.
  */
+import { tenantInText } from '../jobs/values/job-extras.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import type { StoredFailure } from '../jobs/definition/job-failure.js';
 import type { JobTemplate } from '../jobs/definition/recurrence.js';
@@ -22,7 +23,8 @@ type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 export function storedJob(forAll: ValueWriter, job: NewJob): NewJob {
   const writer = job.isPlain ? PLAIN_WRITER : forAll;
   const stored: Mutable<NewJob> = { ...job, payload: writer.json(payloadLabel(job.name), job.payload) };
-  if (job.metadata !== undefined) stored.metadata = writer.metadata(job.metadata);
+  if (job.metadata !== undefined)
+    stored.metadata = writer.metadata(job.metadata, !!job.tenantField && !tenantInText(job.metadata));
   if (job.trace !== undefined) stored.trace = withBaggage(job.trace, (text) => writer.text('baggage', text));
   return stored;
 }

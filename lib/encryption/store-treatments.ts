@@ -150,7 +150,7 @@ export const STORE_TREATMENTS = {
     reportToBreakers: 'has no values',
     isBreakerOpen: 'has no values',
     declarationOf: 'has no values',
-    queueFronts: 'has no values',
+    queueFronts: 'client reads',
     successorsOf: 'has no values',
     removeTenant: 'has no values',
   },

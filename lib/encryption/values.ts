@@ -53,8 +53,6 @@ const STORE_PREFIX = /^(?:undo failed: )*/;
 const ERROR_START = /^\[encrypted [a-z]+\] (?=ratchet\.enc1\.)/;
 const VARYING = new RegExp(ERROR_GROUP.varying, 'g');
 
-type EncryptedExtras = JobExtras & { readonly encrypted?: unknown };
-
 export class ValueWriter {
   /** Jobs of one call often share their metadata, and stores insert such jobs faster if the stored text is equal too. */
   #lastMetadata: readonly [plain: string, stored: string] | undefined;
@@ -95,8 +93,9 @@ export class ValueWriter {
   }
 
   /** The argument and the result are JSON text. */
-  metadata(json: string): string {
+  metadata(json: string, hasNoTenant = false): string {
     if (!this.encrypts) return json;
+    if (hasNoTenant) return `{"${EXTRAS_KEY}":{"hasNoTenant":true,${this.#extrasFor(json).slice(1)}}`;
     if (this.#lastMetadata?.[0] !== json)
       this.#lastMetadata = [json, `{"${EXTRAS_KEY}":${this.#extrasFor(json)}}`];
     return this.#lastMetadata[1];
@@ -189,7 +188,7 @@ export class ValueReader {
   }
 
   metadata(stored: unknown): unknown {
-    const { encrypted, ...readable }: EncryptedExtras = extrasOf(stored) ?? {};
+    const { encrypted, ...readable }: JobExtras = extrasOf(stored) ?? {};
     if (encrypted === undefined) return stored;
     const json = this.#decrypt('metadata', typeof encrypted === 'string' ? encrypted : '');
     // The store adds its own keys to the metadata of a schedule's job.
@@ -201,7 +200,7 @@ export class ValueReader {
 
   /** Reads the extras of a schedule. The argument and the result are JSON text. */
   extras(stored: string): string {
-    const extras = JSON.parse(stored) as EncryptedExtras;
+    const extras = JSON.parse(stored) as JobExtras;
     if (extras.encrypted === undefined) return stored;
     return JSON.stringify(extrasOf(this.metadata({ [EXTRAS_KEY]: extras })) ?? {});
   }

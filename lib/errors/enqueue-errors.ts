@@ -30,6 +30,7 @@ export class BusinessKeyHeldError extends RatchetError {
     isIrreplaceable = running,
     /** The name of the job that has the key, if an enqueue has found a job of another name. */
     readonly holderName?: string,
+    needsAllTenants = false,
   ) {
     super(
       `BUSINESS_KEY_HELD: businessKey ${showValue(businessKey, 200)} is ` +
@@ -37,7 +38,7 @@ export class BusinessKeyHeldError extends RatchetError {
           ? describeDuplicateItems(items)
           : heldBy(holder) +
             (holderName === undefined
-              ? describeFix(holder, isIrreplaceable, redriven)
+              ? describeFix(holder, isIrreplaceable, redriven, needsAllTenants)
               : describeOtherName(holderName))),
     );
   }
@@ -47,9 +48,15 @@ function heldBy(holder: string | undefined): string {
   return `held by ${holder === undefined ? 'another live job' : `job ${holder}`}`;
 }
 
-function describeFix(holder: string | undefined, running: boolean, redriven: string | undefined): string {
+function describeFix(
+  holder: string | undefined,
+  running: boolean,
+  redriven: string | undefined,
+  needsAllTenants: boolean,
+): string {
   if (redriven !== undefined) {
-    const stop = holder === undefined ? 'Cancel the job that holds the key' : `Call cancel('${holder}')`;
+    const call = needsAllTenants ? 'The holder has no tenant, so call forAllTenants().cancel' : 'Call cancel';
+    const stop = holder === undefined ? 'Cancel the job that holds the key' : `${call}('${holder}')`;
     return (
       `, so job ${redriven} stays in the dead letter. ${stop} or wait until that job has ended, ` +
       'and then redrive again.'

@@ -14,6 +14,19 @@ export function keyConflictError(
   );
 }
 
+export function unreadOwnerError(
+  name: string,
+  option: string,
+  key: string,
+): RatchetErrorOf<'TENANT_CONFLICT'> {
+  return ratchetError(
+    'TENANT_CONFLICT',
+    `Job "${name}": ${option} ${showValue(key, 200)} is held by a job that may belong to another tenant. That job has no ` +
+      'stored tenant, and this process cannot read its context. Check that the process has the encryption key of that ' +
+      'job and may read ended jobs, or wait until the key is free.',
+  );
+}
+
 /** Creates the error for a job that a store has rejected because the job has no tenant. */
 export function missingTenantError(job: {
   readonly name: string;

@@ -360,7 +360,15 @@ function enqueueProviders(): Provider[] {
       RatchetLimits,
       [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents, Intake, JobMaker],
       (store, messages, handlers, events, intake, maker) =>
-        new RatchetLimits({ store, messages, handlers, events, intake, maker }),
+        new RatchetLimits({
+          store,
+          messages,
+          handlers,
+          events,
+          intake,
+          maker,
+          tenantField: maker.context?.tenant,
+        }),
     ),
     factoryProvider(
       ChildIntake,

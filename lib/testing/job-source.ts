@@ -259,7 +259,8 @@ export class JobSource {
       this.#usesLimits = true;
     }
     await this.store.limits.forgetQueues(unqueuedNames(handlers));
-    if (this.parts.settings.context?.tenant) await this.store.jobs.declareScopes(declaredScopes(handlers));
+    const field = this.parts.settings.context?.tenant;
+    if (field) await this.store.jobs.declareScopes(declaredScopes(handlers, field));
     this.#declared = declared;
     this.#declaredRevision = revision;
     // A handler may have been added meanwhile, and must not get a job before its limits are declared.

@@ -269,7 +269,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     factoryProvider(
       RatchetLimits,
       [LimitStore, ClusterMessages, Intake, JobMaker],
-      (store, messages, intake, maker) => new RatchetLimits({ store, messages, intake, maker }),
+      (store, messages, intake, maker) =>
+        new RatchetLimits({ store, messages, intake, maker, tenantField: maker.context?.tenant }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     providerWithServices(RatchetStatistics, [...STATISTICS_SERVICES, 'clock'], (given) =>

@@ -67,6 +67,7 @@ describe('PostgresJobStore.insert', () => {
           | 'isScopeUnknown'
           | 'lacksTenant'
           | 'tenantField'
+          | 'owners'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

@@ -1,4 +1,5 @@
 /** Covers what only PostgreSQL has: the SQL function `enqueue`, restricted roles, and keys that open transactions hold. */
+import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext } from 'nestjs-ratchet';
 import type pg from 'pg';
@@ -40,6 +41,45 @@ const isBlocked = async () =>
       `select from pg_stat_activity where datname = current_database() and wait_event = 'transactionid'`,
     )
   ).length > 0;
+
+describe("SQL's enqueue beside a job from before context.tenant", () => {
+  const Bill = defineJob<number>('bill');
+  const REPLACE = { businessKey: 'k', onConflict: 'replace', delay: '1h' } as const;
+  const ONCE = { idempotencyKey: 'k', delay: '1h' } as const;
+  const encryption = { keys: { first: randomBytes(32) } };
+  const old = { capture: () => ({ tenantId: 'north' }), run: context.run };
+
+  it("passes over another tenant's job, and refuses until a worker has declared the option", async () => {
+    const { scheduler } = await apps.boot({}, { worker: false, context: old });
+    const [held, once] = [await scheduler.enqueue(Bill, 1, REPLACE), await scheduler.enqueue(Bill, 1, ONCE)];
+    const client = await apps.database.connect();
+    await expect(enqueue(client, { ...REPLACE, tenant: 'south' })).rejects.toThrow(
+      /^TENANT_CONFLICT.*context.tenant/,
+    );
+    await apps.boot({ bill: [Bill, () => 0] }, { context });
+    await enqueue(client, { ...REPLACE, tenant: 'south' });
+    expect((await scheduler.get(held.id))?.status).toBe('pending');
+    expect(await enqueue(client, { ...ONCE, tenant: 'south' })).not.toBe(once.id);
+    expect(await enqueue(client, { ...ONCE, tenant: 'north' })).toBe(once.id);
+    await enqueue(client, { ...REPLACE, tenant: 'north' });
+    expect((await scheduler.get(held.id))?.status).toBe('canceled');
+  });
+
+  it('refuses if the context is encrypted, but finds an encrypted job that has no tenant', async () => {
+    const before = await apps.boot({}, { worker: false, context: old, encryption });
+    const webhook = { ...context, capture: () => ({ requestId: 1 }) };
+    const { scheduler } = await apps.boot({ bill: [Bill, () => 0] }, { context: webhook, encryption });
+    const client = await apps.database.connect();
+    for (const key of [REPLACE, ONCE]) {
+      await before.scheduler.enqueue(Bill, 1, key);
+      await expect(enqueue(client, { ...key, tenant: 'south' })).rejects.toThrow(
+        /^TENANT_CONFLICT.*encrypted/,
+      );
+    }
+    const { id } = await scheduler.enqueue(Bill, 1, { idempotencyKey: 'webhook' });
+    expect(await enqueue(client, { idempotencyKey: 'webhook', tenant: 'south' })).toBe(id);
+  });
+});
 
 describe('the option tenant of the SQL function enqueue', () => {
   it('reserves no job, runs the job as the tenant, and is required once a perTenant handler has started', async () => {

@@ -74,6 +74,12 @@ export class ActionReach {
     return areOtherTenants(one && this.#ownerOf(one), other && this.#ownerOf(other));
   }
 
+  /** True if the caller has a tenant, and the job exists but is not that tenant's. */
+  async isOutOfReach(id: string): Promise<boolean> {
+    const job = this.caller.tenant === undefined ? undefined : await this.store.get(id);
+    return job !== undefined && this.#ownerOf(job) !== this.caller.tenant;
+  }
+
   /** True if every job that exists is stored with this tenant. A count loads no payloads. */
   async #haveTenant(ids: readonly string[], tenant: string): Promise<boolean> {
     const count = await this.store.count({ ids, tenant });

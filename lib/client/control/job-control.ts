@@ -232,7 +232,8 @@ export class JobControl {
   async #keyHeldError(id: string, key: string, holder: string | undefined): Promise<Error> {
     if (holder && (await this.reach?.areOfOtherTenants(id, holder)))
       return keyConflictError('redrive', 'businessKey', key);
-    return new BusinessKeyHeldError(key, holder, false, undefined, id);
+    const needsAllTenants = !!holder && (await this.reach?.isOutOfReach(holder));
+    return new BusinessKeyHeldError(key, holder, false, undefined, id, false, undefined, needsAllTenants);
   }
 
   /** Applies the action to all jobs that match the filter. With `preview: true`, only counts those jobs. */

@@ -49,7 +49,7 @@ import {
   pausedAtOf,
   TENANT_PAUSE_MS,
 } from './tenant-limits.js';
-import { isFailedEntry } from '../../store/rules/limit-keys.js';
+import { frontsOfTenant, isFailedEntry } from '../../store/rules/limit-keys.js';
 import { tenantKey } from '../../jobs/rules/permits.js';
 import type { JobMaker } from '../enqueue/job-maker.js';
 import { readTenant, refuseUnsetTenant, type TenantId } from '../../jobs/rules/tenants.js';
@@ -95,6 +95,8 @@ export interface RatchetLimitsParts {
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   /** Knows the caller's tenant. Without it, the service ignores the surrounding tenant. */
   readonly maker?: Pick<JobMaker, 'origins'> | undefined;
+  /** The module option `context.tenant`. */
+  readonly tenantField: string | undefined;
   readonly events?: Pick<EngineEvents, 'emit'>;
   /**
    * The job handlers of this process. A limit that they use can be changed even before any worker has stored it in the
@@ -337,8 +339,12 @@ export class RatchetLimits {
     if (await release(storedKeyOf(kind, shape, target, [kind === 'resume' ? 'rateLimit' : 'concurrency'])))
       return true;
     if (kind === 'resume' || !tenant) return false;
-    const inGlobalQueue = await store.queueFronts([{ limit: name, key: key ?? '' }], tenant);
-    return inGlobalQueue.some(isFailedEntry) && (await release(key));
+    const globalQueue = { limit: name, key: key ?? '' };
+    const failed = (await frontsOfTenant(store, globalQueue, tenant, this.#parts.tenantField)).find(
+      isFailedEntry,
+    );
+    if (failed?.unreadable) throw failed.unreadable;
+    return failed !== undefined && (await release(key));
   }
 
   async #change(name: string, change: LimitChange): Promise<boolean> {

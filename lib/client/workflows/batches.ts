@@ -68,7 +68,6 @@ const SHARED_OPTIONS = [
   'tags',
   ...PLAIN_ATTRIBUTES,
   'backoff',
-  'retry',
   'timeout',
   'expiresIn',
   'metadata',

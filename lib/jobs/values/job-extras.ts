@@ -12,6 +12,10 @@ export interface JobExtras {
   readonly context?: unknown;
   /** The job's tenant. It is never encrypted, because the stores index and compare it. */
   readonly tenant?: string;
+  /** The whole metadata, if it is encrypted. Only a store sees this field. */
+  readonly encrypted?: unknown;
+  /** Set beside `encrypted` if a job with a key is known to have no tenant, so that nobody has to read its context. */
+  readonly hasNoTenant?: true;
   /** Set if SQL's `enqueue` got the tenant as a number, so that the context which a node builds for the job has a number too. */
   readonly isNumericTenant?: boolean;
   /** 1 if an undo or a failure handler enqueued this tenant's job, 2 for the jobs of such a job, and so on. `removeTenant` reads this. */

@@ -176,6 +176,8 @@ export interface DeclaredScope {
   readonly hasTenantKeys: boolean;
   /** True if the job or one of its limits is `perTenant`. */
   readonly needsTenant: boolean;
+  /** The option `context.tenant`. Only a store that can be called without the app, as from SQL, needs it. */
+  readonly tenantField?: string;
 }
 
 /** @inline */

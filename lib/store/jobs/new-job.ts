@@ -56,6 +56,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * context counts.
    */
   readonly tenantField?: string;
+  /** Answers the `unread` of earlier results. Maps the id of a key's job to its tenant, or to `''` if it has none. */
+  readonly owners?: Readonly<Record<string, string>>;
   readonly tags: readonly string[];
   /** The metadata as JSON text. */
   readonly metadata?: string;
@@ -229,6 +231,8 @@ export type Inserted =
       readonly running: boolean;
       /** Names the key that another tenant holds. With `missing`, the job has no tenant, but needs one or has a tenant's key. */
       readonly tenantFault?: 'idempotencyKey' | 'businessKey' | 'missing';
+      /** Set with `tenantFault` if a tenant asks for the key of a job whose tenant can only be in this encrypted metadata. */
+      readonly unread?: { readonly id: string; readonly encrypted: string };
       readonly otherName?: string;
       /** The name of the job that holds the business key, if that name differs. No `onConflict` applies to such a job. */
       readonly holderName?: string;

@@ -222,6 +222,10 @@ export interface QueuedEntry {
   /** True if the job waits, is due, and has been claimed before. */
   readonly isReleased: boolean;
   readonly limitKey?: string | undefined;
+  /** The job's parsed metadata. A store must give it if the call names a tenant, and the job is stored without one. */
+  readonly metadata?: unknown;
+  /** Set by the engine if the metadata cannot be decrypted. */
+  readonly unreadable?: Error;
 }
 
 /** A change to a limit at run time. */
@@ -335,7 +339,8 @@ export abstract class LimitStore {
   /**
    * Returns the running jobs of these ordered queues, and the job that is first in each queue or blocks it, from one
    * snapshot. Must not use the app's pool. This keeps jobs in order during a deploy that changes `perTenant`.
-   * With `tenant`, the result is as if the queues had no jobs of other tenants. Such a call may read a whole queue.
+   * With `tenant`, the result is as if the queues had only that tenant's jobs. It also has every job that is stored without a
+   * tenant, in any order, because such a job's context may name one. Such a call may read a whole queue.
    */
   abstract queueFronts(
     queues: readonly Pick<Permit, 'limit' | 'key'>[],

@@ -4,15 +4,15 @@
  */
 import { createHash } from 'node:crypto';
 import { ratchetError } from '../../errors/catalogue.js';
-import { keyConflictError, missingTenantError } from '../../errors/tenant-error.js';
+import { keyConflictError, missingTenantError, unreadOwnerError } from '../../errors/tenant-error.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
 import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
 import { compareIds } from './claims.js';
 import { ended, type JobState } from './job-state.js';
-import { tenantInText } from '../../jobs/values/job-extras.js';
+import { extrasOf, tenantInText } from '../../jobs/values/job-extras.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
-import { areOtherTenants, contextTenant, needsTenant, scopedKey } from '../../jobs/rules/tenants.js';
+import { areOtherTenants, needsTenant, ownerOf, scopedKey } from '../../jobs/rules/tenants.js';
 import type { DeclaredScope } from '../jobs/job-records.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 
@@ -21,6 +21,8 @@ export interface KeyOwner {
   /** The job name of the call that took the idempotency key. Older releases did not record the name. */
   readonly name?: string | undefined;
   readonly tenant?: string | undefined;
+  /** The job's encrypted metadata, if only that can show whether the job belongs to a tenant. */
+  readonly encrypted?: string;
 }
 
 /** The stored form of an idempotency key or a receipt. */
@@ -87,6 +89,7 @@ export function checkKeys(
       job.businessKey,
       (form) => holders.get(form) ?? seenBy(job, known.holderOf(form), known),
     );
+    if (holder?.encrypted) return unreadOwner('businessKey', holder);
     if (caller.tenant && areOtherTenants(caller.tenant, holder?.tenant))
       return { outcome: 'held', running: false, tenantFault: 'businessKey' };
     const inserted = job.debounce ? checkDebounceKey(job, debounced, known) : checkBusinessKey(job, holder);
@@ -144,6 +147,7 @@ export function keyErrorOf(job: NewJob, result: Inserted | undefined): Error | u
   const { tenantFault, otherName, holder = '' } = result;
   if (tenantFault === 'missing') return missingTenantError(job);
   const key = bareKey(tenantFault === 'businessKey' ? job.businessKey : job.idempotencyKey?.key) ?? '';
+  if (tenantFault && result.unread) return unreadOwnerError(job.name, tenantFault, key);
   if (tenantFault) return keyConflictError(`Job "${job.name}"`, tenantFault, key);
   return otherName ? ratchetError('IDEMPOTENCY_KEY_HELD', job.name, key, holder, otherName) : undefined;
 }
@@ -185,10 +189,24 @@ export function findHolder<Holder extends Omit<KeyOwner, 'id'>>(
     : ownerInScope(taker.name, key, tenants, lookUp);
 }
 
-/** Gives an owner without a tenant the tenant of its job's context. */
+/** Gives an owner without a tenant the tenant of its job's context. The SQL function `unstored_tenant` has the same rule. */
 export function seenBy(job: NewJob, owner: KeyOwner | undefined, known: KnownTenants): KeyOwner | undefined {
   const metadata = job.tenantField && owner && !owner.tenant && known.metadataOf?.(owner.id);
-  return metadata ? { ...owner, tenant: contextTenant(JSON.parse(metadata), job.tenantField) } : owner;
+  if (!metadata) return owner;
+  const saved: unknown = JSON.parse(metadata);
+  const tenant = job.owners?.[owner.id] ?? ownerOf(saved, job.tenantField);
+  if (tenant !== undefined) return { ...owner, tenant: tenant || undefined };
+  const { encrypted, hasNoTenant } = extrasOf(saved) ?? {};
+  const isUnread = typeof encrypted === 'string' && !hasNoTenant && tenantInText(job.metadata);
+  return isUnread ? { ...owner, encrypted } : owner;
+}
+
+/** Rejects a job until its caller has decrypted whom the key belongs to. */
+export function unreadOwner(
+  tenantFault: 'idempotencyKey' | 'businessKey',
+  { id, encrypted = '' }: KeyOwner,
+): Inserted {
+  return { outcome: 'held', running: false, tenantFault, unread: { id, encrypted } };
 }
 
 /** Returns the `debounce` keys that the job may have if `perTenant` were switched. `tenantKey` stores an empty key as the tenant. */
@@ -222,11 +240,15 @@ export function findOwner<Owner extends Omit<KeyOwner, 'id'>>(
   return twin && (twin.name ?? name) === name && !areOtherTenants(tenant, twin.tenant) ? twin : owner;
 }
 
-export function declaredScopes(handlers: readonly { readonly definition: JobDefinition }[]): DeclaredScope[] {
+export function declaredScopes(
+  handlers: readonly { readonly definition: JobDefinition }[],
+  tenantField: string,
+): DeclaredScope[] {
   return handlers.map(({ definition }) => ({
     name: definition.name,
     hasTenantKeys: definition.perTenant !== false,
     needsTenant: needsTenant(definition),
+    tenantField,
   }));
 }
 
@@ -252,7 +274,9 @@ export function inDeclaredScopes<Job extends NewJob>(
 }
 
 /** Returns the result for a job whose idempotency key is taken. An unknown name counts as the job's own name. */
-export function repeatOf(job: NewJob, { id, name: otherName = job.name, tenant }: KeyOwner): Inserted {
+export function repeatOf(job: NewJob, owner: KeyOwner): Inserted {
+  if (owner.encrypted) return unreadOwner('idempotencyKey', owner);
+  const { id, name: otherName = job.name, tenant } = owner;
   if (tenant && areOtherTenants(tenant, tenantInText(job.metadata)))
     return { outcome: 'held', running: false, tenantFault: 'idempotencyKey' };
   if (otherName === job.name || !job.keyCheck) return { outcome: 'existing', id };

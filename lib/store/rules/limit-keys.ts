@@ -3,9 +3,10 @@
  * memory store and MongoDB call this file, and PostgreSQL has the same rules in SQL.
  */
 import type { Permit } from '../../jobs/rules/permits.js';
-import { scopedKey } from '../../jobs/rules/tenants.js';
+import { areOtherTenants, ownerOf, scopedKey } from '../../jobs/rules/tenants.js';
+import type { NewJob } from '../jobs/new-job.js';
 import type { LimitStore, LimitUse, QueuedEntry } from '../limits/limit-store.js';
-import { orderedPositionMs } from './admission.js';
+import { byPosition, orderedPositionMs } from './admission.js';
 import type { JobState } from './job-state.js';
 import type { JobCounts } from './limit-view.js';
 
@@ -57,8 +58,26 @@ export function isFailedEntry({ atMs }: QueuedEntry): boolean {
   return atMs === 0;
 }
 
+/** Returns the entries of a queue that do not belong to another tenant, in their order. `field` is the option `context.tenant`. */
+export async function frontsOfTenant(
+  store: LimitStore,
+  queue: Pick<Permit, 'limit' | 'key'>,
+  tenant: string,
+  field: string | undefined,
+): Promise<QueuedEntry[]> {
+  const entries = await store.queueFronts([queue], tenant);
+  return entries
+    .filter(({ metadata }) => !areOtherTenants(ownerOf(metadata, field), tenant))
+    .sort(byPosition);
+}
+
 export function queuedEntry(
-  { id, limitKey, createdAt }: Pick<QueuedEntry, 'id' | 'limitKey'> & { readonly createdAt: Date },
+  {
+    id,
+    limitKey,
+    createdAt,
+    metadata,
+  }: Pick<NewJob, 'id' | 'limitKey' | 'metadata'> & { readonly createdAt: Date },
   { status, limits, executions, begunAt, scheduledAt, claimSeq }: JobState,
   now: Date,
 ): QueuedEntry {
@@ -73,5 +92,6 @@ export function queuedEntry(
     isRunning,
     isReleased,
     limitKey,
+    ...(metadata !== undefined && { metadata: JSON.parse(metadata) as unknown }),
   };
 }

@@ -24,8 +24,11 @@ import {
 import { tenantInText } from '../../jobs/values/job-extras.js';
 
 export interface KeyPlan {
-  /** The results of the jobs whose key was taken at the time of the call, by id. These jobs skip the usual insert. */
-  readonly decided: ReadonlyMap<string, Inserted & KeyOwner>;
+  /**
+   * The results of the jobs whose key was taken at the time of the call, by id. These jobs skip the usual insert.
+   * If any result is `unread`, all jobs are listed without an id, and the store must write nothing.
+   */
+  readonly decided: ReadonlyMap<string, Inserted>;
   /** The jobs that the store must put into the dead letter, because their key was taken under another name or by another tenant. */
   readonly failed: readonly { readonly job: SpooledJob; readonly error: string }[];
   /** The keys that the store must free before the insert, because their owners belong to other periods. */
@@ -55,7 +58,8 @@ export function planKeys(
   nowMs: number,
   known: KnownTenants = {},
 ): KeyPlan {
-  const decided = new Map<string, Inserted & KeyOwner>();
+  const decided = new Map<string, Inserted>();
+  const unread = new Map<string, Inserted>();
   const failed: KeyPlan['failed'][number][] = [];
   const written = new Map<string, KeyRow>();
   const freed: string[] = [];
@@ -73,6 +77,7 @@ export function planKeys(
         ownerByKey.get(form) ?? seenBy(job, ownerAt(job, { ...key, key: form }, rowOf, nowMs, known), known),
     );
     const result = owner && repeatOf(job, owner);
+    if (result?.outcome === 'held' && result.unread) unread.set(id, result);
     if (result?.outcome === 'existing') {
       decided.set(id, result);
       continue;
@@ -100,7 +105,9 @@ export function planKeys(
         : { ...note, expiresAtMs, lastsWhileLive: key.lastsWhileLive === true },
     );
   }
-  return { decided, failed, freed, written };
+  if (unread.size === 0) return { decided, failed, freed, written };
+  const rejected = new Map(jobs.map(({ id }) => [id, unread.get(id) ?? ({ outcome: 'left_out' } as const)]));
+  return { decided: rejected, failed: [], freed: [], written: new Map() };
 }
 
 /** Returns a job whose period overlaps the period of the call. Entries can be moved in any order, so that job may be a later one. */

@@ -100,7 +100,8 @@ export class NodeLimits {
       hasContext: parts.settings.context !== undefined,
       onChange: () => this.#updateIsActive(),
     });
-    if (parts.settings.context?.tenant !== undefined) this.twins = new TwinQueues(store, this.#limited);
+    const field = parts.settings.context?.tenant;
+    if (field !== undefined) this.twins = new TwinQueues(store, this.#limited, field);
     this.ignored = new IgnoredLimits(parts);
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
@@ -174,7 +175,7 @@ export class NodeLimits {
     const { store, jobs, settings } = this.parts;
     const names = new Set(handlers.map(({ definition }) => definition.name));
     const limits = declared.filter((limit) => limit.jobs.some(({ name }) => names.has(name)));
-    if (settings.context?.tenant) await jobs.declareScopes(declaredScopes(handlers));
+    if (settings.context?.tenant) await jobs.declareScopes(declaredScopes(handlers, settings.context.tenant));
     if (limits.length > 0) await store.declare(limits);
     const unscopedNames = settings.context?.tenant ? [] : [...names];
     await store.forgetQueues(unqueuedNames(handlers), unscopedNames);

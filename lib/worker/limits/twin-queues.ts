@@ -16,7 +16,7 @@ import {
 import type { LimitStore, QueuedEntry } from '../../store/limits/limit-store.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { byPosition } from '../../store/rules/admission.js';
-import { isFailedEntry } from '../../store/rules/limit-keys.js';
+import { frontsOfTenant, isFailedEntry } from '../../store/rules/limit-keys.js';
 
 /**
  * A job is released at most this often behind the same job. A queue whose concurrency was raised at run time keeps no
@@ -33,6 +33,7 @@ export class TwinQueues {
   constructor(
     private readonly store: LimitStore,
     private readonly definitions: ReadonlyMap<string, JobDefinition>,
+    private readonly tenantField: string,
   ) {}
 
   /** Fills `detours`. Never rejects: if the queues cannot be read, the jobs return to the front of their own queues. */
@@ -52,7 +53,7 @@ export class TwinQueues {
       let fronts: readonly QueuedEntry[] = byQueue.get(`${twin.limit}\t${twin.key}`) ?? [];
       // Another tenant's failed job can block the global queue for ever. Only this tenant's earlier jobs are a reason to join it.
       if (rule.perTenant && tenant !== undefined && fronts.some(isFailedEntry))
-        fronts = await this.store.queueFronts([twin], tenant).catch(() => fronts);
+        fronts = await frontsOfTenant(this.store, twin, tenant, this.tenantField).catch(() => fronts);
       const inTwin = fronts.filter((one) => !isUnrelated(one));
       const self = inOwn.find(({ id }) => id === job.id);
       const isEarlier = (one: QueuedEntry): boolean => !!self && byPosition(one, self) < 0;

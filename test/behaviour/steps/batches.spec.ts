@@ -278,3 +278,13 @@ describe('enqueueBatch', () => {
     await until(async () => (await scheduler.count({ status: 'canceled' })) === 1_000);
   });
 });
+
+describe('an unknown option of enqueueBatch', () => {
+  it.each(['retry', 'delay'])('is rejected with a list of only the options that work: %s', async (option) => {
+    const { scheduler } = await apps.boot({}, { worker: false });
+    await expect(scheduler.enqueueBatch(Square, [1], { [option]: 3 })).rejects.toMatchObject({
+      code: 'INVALID_STEP',
+      message: expect.not.stringMatching(/onFailure.*\b(retry|delay)\b/),
+    });
+  });
+});

@@ -262,6 +262,7 @@ export const SECTIONS: Sections = {
         has_tenant_keys:
           'Null if the job needs no tenant. Otherwise nodes of 0.4.0 scope the keys if this is true.',
         has_global_keys: 'True if the job has perTenant: false.',
+        tenant_field: 'The option context.tenant of the worker.',
       },
     },
     key_lock: {

@@ -38,7 +38,7 @@ import { admit } from './admission.js';
 import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
 import type { MemoryJob } from '../memory-job.js';
-import { areOtherTenants, scopedKey } from '../../../jobs/rules/tenants.js';
+import { scopedKey } from '../../../jobs/rules/tenants.js';
 
 export class MemoryLimits extends LimitStore {
   readonly #table: LimitTable;
@@ -167,17 +167,22 @@ export class MemoryLimits extends LimitStore {
     queues: readonly Pick<Permit, 'limit' | 'key'>[],
     tenant?: string,
   ): Promise<readonly QueuedEntry[]> {
-    const isShown = (job: MemoryJob): boolean => !areOtherTenants(job.tenant, tenant);
+    const isOwn = (job: MemoryJob): boolean => tenant === undefined || job.tenant === tenant;
+    const isUnowned = (job: MemoryJob): boolean => tenant !== undefined && job.tenant === undefined;
     return this.session.run((now) =>
       queues.flatMap(({ limit, key }) => {
         const queue = this.#table.queues.ordered(limit, key);
-        const first =
-          queue?.failed.values().find(isShown) ??
-          queue?.jobs[Symbol.iterator]().find(({ job }) => isShown(job))?.job;
+        function* inOrder(): Generator<MemoryJob> {
+          yield* queue?.failed.values() ?? [];
+          for (const { job } of queue?.jobs ?? []) yield job;
+        }
+        const unowned = tenant === undefined ? [] : inOrder().filter(isUnowned);
         const running = this.#table.holdersOf(limit, key).map((id) => this.session.data.jobs.get(id));
-        return [first, ...running].flatMap((one) =>
-          one && isShown(one) ? queuedEntry({ ...one.job, createdAt: one.createdAt }, one.state, now) : [],
-        );
+        return [inOrder().find(isOwn), ...unowned, ...running].flatMap((one) => {
+          if (!one || !(isOwn(one) || isUnowned(one))) return [];
+          const metadata = isUnowned(one) ? one.job.metadata : undefined;
+          return queuedEntry({ ...one.job, metadata, createdAt: one.createdAt }, one.state, now);
+        });
       }),
     );
   }

@@ -209,10 +209,13 @@ export class MongoLimits extends LimitStore {
     const ids = queues.map(limitKeyId);
     const shown = tenant === undefined ? {} : { tenant: { $in: [tenant, null] } };
     const pipeline = [{ $match: { 'seats.permit': { $in: ids }, status: 'running', ...shown } }];
+    const unowned = [{ $match: { keyQueue: { $in: ids }, tenant: null } }];
+    const { metadata: _, ...withMetadata } = HEAD;
     const stages = [
-      ...headsOf(ids, shown),
+      ...headsOf(ids, tenant === undefined ? {} : { tenant }),
+      ...(tenant === undefined ? [] : [{ $unionWith: { coll: database.nameOf('job'), pipeline: unowned } }]),
       { $unionWith: { coll: database.nameOf('job'), pipeline } },
-      { $project: HEAD },
+      { $project: tenant === undefined ? HEAD : withMetadata },
     ];
     return database.request('service', async () => {
       const jobs = database.jobs.aggregate<JobHead>(stages, {

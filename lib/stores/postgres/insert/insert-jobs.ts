@@ -339,7 +339,8 @@ function fieldsOf(
   if (job.limits) row += `,${permitFields(job, job.limits)}`;
   if (job.debounce?.maxWaitMs !== undefined) row += `,"max_wait_ms":${String(job.debounce.maxWaitMs)}`;
   if (job.debounce && job.keyWaitedMs !== undefined) row += `,"waited_ms":${String(job.keyWaitedMs)}`;
-  if (job.tenantField) row += `,"tenant_field":${text(job.tenantField)}`;
+  if (job.tenantField)
+    row += `,"tenant_field":${text(job.tenantField)},"owners":${jsonText(job.owners ?? {})}`;
   if (job.tenantField && job.debounce)
     row += `,"twin_keys":${jsonText(twinDebounceKeys(job).map(({ key }) => key))}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;

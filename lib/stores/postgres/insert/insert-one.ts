@@ -11,7 +11,7 @@ import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import { KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
-import { type FoundStatus, repeatOf, withStatus } from '../../../store/rules/keys.js';
+import { type FoundStatus, repeatOf, unreadOwner, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { IS_MADE_READ_ONLY, isInside, MADE_READ_ONLY_COLUMN } from '../callers-transaction.js';
@@ -246,6 +246,10 @@ function decode(job: NewJob, reply: string): Inserted {
     case 'locked':
       throw new KeyLockedError(MAX_KEY_WAIT_MS);
     default:
+      if (first === 'unread') {
+        const [id = '', encrypted = ''] = rest;
+        return unreadOwner(second === 'businessKey' ? second : 'idempotencyKey', { id, encrypted });
+      }
       return first === 'name' ? repeatOf(job, { id: second, name: rest.join(' ') }) : rejection(job, first);
   }
 }

@@ -68,7 +68,8 @@ const selectKeyRows: MakeStatement = (schema) => ({
 select key, job_id::text as id, case when named_until = expires_at then name end as name,
        case when named_until = expires_at then tenant end as tenant, (extract(epoch from expires_at) * 1000)::text as expires_ms,
        (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms,
-       case when expires_at > 'epoch' and (tenant is null or named_until <> expires_at) then ${schema}.context_tenant(job_id, $4) end as context_tenant,
+       case when $4::text is not null and expires_at > 'epoch' and (tenant is null or named_until <> expires_at) then
+         jsonb_build_object('ratchet:extras', ${schema}.saved_extras(job_id))::text end as metadata,
        lasts_while_live::text as lasts,
        case when expires_at > 'epoch' and expires_at <= ${storeClock('$1')} and lasts_while_live is not false then
          (select coalesce((extract(epoch from v.ended_at) * 1000)::text, 'Infinity') from ${schema}.jobs v where v.id = k.job_id limit 1) end as live_until_ms
@@ -133,7 +134,7 @@ export function restoreJobs(
     const results = await insertUnsaved(inserter, sent, inside);
     const byId = new Map(sent.map(({ id }, index) => [id, results[index]]));
     const all = ids.map((id): Inserted => byId.get(id) ?? decided.get(id) ?? { outcome: 'existing', id });
-    if (!results.every((result) => 'id' in result)) throw new RejectedRestore(all);
+    if (!all.every((result) => 'id' in result)) throw new RejectedRestore(all);
     const failedJobs = failed.map(({ job }) => job);
     if (failed.length > 0) await inserter.sendPlain(failedJobs, inside);
     const added = [...sent, ...failedJobs];
@@ -143,9 +144,7 @@ export function restoreJobs(
     await session.app(backdate, [addedIds, added.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
     // The insert may have found a key's twin that was taken after the plan was made.
     const repeats = new Map(
-      [...decided, ...sent.map(({ id }, at) => [id, results[at] ?? { id }] as const)].flatMap(
-        ([id, result]) => (result.id === id ? [] : [[id, result.id]]),
-      ),
+      jobs.flatMap(({ id }, at) => (all[at] && all[at].id !== id ? [[id, all[at].id]] : [])),
     );
     await writeKeys(session, new Map([...written].filter(([, { id }]) => !repeats.has(id))), inside);
     if (failed.length > 0) {
@@ -198,15 +197,17 @@ async function lockAndPlanKeys(
   );
   const liveUntilMs = (id: string) => lifetimes.get(id);
   const tenants = new Set([...byKey.values()].map(({ tenant }) => tenant));
-  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']), { tenants, liveUntilMs });
+  const metadata = new Map(rows.flatMap((row) => (row['metadata'] ? [[row['id'], row['metadata']]] : [])));
+  const known = { tenants, liveUntilMs, metadataOf: (id: string) => metadata.get(id) as string | undefined };
+  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']), known);
 }
 
 function keyRowIn(row: Row): KeyRow {
-  const { name, tenant, context_tenant: ofContext, lasts } = row as Record<string, string | null>;
+  const { name, tenant, lasts } = row as Record<string, string | null>;
   return {
     id: row['id'] as string,
     name: name ?? undefined,
-    tenant: tenant ?? ofContext ?? undefined,
+    tenant: tenant ?? undefined,
     expiresAtMs: Number(row['expires_ms']),
     lastsWhileLive: lasts ? lasts === 'true' : undefined,
   };

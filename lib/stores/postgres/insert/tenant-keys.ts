@@ -14,10 +14,10 @@ const KEYS_PER_DELETE = 5_000;
 
 const writeScopes: MakeStatement = (schema) => ({
   text: `
-insert into ${schema}.job_scope (job_name, has_tenant_keys, has_global_keys)
-select name, case when "needsTenant" then "hasTenantKeys" end, not "hasTenantKeys"
-  from json_to_recordset($1::json) g (name text, "hasTenantKeys" boolean, "needsTenant" boolean) order by 1
-    on conflict (job_name) do update set has_tenant_keys = excluded.has_tenant_keys, has_global_keys = excluded.has_global_keys`,
+insert into ${schema}.job_scope (job_name, has_tenant_keys, has_global_keys, tenant_field)
+select name, case when "needsTenant" then "hasTenantKeys" end, not "hasTenantKeys", "tenantField"
+  from json_to_recordset($1::json) g (name text, "hasTenantKeys" boolean, "needsTenant" boolean, "tenantField" text) order by 1
+    on conflict (job_name) do update set has_tenant_keys = excluded.has_tenant_keys, has_global_keys = excluded.has_global_keys, tenant_field = excluded.tenant_field`,
 });
 
 const selectScopes: MakeStatement = (schema) => ({

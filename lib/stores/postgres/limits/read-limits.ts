@@ -305,22 +305,29 @@ export async function fullPermits(
 const isOfNoOtherTenant = (alias: string): string =>
   `($3::text is null or coalesce(${tenantIn(alias)} = $3::text, true))`;
 
+/** Selects the waiting jobs and the blocking jobs of the queue `l`. */
+const frontsWhere = (schema: string, condition: (alias: string) => string, limit: '1' | 'all'): string => `
+    (select j.turns[1], j.id, j.metadata, j.limit_key, false, j.claim_seq > 0 and ${isWaiting('j', NOW)}, ${positionOf('j')} from ${schema}.job j
+      where j.line = l.line and ${isInKeyQueue('j')} and ${condition('j')} order by j.line, ${positionOf('j')}, j.id limit ${limit})
+    union all
+    (select d.turns[1], d.id, d.metadata, d.limit_key, false, false, to_timestamp(0) from ${schema}.dead_letter d
+      where d.line = l.line and ${blocksKeyQueue('d')} and ${condition('d')} order by d.line limit ${limit})`;
+
 /** Lists the running, first and blocking jobs of the ordered queues `$2`. `$1` is the clock offset, and `$3` a tenant or null. */
 const selectQueueFronts: MakeStatement = (schema) => ({
   text: `
 select json_strip_nulls(json_build_object('queue', turn, 'id', id, 'atMs', date_part('epoch', place) * 1000, 'limitKey', limit_key,
-                                          'isRunning', is_running, 'isReleased', is_released))::text as row from (
-  select j.turns[1] as turn, j.id, j.limit_key, true as is_running, false as is_released,
+                                          'isRunning', is_running, 'isReleased', is_released))::text as row,
+       case when $3::text is not null and ${tenantIn('e')} is null then metadata::text end as metadata from (
+  select j.turns[1] as turn, j.id, j.metadata, j.limit_key, true as is_running, false as is_released,
          greatest(j.created_at, case when j.executions = (j.begun_at is not null)::int then j.scheduled_at end) as place
     from (select * from ${schema}.job r where r.status = ${STATUS.running} and r.line is not null order by r.bucket offset 0) j
    where j.line = any ($2::uuid[]) and ${isOfNoOtherTenant('j')}
   union all
   select f.* from unnest($2::uuid[]) as l (line) cross join lateral (
-    (select j.turns[1], j.id, j.limit_key, false, j.claim_seq > 0 and ${isWaiting('j', NOW)}, ${positionOf('j')} from ${schema}.job j
-      where j.line = l.line and ${isInKeyQueue('j')} and ${isOfNoOtherTenant('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
+    ${frontsWhere(schema, (alias) => `($3::text is null or ${tenantIn(alias)} = $3::text)`, '1')}
     union all
-    (select d.turns[1], d.id, d.limit_key, false, false, to_timestamp(0) from ${schema}.dead_letter d
-      where d.line = l.line and ${blocksKeyQueue('d')} and ${isOfNoOtherTenant('d')} order by d.line limit 1)) f
+    ${frontsWhere(schema, (alias) => `$3::text is not null and ${tenantIn(alias)} is null`, 'all')}) f
 ) e`,
 });
 
@@ -331,7 +338,10 @@ export async function queueFronts(
 ): Promise<QueuedEntry[]> {
   const queueIds = queues.map(({ limit, key }) => orderedQueueId(limit, key));
   const rows = await session.byWorker(selectQueueFronts, [session.offsetMs, queueIds, tenant ?? null]);
-  return rows.map(({ row }) => JSON.parse(row as string) as QueuedEntry);
+  return rows.map(({ row, metadata }) => ({
+    ...(JSON.parse(row as string) as QueuedEntry),
+    ...(typeof metadata === 'string' && { metadata: JSON.parse(metadata) as unknown }),
+  }));
 }
 
 const selectOpenBreaker: MakeStatement = (schema) => ({

@@ -24,7 +24,7 @@ declare
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
     'alter table idempotency_key add column if not exists lasts_while_live boolean',
-    'alter table job_scope add column if not exists has_global_keys boolean, alter column has_tenant_keys drop not null',
+    'alter table job_scope add column if not exists has_global_keys boolean, add column if not exists tenant_field text, alter column has_tenant_keys drop not null',
     'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
 begin
@@ -100,8 +100,8 @@ begin
     select coalesce(string_agg(distinct format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
       from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
-      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
-                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
+      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
+                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
                    ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));

@@ -139,6 +139,34 @@ export function describeTakenKeys({ it, expect }: Cases): void {
       ]),
     );
 
+    it(`a ${kind} whose job may have its tenant in an encrypted context is unread, until the call has owners`, async (scene) => {
+      const insert = async (call: Call, key = 'old') =>
+        (await scene.jobs.insert([jobOf(scene, kind, key, { ...call, tenantField: 'org' })]))[0];
+      const { id } = await scene.node.inserted(jobOf(scene, kind, 'old', extras({ encrypted: 'secret' })));
+      for (const call of [B, scoped(B)])
+        expect(await insert(call)).toMatchObject({ ...foreign, unread: { id, encrypted: 'secret' } });
+      expect(await insert({})).toMatchObject(EXISTING);
+      for (const owner of ['b', ''])
+        expect(await insert({ ...scoped(B), owners: { [id]: owner } })).toMatchObject(EXISTING);
+      expect(await insert({ ...scoped(B), owners: { [id]: 'a' } })).toMatchObject(CREATED);
+      await insert(extras({ encrypted: 'secret', hasNoTenant: true }), 'webhook');
+      expect(await insert(scoped(B), 'webhook')).toMatchObject(EXISTING);
+    });
+
+    if (kind === 'idempotencyKey')
+      it('a spooled call is unread if the job of its key may have its tenant in an encrypted context', async (scene) => {
+        const { id } = await scene.node.inserted(jobOf(scene, kind, 'old', extras({ encrypted: 'secret' })));
+        const acceptedAt = await scene.jobs.now();
+        const job = {
+          ...jobOf(scene, kind, 'old', scoped(B)),
+          tenantField: 'org',
+          acceptedAt,
+          runAt: acceptedAt,
+        };
+        expect(await scene.jobs.restore([job])).toMatchObject([{ ...foreign, unread: { id } }]);
+        expect(await scene.jobs.restore([{ ...job, owners: { [id]: 'a' } }])).toMatchObject([CREATED]);
+      });
+
     it(
       `a perTenant ${kind} is taken only for its tenant, also if a deploy switches perTenant`,
       check(kind, [

@@ -76,8 +76,7 @@ function newJob(
       },
     }),
     keyCheck: given.idempotencyKey && (isSql ? 'strict' : given.keyCheck),
-    // SQL does not know this option.
-    ...(!isSql && !isInContext && { tenantField: 'org' }),
+    ...(!isInContext && { tenantField: 'org' }),
   });
 }
 
@@ -94,7 +93,7 @@ async function bySql(play: Play, step: Step, given: NewJob): Promise<string> {
   const { name, lane, payload, priority, metadata, businessKey, onConflict, idempotencyKey } = given;
   if (!play.client) return asInSql((await play.store.jobs.insert([given]))[0]!);
   const scope = (isOn: boolean) =>
-    play.store.jobs.declareScopes([{ name, hasTenantKeys: isOn, needsTenant: false }]);
+    play.store.jobs.declareScopes([{ name, hasTenantKeys: isOn, needsTenant: false, tenantField: 'org' }]);
   const options = {
     lane,
     priority: priority === 0 ? 'lowest' : 'normal',

@@ -20,7 +20,7 @@ declare
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
     'alter table idempotency_key add column if not exists lasts_while_live boolean',
-    'alter table job_scope add column if not exists has_global_keys boolean, alter column has_tenant_keys drop not null',
+    'alter table job_scope add column if not exists has_global_keys boolean, add column if not exists tenant_field text, alter column has_tenant_keys drop not null',
     'alter table node drop column if exists buffers; drop trigger if exists features_checked on node'];
   change text;
 begin
@@ -454,6 +454,11 @@ begin
         'IDEMPOTENCY_KEY_HELD', 'unique_violation');
     elsif words[2] = 'missing' then
       perform _enqueue_fail(job_name, 'A tenant holds the key, but the call has no tenant, and so would take the key for all tenants. Pass the option tenant.', 'TENANT_REQUIRED');
+    elsif words[2] = 'unread' then
+      perform _enqueue_fail(job_name, format(
+        '%s %s is held by a job that may belong to another tenant. That job has no stored tenant, and %s. Enqueue this job from the app, or wait until the key is free.',
+        words[3], to_json(case words[3] when 'businessKey' then new_job.business_key else new_job.idempotency_key end),
+        'SQL cannot read a context that is encrypted, or for which the workers have not declared one option context.tenant'), 'TENANT_CONFLICT', 'unique_violation');
     elsif words[2] = 'disabled' then
       perform _enqueue_fail(job_name, format(
         'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
@@ -564,6 +569,27 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.context_tenant(job_id uuid, field text)
+returns text language plpgsql stable strict set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  return nullif(saved_extras(job_id) -> 'context' ->> field, '');
+end
+$ratchet$;
+
+create or replace function $schema$.declared_tenant(job_id uuid)
+returns text language plpgsql stable strict security definer set search_path to $schema$, pg_temp as $ratchet$
+declare
+  extras constant jsonb := saved_extras(job_id);
+  field text;
+begin
+  if extras ?| '{tenant,hasNoTenant}' or (extras ?| '{context,encrypted}') is not true then return extras ->> 'tenant'; end if;
+  -- Services that share a schema can name different fields.
+  select min(s.tenant_field) into field from job_scope s having count(distinct s.tenant_field) = 1;
+  if field is null or extras ? 'encrypted' then return E'\x1f' || job_id::text; end if;
+  return nullif(extras -> 'context' ->> field, '');
+end
+$ratchet$;
+
 create or replace function $schema$.handler_key(key text) returns text language sql stable
 return case when starts_with(key, E'\x1ftenant\x1f')
             then overlay(overlay(left(encode(sha256(convert_to(key, 'UTF8')), 'hex'), 32) placing '4' from 13) placing '8' from 17)::uuid::text
@@ -661,9 +687,10 @@ begin
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
         from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
-                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field', has_default_period(given)) k;
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given, has_default_period(given)) k;
       if not has_key then
-        reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+        reply := case when starts_with(holder_tenant, E'\x1f') then 'rejected unread idempotencyKey ' || substr(holder_tenant, 2)
+                      when holder_tenant <> own_tenant then 'rejected idempotencyKey'
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
         exit decision when reply is not null;
         if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
@@ -705,18 +732,20 @@ begin
         if looks_first or is_replacing or attempt > 1 then
           -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
           select j.id, j.status = 1 or j.undo is not null, o.name,
-                 case when own_tenant is not null or has_key then coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+                 case when own_tenant is not null or has_key then coalesce(o.tenant, unstored_tenant(j.id, given)) end
             into holder_id, is_running, holder_name, holder_tenant from job j, job_owner(j.id) o where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
           if own_tenant is not null then
-            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
+            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant, t.owner into twin
+              from job j, job_owner(j.id) o, lateral (select coalesce(o.tenant, unstored_tenant(j.id, given)) offset 0) t (owner)
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
-               and (coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) <> own_tenant) is not true;
+               and (t.owner <> own_tenant and not starts_with(t.owner, E'\x1f')) is not true;
             -- If the tenant holds both forms of the key, replacing one job would not free the key.
             is_running := case when holder_id is null then twin.is_running
                                else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
-            holder_id := coalesce(holder_id, twin.id);
+            if holder_id is null then holder_id := twin.id; holder_tenant := twin.owner; end if;
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
+                        when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)
                         when holder_tenant <> own_tenant then 'rejected businessKey'
                         when holder_name <> new_job.name then format('held %s other %s', holder_id, holder_name)
                         when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
@@ -824,7 +853,7 @@ begin
       from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
              order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
            take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
-                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field', has_default_period(s.i)) owner;
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i, has_default_period(s.i)) owner;
   elsif uses.keys then
     with taken as (
       insert into idempotency_key as k (key, job_id, expires_at, name, named_until, lasts_while_live)
@@ -1144,8 +1173,23 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.saved_extras(job_id uuid)
+returns jsonb language plpgsql stable strict set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  saved jsonb;
+begin
+  select j.metadata into saved from job j where j.id = job_id;
+  if not found and has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select') then
+    -- As in insert_job, this plan skips the partitions from before the time in the job's id.
+    execute 'select metadata from dead_letter where id = $1 union all select metadata from job_history where id = $1 and ended_at >= $2' into saved
+      using job_id, least(now(), to_timestamp(('x' || left(replace(job_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
+  end if;
+  return saved -> 'ratchet:extras';
+end
+$ratchet$;
+
 create or replace function $schema$.take_key(new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
-  tenant_field text, has_default_period boolean, out id uuid, out name text, out tenant text)
+  given jsonb, has_default_period boolean, out id uuid, out name text, out tenant text)
 language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   twin idempotency_key;
@@ -1158,7 +1202,7 @@ begin
     -- The insert has locked the key's row, so the row still exists.
     select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
       into strict id, name, tenant from idempotency_key k where k.key = new_key;
-    tenant := coalesce(tenant, context_tenant(id, tenant_field));
+    tenant := coalesce(tenant, unstored_tenant(id, given));
     return;
   end if;
   if new_tenant is null then return; end if;
@@ -1172,7 +1216,9 @@ begin
   end if;
   if key_is_held(twin, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period) then
     if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
-    if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
+    if twin.name <> new_name then return; end if;
+    twin.tenant := coalesce(twin.tenant, unstored_tenant(twin.job_id, given));
+    if twin.tenant <> new_tenant and not starts_with(twin.tenant, E'\x1f') then return; end if;
     -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
     update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
     select twin.job_id, twin.name, twin.tenant into id, name, tenant;
@@ -1192,6 +1238,22 @@ begin
   return (select j.id from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = key
              and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> key and (j.name = job_name) is true
            order by j.metadata #>> '{ratchet:extras,tenant}' limit 1);
+end
+$ratchet$;
+
+create or replace function $schema$.unstored_tenant(job_id uuid, given jsonb)
+returns text language plpgsql stable strict set search_path to $schema$, pg_temp as $ratchet$
+declare
+  extras jsonb;
+begin
+  -- Nodes of 0.4.0 send no "owners", and would not understand the rejection.
+  if given #>> '{metadata,ratchet:extras,tenant}' is null or not given ?| '{owners,is_sql}' then return context_tenant(job_id, given ->> 'tenant_field'); end if;
+  if given ? 'is_sql' then return declared_tenant(job_id); end if;
+  if given -> 'owners' ? job_id::text then return nullif(given -> 'owners' ->> job_id::text, ''); end if;
+  extras := saved_extras(job_id);
+  if extras is null and not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then return declared_tenant(job_id); end if;
+  return coalesce(extras ->> 'tenant', nullif(extras -> 'context' ->> (given ->> 'tenant_field'), ''),
+                  case when not extras ? 'hasNoTenant' then E'\x1f' || job_id::text || ' ' || (extras ->> 'encrypted') end);
 end
 $ratchet$;
 
@@ -1328,7 +1390,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,handler_key,has_default_period,has_global_keys,has_tenants,keep_held_key,key_is_held,lock_key_scopes,lock_twins,take_key,twin_holder,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
@@ -1345,8 +1407,8 @@ begin
     select coalesce(string_agg(distinct format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
       from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
-      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
-                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, lock_key_scopes'),
+      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
+                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
                    ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));

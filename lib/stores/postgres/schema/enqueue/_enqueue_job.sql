@@ -195,6 +195,11 @@ begin
         'IDEMPOTENCY_KEY_HELD', 'unique_violation');
     elsif words[2] = 'missing' then
       perform _enqueue_fail(job_name, 'A tenant holds the key, but the call has no tenant, and so would take the key for all tenants. Pass the option tenant.', 'TENANT_REQUIRED');
+    elsif words[2] = 'unread' then
+      perform _enqueue_fail(job_name, format(
+        '%s %s is held by a job that may belong to another tenant. That job has no stored tenant, and %s. Enqueue this job from the app, or wait until the key is free.',
+        words[3], to_json(case words[3] when 'businessKey' then new_job.business_key else new_job.idempotency_key end),
+        'SQL cannot read a context that is encrypted, or for which the workers have not declared one option context.tenant'), 'TENANT_CONFLICT', 'unique_violation');
     elsif words[2] = 'disabled' then
       perform _enqueue_fail(job_name, format(
         'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '

@@ -1,15 +1,7 @@
 -- Returns a field of a job's saved context. A job from before the option context.tenant has its tenant only there.
 create or replace function "ratchet".context_tenant(job_id uuid, field text)
 returns text language plpgsql stable strict set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
-declare
-  saved jsonb;
 begin
-  select j.metadata into saved from job j where j.id = job_id;
-  if not found and has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select') then
-    -- As in insert_job, this plan skips the partitions from before the time in the job's id.
-    execute 'select metadata from dead_letter where id = $1 union all select metadata from job_history where id = $1 and ended_at >= $2' into saved
-      using job_id, least(now(), to_timestamp(('x' || left(replace(job_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
-  end if;
-  return nullif(saved #> '{ratchet:extras,context}' ->> field, '');
+  return nullif(saved_extras(job_id) -> 'context' ->> field, '');
 end
 $ratchet$;

@@ -7,6 +7,7 @@
 --   held <id of the job that has the business key> other <that job's name, which is not the new job's>
 --   locked, as from merge_job
 --   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
+--   rejected unread idempotencyKey | businessKey <id of the key's job, whose tenant is unknown> [<its encrypted metadata>]
 --   rejected name <id of the job that has the idempotency key> <the key's job name>
 -- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction. The
 -- only exception is a key that another transaction takes while its twin is being replaced.
@@ -97,9 +98,10 @@ begin
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
         from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
-                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field', has_default_period(given)) k;
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given, has_default_period(given)) k;
       if not has_key then
-        reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+        reply := case when starts_with(holder_tenant, E'\x1f') then 'rejected unread idempotencyKey ' || substr(holder_tenant, 2)
+                      when holder_tenant <> own_tenant then 'rejected idempotencyKey'
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
         exit decision when reply is not null;
         if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
@@ -141,18 +143,20 @@ begin
         if looks_first or is_replacing or attempt > 1 then
           -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
           select j.id, j.status = 1 or j.undo is not null, o.name,
-                 case when own_tenant is not null or has_key then coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+                 case when own_tenant is not null or has_key then coalesce(o.tenant, unstored_tenant(j.id, given)) end
             into holder_id, is_running, holder_name, holder_tenant from job j, job_owner(j.id) o where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
           if own_tenant is not null then
-            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
+            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant, t.owner into twin
+              from job j, job_owner(j.id) o, lateral (select coalesce(o.tenant, unstored_tenant(j.id, given)) offset 0) t (owner)
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
-               and (coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) <> own_tenant) is not true;
+               and (t.owner <> own_tenant and not starts_with(t.owner, E'\x1f')) is not true;
             -- If the tenant holds both forms of the key, replacing one job would not free the key.
             is_running := case when holder_id is null then twin.is_running
                                else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
-            holder_id := coalesce(holder_id, twin.id);
+            if holder_id is null then holder_id := twin.id; holder_tenant := twin.owner; end if;
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
+                        when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)
                         when holder_tenant <> own_tenant then 'rejected businessKey'
                         when holder_name <> new_job.name then format('held %s other %s', holder_id, holder_name)
                         when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text

@@ -61,7 +61,7 @@ begin
       from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
              order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
            take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
-                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field', has_default_period(s.i)) owner;
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i, has_default_period(s.i)) owner;
   elsif uses.keys then
     with taken as (
       insert into idempotency_key as k (key, job_id, expires_at, name, named_until, lasts_while_live)

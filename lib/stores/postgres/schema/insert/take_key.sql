@@ -1,6 +1,7 @@
 -- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
+-- The owner's tenant can be unknown, as unstored_tenant says.
 create or replace function "ratchet".take_key(new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
-  tenant_field text, has_default_period boolean, out id uuid, out name text, out tenant text)
+  given jsonb, has_default_period boolean, out id uuid, out name text, out tenant text)
 language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   twin idempotency_key;
@@ -13,7 +14,7 @@ begin
     -- The insert has locked the key's row, so the row still exists.
     select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
       into strict id, name, tenant from idempotency_key k where k.key = new_key;
-    tenant := coalesce(tenant, context_tenant(id, tenant_field));
+    tenant := coalesce(tenant, unstored_tenant(id, given));
     return;
   end if;
   if new_tenant is null then return; end if;
@@ -27,7 +28,9 @@ begin
   end if;
   if key_is_held(twin, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period) then
     if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
-    if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
+    if twin.name <> new_name then return; end if;
+    twin.tenant := coalesce(twin.tenant, unstored_tenant(twin.job_id, given));
+    if twin.tenant <> new_tenant and not starts_with(twin.tenant, E'\x1f') then return; end if;
     -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
     update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
     select twin.job_id, twin.name, twin.tenant into id, name, tenant;

@@ -1,4 +1,5 @@
 /** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
+import { byPosition } from '../../../../store/rules/admission.js';
 import { withExtras } from '../../../../jobs/values/job-extras.js';
 import { statedPermits, tenantKey } from '../../../../jobs/rules/permits.js';
 import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
@@ -60,17 +61,19 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     expect(await keysOf(1)).toEqual([tenantKey('a', 'busy')]);
   });
 
-  it("queueFronts with a tenant skips other tenants' jobs", async (scene) => {
+  it("queueFronts with a tenant skips other tenants' jobs, and lists all jobs without a tenant", async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, order: 'kept' });
     const insert = (tenant: string, count: number) =>
       limited.insert(count, '', { metadata: withExtras(undefined, JSON.stringify({ tenant })) });
     await insert('a', 2);
     const [ofB] = await insert('b', 2);
-    const [ofNobody] = await limited.insert(1);
+    const metadata = withExtras(undefined, JSON.stringify({ context: { org: 'c' } }));
+    const ofNobody = await limited.insert(2, '', { metadata });
     await limited.admitIds();
-    const idsOf = async (tenant: string) =>
-      (await scene.limits.queueFronts([{ limit: LIMIT, key: '' }], tenant)).map(({ id }) => id);
-    expect([await idsOf('b'), await idsOf('c')]).toEqual([[ofB], [ofNobody]]);
+    const frontsOf = async (tenant: string) =>
+      (await scene.limits.queueFronts([{ limit: LIMIT, key: '' }], tenant)).toSorted(byPosition);
+    const unowned = ofNobody.map((id) => ({ id, metadata: JSON.parse(metadata) as unknown }));
+    expect([await frontsOf('b'), await frontsOf('c')]).toMatchObject([[{ id: ofB }, ...unowned], unowned]);
   });
 
   it('queueFronts lists the running job and the first job of a queue', async (scene) => {
