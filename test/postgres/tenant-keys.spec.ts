@@ -164,9 +164,11 @@ describe('the option tenant of the SQL function enqueue', () => {
 
   it('forgets the tenant of an idempotency key over which 0.2.0 has stored another', async () => {
     const { jobs, client } = await bootProducer();
-    const id = await enqueue(client, { tenant: 'acme', idempotencyKey: 'k' });
+    await enqueue(client, { tenant: 'acme', idempotencyKey: 'k' });
+    const id = await enqueue(client, {});
     await client.query(
-      `update ratchet.idempotency_key set expires_at = expires_at + '1 day' where key = 'k'`,
+      `update ratchet.idempotency_key set job_id = $1, expires_at = expires_at + '1 day' where key = 'k'`,
+      [id],
     );
     expect(await enqueue(client, { tenant: 'b', idempotencyKey: 'k' })).toBe(id);
     await jobs.removeTenant('acme');
