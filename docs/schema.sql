@@ -1065,6 +1065,8 @@ create table "ratchet".job_scope (
   has_tenant_keys boolean,
   -- True if the job has perTenant: false.
   has_global_keys boolean,
+  -- The option context.tenant of the worker.
+  tenant_field text,
   constraint job_scope_pkey primary key (job_name)
 );
 
@@ -2442,16 +2444,8 @@ $ratchet$;
 -- Returns a field of a job's saved context. A job from before the option context.tenant has its tenant only there.
 create or replace function "ratchet".context_tenant(job_id uuid, field text)
 returns text language plpgsql stable strict set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
-declare
-  saved jsonb;
 begin
-  select j.metadata into saved from job j where j.id = job_id;
-  if not found and has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select') then
-    -- As in insert_job, this plan skips the partitions from before the time in the job's id.
-    execute 'select metadata from dead_letter where id = $1 union all select metadata from job_history where id = $1 and ended_at >= $2' into saved
-      using job_id, least(now(), to_timestamp(('x' || left(replace(job_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
-  end if;
-  return nullif(saved #> '{ratchet:extras,context}' ->> field, '');
+  return nullif(saved_extras(job_id) -> 'context' ->> field, '');
 end
 $ratchet$;
 
@@ -2486,6 +2480,22 @@ returns bigint language sql stable as $ratchet$
   select pg_stat_get_xact_tuples_returned(to_regclass('line_due')) - pg_stat_get_xact_tuples_fetched(to_regclass('line_due'))
        + pg_stat_get_xact_tuples_returned(to_regclass('line_change_at')) - pg_stat_get_xact_tuples_fetched(to_regclass('line_change_at'))
        + pg_stat_get_xact_tuples_returned(to_regclass('job_turns')) - pg_stat_get_xact_tuples_fetched(to_regclass('job_turns'))
+$ratchet$;
+
+-- Does the work of unstored_tenant for a caller that may not read the job, or does not know the option context.tenant. The function
+-- runs as its owner. So it takes the field from what the workers have declared, and reveals nothing else of the metadata.
+create or replace function "ratchet".declared_tenant(job_id uuid)
+returns text language plpgsql stable strict security definer set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  extras constant jsonb := saved_extras(job_id);
+  field text;
+begin
+  if extras ?| '{tenant,hasNoTenant}' or (extras ?| '{context,encrypted}') is not true then return extras ->> 'tenant'; end if;
+  -- Services that share a schema can name different fields.
+  select min(s.tenant_field) into field from job_scope s having count(distinct s.tenant_field) = 1;
+  if field is null or extras ? 'encrypted' then return E'\x1f' || job_id::text; end if;
+  return nullif(extras -> 'context' ->> field, '');
+end
 $ratchet$;
 
 -- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
@@ -2948,6 +2958,7 @@ $ratchet$;
 --   held <id of the job that has the business key> other <that job's name, which is not the new job's>
 --   locked, as from merge_job
 --   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
+--   rejected unread idempotencyKey | businessKey <id of the key's job, whose tenant is unknown> [<its encrypted metadata>]
 --   rejected name <id of the job that has the idempotency key> <the key's job name>
 -- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction. The
 -- only exception is a key that another transaction takes while its twin is being replaced.
@@ -3038,9 +3049,10 @@ begin
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
         from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
-                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field', has_default_period(given)) k;
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given, has_default_period(given)) k;
       if not has_key then
-        reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+        reply := case when starts_with(holder_tenant, E'\x1f') then 'rejected unread idempotencyKey ' || substr(holder_tenant, 2)
+                      when holder_tenant <> own_tenant then 'rejected idempotencyKey'
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
         exit decision when reply is not null;
         if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
@@ -3082,18 +3094,20 @@ begin
         if looks_first or is_replacing or attempt > 1 then
           -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
           select j.id, j.status = 1 or j.undo is not null, o.name,
-                 case when own_tenant is not null or has_key then coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+                 case when own_tenant is not null or has_key then coalesce(o.tenant, unstored_tenant(j.id, given)) end
             into holder_id, is_running, holder_name, holder_tenant from job j, job_owner(j.id) o where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
           if own_tenant is not null then
-            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
+            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant, t.owner into twin
+              from job j, job_owner(j.id) o, lateral (select coalesce(o.tenant, unstored_tenant(j.id, given)) offset 0) t (owner)
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
-               and (coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) <> own_tenant) is not true;
+               and (t.owner <> own_tenant and not starts_with(t.owner, E'\x1f')) is not true;
             -- If the tenant holds both forms of the key, replacing one job would not free the key.
             is_running := case when holder_id is null then twin.is_running
                                else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
-            holder_id := coalesce(holder_id, twin.id);
+            if holder_id is null then holder_id := twin.id; holder_tenant := twin.owner; end if;
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
+                        when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)
                         when holder_tenant <> own_tenant then 'rejected businessKey'
                         when holder_name <> new_job.name then format('held %s other %s', holder_id, holder_name)
                         when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
@@ -3207,7 +3221,7 @@ begin
       from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
              order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
            take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
-                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field', has_default_period(s.i)) owner;
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i, has_default_period(s.i)) owner;
   elsif uses.keys then
     with taken as (
       insert into idempotency_key as k (key, job_id, expires_at, name, named_until, lasts_while_live)
@@ -4339,6 +4353,22 @@ begin
 end
 $ratchet$;
 
+-- Returns the extras in a job's metadata. An ended job counts only if the role may read it.
+create or replace function "ratchet".saved_extras(job_id uuid)
+returns jsonb language plpgsql stable strict set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  saved jsonb;
+begin
+  select j.metadata into saved from job j where j.id = job_id;
+  if not found and has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select') then
+    -- As in insert_job, this plan skips the partitions from before the time in the job's id.
+    execute 'select metadata from dead_letter where id = $1 union all select metadata from job_history where id = $1 and ended_at >= $2' into saved
+      using job_id, least(now(), to_timestamp(('x' || left(replace(job_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
+  end if;
+  return saved -> 'ratchet:extras';
+end
+$ratchet$;
+
 -- Takes the lock of lock_admissions in shared mode. The unused argument marks the function as a part of "admit", for grants.
 create or replace function "ratchet".share_admission_lock(a "ratchet".admission_state)
 returns void language plpgsql set lock_timeout to '500ms' as $ratchet$
@@ -4370,8 +4400,9 @@ end
 $ratchet$;
 
 -- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
+-- The owner's tenant can be unknown, as unstored_tenant says.
 create or replace function "ratchet".take_key(
-  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8, tenant_field text,
+  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8, given jsonb,
   has_default_period boolean, out id uuid, out name text, out tenant text
 )
 returns record language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
@@ -4386,7 +4417,7 @@ begin
     -- The insert has locked the key's row, so the row still exists.
     select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
       into strict id, name, tenant from idempotency_key k where k.key = new_key;
-    tenant := coalesce(tenant, context_tenant(id, tenant_field));
+    tenant := coalesce(tenant, unstored_tenant(id, given));
     return;
   end if;
   if new_tenant is null then return; end if;
@@ -4400,7 +4431,9 @@ begin
   end if;
   if key_is_held(twin, clock_timestamp() + offset_ms * interval '1 millisecond', has_default_period) then
     if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
-    if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
+    if twin.name <> new_name then return; end if;
+    twin.tenant := coalesce(twin.tenant, unstored_tenant(twin.job_id, given));
+    if twin.tenant <> new_tenant and not starts_with(twin.tenant, E'\x1f') then return; end if;
     -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
     update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
     select twin.job_id, twin.name, twin.tenant into id, name, tenant;
@@ -4445,6 +4478,25 @@ begin
       return next code;
     end;
   end loop;
+end
+$ratchet$;
+
+-- Returns the tenant of a key's job that is stored without one, as seenBy in store/rules/keys.ts does. "given" is the job
+-- that asks for the key. If a tenant asks, and the context cannot be read here, the result starts with U+001F, which no tenant
+-- contains. The job's id and its encrypted metadata follow. The caller can then repeat its call with the answer in "owners".
+create or replace function "ratchet".unstored_tenant(job_id uuid, given jsonb)
+returns text language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  extras jsonb;
+begin
+  -- Nodes of 0.4.0 send no "owners", and would not understand the rejection.
+  if given #>> '{metadata,ratchet:extras,tenant}' is null or not given ?| '{owners,is_sql}' then return context_tenant(job_id, given ->> 'tenant_field'); end if;
+  if given ? 'is_sql' then return declared_tenant(job_id); end if;
+  if given -> 'owners' ? job_id::text then return nullif(given -> 'owners' ->> job_id::text, ''); end if;
+  extras := saved_extras(job_id);
+  if extras is null and not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then return declared_tenant(job_id); end if;
+  return coalesce(extras ->> 'tenant', nullif(extras -> 'context' ->> (given ->> 'tenant_field'), ''),
+                  case when not extras ? 'hasNoTenant' then E'\x1f' || job_id::text || ' ' || (extras ->> 'encrypted') end);
 end
 $ratchet$;
 
@@ -4810,6 +4862,11 @@ begin
         'IDEMPOTENCY_KEY_HELD', 'unique_violation');
     elsif words[2] = 'missing' then
       perform _enqueue_fail(job_name, 'A tenant holds the key, but the call has no tenant, and so would take the key for all tenants. Pass the option tenant.', 'TENANT_REQUIRED');
+    elsif words[2] = 'unread' then
+      perform _enqueue_fail(job_name, format(
+        '%s %s is held by a job that may belong to another tenant. That job has no stored tenant, and %s. Enqueue this job from the app, or wait until the key is free.',
+        words[3], to_json(case words[3] when 'businessKey' then new_job.business_key else new_job.idempotency_key end),
+        'SQL cannot read a context that is encrypted, or for which the workers have not declared one option context.tenant'), 'TENANT_CONFLICT', 'unique_violation');
     elsif words[2] = 'disabled' then
       perform _enqueue_fail(job_name, format(
         'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
