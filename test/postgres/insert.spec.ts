@@ -58,6 +58,7 @@ describe('PostgresJobStore.insert', () => {
           | 'payload'
           | 'businessKey'
           | 'debounce'
+          | 'followsTenant'
           | 'isPlain'
           | 'onConflict'
           | 'idempotencyKey'

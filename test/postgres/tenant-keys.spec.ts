@@ -81,6 +81,35 @@ describe("SQL's enqueue beside a job from before context.tenant", () => {
   });
 });
 
+describe('a debounce key that a tenant holds', () => {
+  const Debounced = defineJob<number>('bill', { debounce: { period: '1h', key: (id) => id } });
+
+  it('is refused to an orderKey from SQL without a tenant, after a wait for the open transaction', async () => {
+    await apps.boot({ bill: [Debounced, () => undefined] }, { context });
+    const [north, webhook] = [await apps.database.connect(), await apps.database.connect()];
+    await north.query('begin');
+    await enqueue(north, { tenant: 'north', orderKey: 1 });
+    const refused = enqueue(webhook, { orderKey: 1 }).catch(String);
+    await until(isBlocked);
+    await north.query('commit');
+    expect(await refused).toContain('TENANT_REQUIRED');
+    await enqueue(webhook, { orderKey: 2 });
+  });
+
+  it('is found among the keys of a large call, and the jobs of many tenants', async () => {
+    const { scheduler, client } = await bootProducer();
+    await client.query(
+      `select ratchet.enqueue('other', '1', jsonb_build_object('tenant', n)) from generate_series(1, 200) n`,
+    );
+    await scheduler.forTenant('north').enqueue(Debounced, 0);
+    const from = (first: number) => Array.from({ length: 300 }, (_, at) => ({ payload: first + at }));
+    await expect(scheduler.enqueueMany(Debounced, from(0))).rejects.toMatchObject({
+      code: 'TENANT_REQUIRED',
+    });
+    expect(await scheduler.enqueueMany(Debounced, from(1))).toHaveLength(300);
+  });
+});
+
 describe('the option tenant of the SQL function enqueue', () => {
   it('reserves no job, runs the job as the tenant, and is required once a perTenant handler has started', async () => {
     const client = await apps.database.connect();

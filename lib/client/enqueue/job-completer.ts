@@ -131,6 +131,7 @@ export class JobCompleter {
       ...(limits && { limits }),
       ...(extras !== undefined && { metadata: withExtras(job.metadata, extras) }),
       ...(debounce && { debounce, delayMs: debounce.periodMs }),
+      ...(debounce && definition.perTenant === undefined && { followsTenant: true }),
     };
     return Object.assign(job, added);
   }

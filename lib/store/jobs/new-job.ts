@@ -6,7 +6,13 @@ import type { PlainAttributes } from '../../jobs/definition/job-attributes.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
-import { type JobPermits, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
+import {
+  type JobPermits,
+  placedPermits,
+  type QueueRule,
+  shownKey,
+  statedKeyOf,
+} from '../../jobs/rules/permits.js';
 import { scopedKey } from '../../jobs/rules/tenants.js';
 import { tenantInText } from '../../jobs/values/job-extras.js';
 
@@ -84,6 +90,11 @@ export interface NewJob extends Readonly<PlainAttributes> {
    */
   readonly debounce?: DebounceTimes;
   /**
+   * Set if the job's `debounce` key belongs to its tenant, and a job without a tenant takes that key for all tenants. The store
+   * must answer `tenantFault: 'missing'` for such a job while a tenant's live job has the key, also under concurrent calls.
+   */
+  readonly followsTenant?: true;
+  /**
    * Set if the insert may be sent again, and the job may be merged, which leaves no row with its id. The store must treat
    * the receipt like an idempotency key, but must not save it as the job's key. A job never has both, and a job in
    * the caller's transaction has no receipt.
@@ -154,6 +165,24 @@ export function debounceKeyIn(
   return limit.endsWith(DEBOUNCE_SUFFIX) ? `${limit}\t${key}` : undefined;
 }
 
+/** Returns the `debounce` key of a job with `followsTenant`, in the form that is the same for all tenants. */
+export function bareDebounceKeyOf({ followsTenant, limits, metadata }: NewJob): string | undefined {
+  const permit = followsTenant && limits?.turns[0];
+  if (!permit) return undefined;
+  return `${permit.limit}\t${tenantInText(metadata) ? (shownKey(permit.key, true).key ?? '') : permit.key}`;
+}
+
+/**
+ * Returns the results of `bareDebounceKeyOf` that a tenant's live job holds. The job may wait in the global queue, so a key
+ * that equals the tenant is either that key or the tenant's form of the empty key.
+ */
+export function heldDebounceKeys(limits: JobPermits | undefined, tenant: string | undefined): string[] {
+  const permit = limits?.turns[0];
+  if (tenant === undefined || !permit?.limit.endsWith(DEBOUNCE_SUFFIX)) return [];
+  const keys = permit.key === tenant ? ['', tenant] : [shownKey(permit.key).key ?? ''];
+  return keys.map((key) => `${permit.limit}\t${key}`);
+}
+
 /** Tenants can share the queue of a `debounce` key, but jobs merge and supersede only within the group that this returns. */
 export function mergeGroup(debounceKey: string | undefined, tenant: string | undefined): string | undefined {
   return debounceKey === undefined || tenant === undefined ? debounceKey : scopedKey(tenant, debounceKey);
@@ -184,9 +213,12 @@ export function inDeclaredQueues<Job extends NewJob>(
   rules: ReadonlyMap<string, QueueRule>,
 ): Job[] {
   return jobs.map((job) => {
-    const { limits, delayMs = 0 } = placedPermits(job, rules.get(job.name)) ?? {};
+    const rule = rules.get(job.name);
+    const { limits, delayMs = 0 } = placedPermits(job, rule) ?? {};
+    // A buffered call has already returned, so the store cannot refuse it.
+    const scope = rule?.followsTenant && !job.isBuffered && { followsTenant: true };
     const runAt = job.runAt && { runAt: new Date(job.runAt.getTime() + delayMs) };
-    return limits ? { ...job, ...runAt, limits, delayMs: job.delayMs + delayMs } : job;
+    return limits ? { ...job, ...runAt, ...scope, limits, delayMs: job.delayMs + delayMs } : job;
   });
 }
 

@@ -7,7 +7,14 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { keyConflictError, missingTenantError, unreadOwnerError } from '../../errors/tenant-error.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
-import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
+import {
+  bareDebounceKeyOf,
+  type Inserted,
+  mergeGroupOf,
+  type NewJob,
+  repeatKeyOf,
+  scopedKeysOf,
+} from '../jobs/new-job.js';
 import { compareIds } from './claims.js';
 import { ended, type JobState } from './job-state.js';
 import { extrasOf, tenantInText } from '../../jobs/values/job-extras.js';
@@ -54,6 +61,8 @@ export interface KnownKeys extends KnownTenants {
   ownerOf(idempotencyKey: string, job?: NewJob): KeyOwner | undefined;
   /** Returns the live job that was enqueued last in this `mergeGroup`. */
   lastDebounced?(key: string): LiveJob | undefined;
+  /** True if this key is among the `heldDebounceKeys` of a live job. */
+  isDebouncedInScope?(bareKey: string): boolean;
 }
 
 /**
@@ -84,6 +93,10 @@ export function checkKeys(
       (form) => taken.get(form) ?? seenBy(job, known.ownerOf(form, job), known),
     );
     if (owner !== undefined) return repeatOf(job, owner);
+    // A tenant's job waits behind the earlier jobs without a tenant, but no job can wait in the queues of all tenants.
+    const debounceKey = caller.tenant === undefined ? bareDebounceKeyOf(job) : undefined;
+    if (debounceKey !== undefined && known.isDebouncedInScope?.(debounceKey))
+      return { outcome: 'held', running: false, tenantFault: 'missing' };
     const holder = findOwner(
       caller,
       job.businessKey,

@@ -51,6 +51,7 @@ export function insertJobs(
     tenants: jobs.tenants,
     metadataOf: jobs.metadataOf,
     lastDebounced: (key) => jobs.lastDebounced(key),
+    isDebouncedInScope: (key) => jobs.isDebouncedInScope(key),
   };
   const taken: TakenKeys = new Map();
   const results = checkKeys(given, known, taken);

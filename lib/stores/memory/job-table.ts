@@ -9,7 +9,7 @@ import type { PriorityRank } from '../../jobs/definition/priority.js';
 import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
-import { debounceKeyIn, mergeGroup, type NewJob } from '../../store/jobs/new-job.js';
+import { debounceKeyIn, heldDebounceKeys, mergeGroup, type NewJob } from '../../store/jobs/new-job.js';
 import {
   afterClaim,
   claimedJobOf,
@@ -78,6 +78,8 @@ export class JobTable {
   readonly #byBusinessKey = new Map<string, MemoryJob>();
   /** The live and the failed jobs of each `debounce` key. */
   readonly #byDebounceKey = new Map<string, Map<string, MemoryJob>>();
+  /** The live jobs of tenants, by their `heldDebounceKeys`. */
+  readonly #byHeldDebounceKey = new Map<string, Map<string, MemoryJob>>();
   readonly #byBucket = new Map<string, Map<string, MemoryJob>>();
   readonly #byLane = new Map<string, Map<string, Stream>>();
   readonly #watchers: JobWatcher[] = [];
@@ -107,6 +109,11 @@ export class JobTable {
     return this.#debounced(key)
       .sort(compareCreation)
       .findLast((job) => job.isLive && !recurrenceOf(parsed(job.job.metadata)));
+  }
+
+  /** True if a tenant's live job holds this `debounce` key. */
+  isDebouncedInScope(bareKey: string): boolean {
+    return this.#byHeldDebounceKey.has(bareKey);
   }
 
   /** Returns the id of a later job with the same `debounce` key that is live or has succeeded. */
@@ -220,6 +227,9 @@ export class JobTable {
     const { bucketId, lane, limits } = job.state;
     const debounceKey = mergeGroup(debounceKeyIn(limits, job.isLive ? job.job : undefined), job.tenant);
     if (debounceKey) setNested(this.#byDebounceKey, debounceKey, job.id, job);
+    if (job.isLive)
+      for (const key of heldDebounceKeys(limits, job.tenant))
+        setNested(this.#byHeldDebounceKey, key, job.id, job);
     if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
     else if (job.isLive) {
       const key = streamKeyOf(job);
@@ -233,6 +243,8 @@ export class JobTable {
     const { bucketId, lane, limits } = job.state;
     const debounceKey = mergeGroup(debounceKeyIn(limits, job.isLive ? job.job : undefined), job.tenant);
     if (debounceKey) deleteNested(this.#byDebounceKey, debounceKey, job.id);
+    for (const key of heldDebounceKeys(limits, job.tenant))
+      deleteNested(this.#byHeldDebounceKey, key, job.id);
     if (bucketId !== undefined) deleteNested(this.#byBucket, bucketId, job.id);
     else if (job.isLive) {
       const key = streamKeyOf(job);

@@ -4,11 +4,12 @@
  */
 import { FIRST_COLLECTIONS } from './0001-collections.js';
 import { TENANT_INDEXES } from './0002-tenants.js';
+import { DEBOUNCE_INDEXES } from './0003-debounce-keys.js';
 
 export const COLLECTIONS = { ...FIRST_COLLECTIONS };
-for (const name of Object.keys(TENANT_INDEXES) as (keyof typeof TENANT_INDEXES)[]) {
-  const { indexes = [], ...plan } = COLLECTIONS[name];
-  COLLECTIONS[name] = { ...plan, indexes: [...indexes, ...TENANT_INDEXES[name].indexes] };
+for (const [name, added] of [...Object.entries(TENANT_INDEXES), ...Object.entries(DEBOUNCE_INDEXES)]) {
+  const { indexes = [], ...plan } = COLLECTIONS[name as CollectionName];
+  COLLECTIONS[name as CollectionName] = { ...plan, indexes: [...indexes, ...added.indexes] };
 }
 
 export type CollectionName = keyof typeof COLLECTIONS;

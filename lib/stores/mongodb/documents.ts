@@ -100,6 +100,8 @@ interface JobInput extends Pick<
   /** Set if the job is debounced. `debounceNo` rises with each call for that key, so the last job has the highest number. */
   readonly debounceKey?: string | undefined;
   readonly debounceNo?: number | undefined;
+  /** The `debounce` key of a tenant's live job, without its scope. An older release leaves this field when it ends the job. */
+  readonly heldDebounceKeys?: readonly string[] | undefined;
 }
 
 /** The fields that only exist for indexes. `derivedFields` computes them from the job's state. */

@@ -157,6 +157,94 @@ describe('ctx.idempotencyKey', () => {
   });
 });
 
+describe.each([
+  ['a key function', (id: string) => id],
+  ['no key function', undefined],
+])('a debounced job with %s', (_title, key) => {
+  const Index = defineJob<string>('index', { debounce: { period: '1h', key } });
+  const items = [{ payload: 'other' }, { payload: 'a' }];
+
+  it("refuses a call without a tenant until the tenant's job has ended", async () => {
+    const { scheduler } = await boot();
+    await as('north', () => scheduler.enqueue(Index, 'a'));
+    await expect(scheduler.enqueue(Index, 'a')).rejects.toMatchObject(HELD_BY_TENANT);
+    await expect(scheduler.enqueueMany(Index, items)).rejects.toMatchObject(HELD_BY_TENANT);
+    expect(await scheduler.count()).toBe(1);
+    await scheduler.forTenant('north').cancel({ name: Index });
+    expect(await scheduler.enqueue(Index, 'a')).toMatchObject({ created: true });
+  });
+
+  it('accepts a call without a tenant if the definition has perTenant: false', async () => {
+    const Shared = defineJob<string>('index', { debounce: { period: '1h', key }, perTenant: false });
+    const { scheduler } = await boot();
+    await as('north', () => scheduler.enqueue(Shared, 'a'));
+    expect(await scheduler.enqueue(Shared, 'a')).toMatchObject({ created: true });
+  });
+
+  it('answers a repeated webhook by its idempotency key, although a tenant has the debounce key', async () => {
+    const { scheduler } = await boot();
+    const { id } = await scheduler.enqueue(Index, 'a', { idempotencyKey: 'first' });
+    await as('north', () => scheduler.enqueue(Index, 'a'));
+    const options = { idempotencyKey: 'first' };
+    expect(await scheduler.enqueue(Index, 'a', options)).toMatchObject({ id });
+    expect(
+      await scheduler.enqueueMany(
+        Index,
+        items.map(() => ({ payload: 'a', options })),
+      ),
+    ).toMatchObject([{ id }, { id }]);
+    await expect(scheduler.enqueue(Index, 'a', { idempotencyKey: 'second' })).rejects.toMatchObject(
+      HELD_BY_TENANT,
+    );
+    await scheduler.forTenant('north').cancel({ name: Index });
+    await scheduler.cancel({ name: Index });
+    expect(await scheduler.enqueue(Index, 'a', { idempotencyKey: 'second' })).toMatchObject({
+      created: true,
+    });
+  });
+
+  it('refuses an orderKey without a tenant, and saves the other calls of that moment', async () => {
+    const worker = await boot({ index: [Index, () => undefined] });
+    await as('north', () => worker.scheduler.enqueue(Index, 'a'));
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const named = (name: string) => scheduler.enqueueNamed(name, 'a', { orderKey: 'a' });
+    await expect(named(Index.name)).rejects.toMatchObject(HELD_BY_TENANT);
+    const names = ['plain', 'plain', Index.name, 'plain', Index.name, 'plain'];
+    const results = await Promise.allSettled(names.map(named));
+    expect(results).toMatchObject(
+      names.map((name) => (name === 'plain' ? { status: 'fulfilled' } : { reason: HELD_BY_TENANT })),
+    );
+    expect(await scheduler.count()).toBe(5);
+  });
+
+  itWithTransactions.each([1, 2])(
+    'waits for the open transactions of tenants, in %i calls without a tenant',
+    async (count) => {
+      const data = await apps.testStore.appData();
+      const { scheduler } = await boot();
+      const [north, south] = [await data.begin(), await data.begin()];
+      await scheduler.forTenant('north').enqueue(Index, 'a', { transaction: north.handle });
+      await scheduler.forTenant('south').enqueueMany(Index, items, { transaction: south.handle });
+      const webhook = scheduler.enqueueMany(Index, items.slice(-count)).catch((error: unknown) => error);
+      await (await boot()).call(undefined, { idempotencyKey: 'unrelated' });
+      await Promise.all([north.commit(), south.commit()]);
+      expect(await webhook).toMatchObject(HELD_BY_TENANT);
+    },
+  );
+
+  itWithTransactions.each(['north', undefined])(
+    'gets its own job beside an open transaction of the same tenant %s',
+    async (tenant) => {
+      const data = await apps.testStore.appData();
+      const { scheduler } = await boot();
+      const open = await data.begin();
+      await as(tenant, () => scheduler.enqueue(Index, 'a', { transaction: open.handle }));
+      expect(await as(tenant, () => scheduler.enqueue(Index, 'a'))).toMatchObject({ created: true });
+      await open.commit();
+    },
+  );
+});
+
 describe('a debounce key', () => {
   it.each([undefined, () => 'document'])(
     "does not make a tenant wait for another tenant's job",

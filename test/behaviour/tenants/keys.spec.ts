@@ -235,14 +235,14 @@ describe('the keys of tenants', () => {
 describe('the debounced calls of tenants', () => {
   it('give one job with the last payload for each tenant, also in one tick', async () => {
     const { scheduler, call } = await boot();
-    await Promise.all(
-      [7, 'b', undefined, '7', 'b', undefined].map((tenant, no) => call(tenant, Index, {}, `${no}`)),
-    );
+    // A call without a tenant is refused once a tenant holds the key.
+    await Promise.all(['0', '1'].map((no) => call(undefined, Index, {}, no)));
+    await Promise.all([7, 'b', '7', 'b'].map((tenant, no) => call(tenant, Index, {}, `${no + 2}`)));
     await scheduler.forTenant('b').enqueueMany(Index, [{ payload: '6' }, { payload: '7' }]);
     expect((await scheduler.find()).jobs.map(({ tenant, payload }) => [tenant, payload])).toEqual([
-      [undefined, '5'],
       ['b', '7'],
-      ['7', '3'],
+      ['7', '4'],
+      [undefined, '1'],
     ]);
   });
 

@@ -13,6 +13,8 @@ export const SECTIONS: Sections = {
         endedAt: 'Finds ended jobs, for retention and for the latest failures.',
         heldKey: 'Lets only one live job hold a business key.',
         businessKey: 'Finds the live and ended jobs with a business key.',
+        heldDebounceKeys:
+          'Finds the live jobs of all tenants with a debounce key, for a call without a tenant.',
         bareKey: 'Finds the jobs of all tenants with a business key, also if the key belongs to a tenant.',
         heldBareKey: 'Lets a tenant hold a business key only once while a deploy switches `perTenant`.',
         parentId: 'Finds the children of a job.',

@@ -8,7 +8,8 @@ import { setImmediate } from 'node:timers';
 import { ratchetError, type RatchetErrorOf } from '../../../errors/catalogue.js';
 import { isKeyUnavailable } from '../../../errors/encryption-error.js';
 import { priorityOf } from '../../../jobs/definition/priority.js';
-import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import { hasStatedKey, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import { keyErrorOf } from '../../../store/rules/keys.js';
 import { faultKindOf, isKeyLocked, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { inOwnContext, realTime, sleep } from '../../../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../../../support/timing/retry.js';
@@ -40,7 +41,7 @@ export interface InsertBatcherSettings {
 /**
  * Enqueue calls that may be combined into one insert. Calls without a parent job share one queue, and each execution of
  * a parent job has its own queue. The reason is that the whole insert is rejected if the node has lost its claim on a
- * parent.
+ * parent. Calls with an `orderKey` have a queue too, because their insert can wait for a tenant's open transaction.
  */
 type Queue = WaitingCall[];
 
@@ -80,7 +81,8 @@ export class InsertBatcher {
     this.#waiting.enter(jobs);
     return await new Promise((resolve, reject) => {
       const parent = jobs[0]?.parent;
-      const queueKey = parent ? `${parent.id}/${parent.claimSeq}` : '';
+      const mayWait = jobs.some((job) => job.limits && !job.isBuffered && hasStatedKey(job));
+      const queueKey = parent ? `${parent.id}/${parent.claimSeq}` : mayWait ? 'orderKey' : '';
       const queue = this.#queues.get(queueKey);
       if (queue) queue.push({ jobs, resolve, reject });
       else this.#queues.set(queueKey, [{ jobs, resolve, reject }]);
@@ -163,7 +165,7 @@ export class InsertBatcher {
     for (const waiting of group) {
       const { jobs: own, resolve, reject } = waiting;
       const results = inserted.slice(at, (at += own.length));
-      const refusal = refusalOf(own, results);
+      const refusal = (own[0] && keyErrorOf(own[0], results[0])) ?? refusalOf(own, results);
       if (refusal) reject(refusal);
       else if (results.some(({ outcome }) => outcome === 'left_out')) again.push(waiting);
       else if (results.length === own.length) resolve(requireAccepted(own, results));

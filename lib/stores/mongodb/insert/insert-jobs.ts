@@ -20,6 +20,7 @@ import { fenceOf } from '../jobs/job-document.js';
 import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { readDisabled } from './disabled.js';
+import { hasTenants } from './job-scopes.js';
 import { requireFittingJobs } from './job-size.js';
 import { readKeys, readStatuses, type StoredKeys } from './stored-keys.js';
 import { documentOf, writeJobs } from './write-jobs.js';
@@ -105,6 +106,7 @@ function isLarge(jobs: readonly NewJob[]): boolean {
  */
 async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
   if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled) return false;
+  if (job.followsTenant && hasTenants(database, job)) return false;
   if (job.businessKey !== undefined || (await readDisabled(database, [job]))(job).length > 0) return false;
   await database.jobs.insertOne(documentOf(database, job));
   return true;

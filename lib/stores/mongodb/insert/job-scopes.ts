@@ -2,7 +2,7 @@
 import type { Collection } from 'mongodb';
 import { tenantInText } from '../../../jobs/values/job-extras.js';
 import type { DeclaredScope } from '../../../store/jobs/job-records.js';
-import type { NewJob } from '../../../store/jobs/new-job.js';
+import { hasStatedKey, type NewJob } from '../../../store/jobs/new-job.js';
 import { inDeclaredScopes } from '../../../store/rules/keys.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
@@ -22,18 +22,23 @@ export async function declareScopes(database: Database, scopes: readonly Declare
   emptyUntilMs.set(database, 0);
 }
 
+/** True if the job has a key, and was enqueued without its definition. */
+export function needsScopes(job: NewJob): boolean {
+  return job.isScopeUnknown ?? (job.followsTenant === true && hasStatedKey(job));
+}
+
 export async function withScopes<Job extends NewJob>(
   database: Database,
   jobs: readonly Job[],
 ): Promise<readonly Job[]> {
   const isEmpty = realTime.monotonicMs() < (emptyUntilMs.get(database) ?? 0);
-  const needsRead = jobs.some((job) => job.isScopeUnknown && (!isEmpty || tenantInText(job.metadata)));
+  const needsRead = jobs.some((job) => needsScopes(job) && (!isEmpty || tenantInText(job.metadata)));
   return needsRead ? inDeclaredScopes(jobs, await readScopes(database)) : jobs;
 }
 
-/** True if this process has declared a scope, or its last read has found one. The app then has tenants, even if this process lacks `context.tenant`. */
-export function hasDeclaredScopes(database: Database): boolean {
-  return emptyUntilMs.get(database) === 0;
+/** True if the app has tenants. A process without `context.tenant` knows that only if its last read has found a scope. */
+export function hasTenants(database: Database, job: Pick<NewJob, 'tenantField'>): boolean {
+  return job.tenantField !== undefined || emptyUntilMs.get(database) === 0;
 }
 
 async function readScopes(database: Database): Promise<Map<string, DeclaredScope>> {

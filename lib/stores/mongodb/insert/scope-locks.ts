@@ -12,7 +12,7 @@ import { tenantInText } from '../../../jobs/values/job-extras.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { Database } from '../database.js';
 import type { KeyDocument } from '../documents.js';
-import { hasDeclaredScopes } from './job-scopes.js';
+import { hasTenants } from './job-scopes.js';
 import { keysOf, LATEST, readInParts } from './stored-keys.js';
 
 const INTENT_PREFIX = 'ratchet:intent:';
@@ -22,45 +22,35 @@ const INTENT_MS = 300_000;
 
 export interface TakenKey {
   readonly job: Pick<NewJob, 'name' | 'metadata' | 'tenantField'>;
-  readonly kind: 'idempotency' | 'business';
+  readonly kind: 'idempotency' | 'business' | 'debounce';
   /** The key as it is stored. */
   readonly key: string;
+  /** Gives the call a lock of its own, so that it passes an open transaction of the same tenant, or of none. */
+  readonly callId?: string | undefined;
 }
 
 /** Returns the documents that the transaction must write with `writeKeyRows`. */
 export async function scopeLocksOf(database: Database, keys: readonly TakenKey[]): Promise<KeyDocument[]> {
-  // The announcement of a call without a tenant has the topic as its id. That of a tenant has the topic as its `bareKey`.
-  const intents = keys.flatMap(({ job, kind, key }) => {
+  const intents = keys.flatMap(({ job, kind, key, callId = '' }) => {
     const { tenant, key: bare } = unscoped(key);
-    const hasTenants = job.tenantField !== undefined || hasDeclaredScopes(database);
-    if (tenant === undefined && (!hasTenants || tenantInText(job.metadata))) return [];
+    if (tenant === undefined && (!hasTenants(database, job) || tenantInText(job.metadata))) return [];
     const topic = INTENT_PREFIX + hashOf(`${kind}\0${job.name}\0${bare}`);
-    return { _id: tenant === undefined ? topic : `${topic}:${hashOf(tenant)}`, topic };
+    // An announcement has its side as its `bareKey`, so that one read finds all calls of that side.
+    const [side, otherSide] = tenant === undefined ? [`${topic}:all`, topic] : [topic, `${topic}:all`];
+    return { _id: `${side}:${hashOf(`${tenant ?? ''}\0${callId}`)}`, side, otherSide };
   });
   if (intents.length === 0) return [];
   const { now } = database;
   const fields = { jobId: '', expiresAt: new Date(now.getTime() + INTENT_MS) };
-  const writes = intents.map(({ _id, topic }) => {
-    const replacement = _id === topic ? fields : { ...fields, bareKey: topic };
-    return { replaceOne: { filter: { _id }, replacement, upsert: true } };
-  });
+  const writes = intents.map(({ _id, side }) => ({
+    replaceOne: { filter: { _id }, replacement: { ...fields, bareKey: side }, upsert: true },
+  }));
   // A failover that loses an announcement also aborts its transaction.
   await keysOf(database).bulkWrite(writes, { ordered: false, writeConcern: { w: 1 } });
-  const read = (field: '_id' | 'bareKey', of: typeof intents) =>
-    readInParts(
-      of.map(({ topic }) => topic),
-      ($in) => keysOf(database).find({ [field]: { $in } }, LATEST),
-    );
-  const seen = [
-    ...(await read(
-      '_id',
-      intents.filter(({ _id, topic }) => _id !== topic),
-    )),
-    ...(await read(
-      'bareKey',
-      intents.filter(({ _id, topic }) => _id === topic),
-    )),
-  ];
+  const seen = await readInParts(
+    intents.map(({ otherSide }) => otherSide),
+    ($in) => keysOf(database).find({ bareKey: { $in } }, LATEST),
+  );
   const calls = [...intents, ...seen.filter(({ expiresAt }) => expiresAt > now)];
   return calls.map(({ _id }) => ({ _id: _id + LOCK_SUFFIX, jobId: '', expiresAt: now }));
 }

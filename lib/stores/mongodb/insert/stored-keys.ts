@@ -3,7 +3,7 @@
  * the last job of each `debounce` key. The inserts call this file inside their transaction, before they write.
  */
 import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
-import { mergeGroupOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
+import { bareDebounceKeyOf, mergeGroupOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { isLive, statusAt } from '../../../store/rules/job-state.js';
 import {
   findHolder,
@@ -21,6 +21,7 @@ import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
+import { hasTenants } from './job-scopes.js';
 import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { SCOPE_PREFIX } from '../../../jobs/rules/tenants.js';
 
@@ -130,6 +131,7 @@ export async function readKeys(
   );
   if (isOld) await requireCurrentHolders(database, session, holders);
   const lastJobs = await readLastDebounced(database, { session }, jobs);
+  const debouncedInScope = await readDebouncedInScope(database, session, jobs);
   const busyKeys = new Set<string>();
   for (const [key, latest] of isOld ? await readLastDebounced(database, LATEST, jobs) : []) {
     const seen = lastJobs.get(key);
@@ -152,6 +154,7 @@ export async function readKeys(
     isBusy: (key) => busyKeys.has(key),
     holderOf: (key) => known(holders.get(key)),
     lastDebounced: (key) => known(lastJobs.get(key)),
+    isDebouncedInScope: (key) => debouncedInScope.has(key),
     ownerOf(key, job) {
       const document = rows.get(key);
       const row = document && keyRowOf(document);
@@ -238,6 +241,24 @@ async function readHolders(
       return database.jobs.find({ $or: [{ heldKey: { $exists: true, $in } }, scoped] }, options);
     });
   return new Map(found.map((job) => [job.heldKey ?? '', job]));
+}
+
+/** Returns those `debounce` keys of the jobs without a tenant that a tenant holds. An app without tenants sends no command. */
+async function readDebouncedInScope(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly NewJob[],
+): Promise<Set<string>> {
+  const keys = jobs.flatMap((job) =>
+    job.followsTenant && hasTenants(database, job) && !tenantInText(job.metadata)
+      ? (bareDebounceKeyOf(job) ?? [])
+      : [],
+  );
+  const options = { session, projection: { status: 1, heldDebounceKeys: 1 } };
+  const found = await readInParts([...new Set(keys)], ($in) =>
+    database.jobs.find({ heldDebounceKeys: { $exists: true, $in } }, options),
+  );
+  return new Set(found.filter(isLive).flatMap((job) => job.heldDebounceKeys ?? []));
 }
 
 async function readLastDebounced(

@@ -6,7 +6,13 @@ import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
 import { dueAfterMerge } from '../../../jobs/definition/debounce.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/definition/job-attributes.js';
-import { type Inserted, mergeGroupOf, type NewJob } from '../../../store/jobs/new-job.js';
+import {
+  bareDebounceKeyOf,
+  type Inserted,
+  mergeGroup,
+  mergeGroupOf,
+  type NewJob,
+} from '../../../store/jobs/new-job.js';
 import { afterReplacement, type TakenKeys } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
@@ -18,6 +24,7 @@ import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../j
 import { scopeLocksOf, type TakenKey } from './scope-locks.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
 import { scopedKey } from '../../../jobs/rules/tenants.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { bareKey } from '../../../jobs/rules/job-rules.js';
 
 /** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
@@ -113,7 +120,7 @@ export async function writeJobs(
     return 'mergedDueInMs' in result ? merge(job, result.id) : result;
   });
 
-  const scopeLocks = await scopeLocksOf(database, takenKeysOf(jobs, results, keys.taken));
+  const scopeLocks = await scopeLocksOf(database, takenKeysOf(jobs, results, keys));
   await writeKeyRows(database, session, [...rows.values(), ...scopeLocks]);
   // A job that has changed since the transaction read it causes a write conflict, so these updates need no condition.
   const updates = [...changes].map(([job, change]): AnyBulkWriteOperation<JobDocument> => ({
@@ -128,7 +135,11 @@ export async function writeJobs(
   return written;
 }
 
-function takenKeysOf(jobs: readonly NewJob[], results: readonly Inserted[], taken: TakenKeys): TakenKey[] {
+function takenKeysOf(
+  jobs: readonly NewJob[],
+  results: readonly Inserted[],
+  { taken, isBusy }: StoredKeys & { readonly taken: TakenKeys },
+): TakenKey[] {
   const keys: TakenKey[] = [];
   for (const [index, job] of jobs.entries()) {
     const { idempotencyKey, businessKey } = job;
@@ -136,6 +147,16 @@ function takenKeysOf(jobs: readonly NewJob[], results: readonly Inserted[], take
       keys.push({ job, kind: 'idempotency', key: idempotencyKey.key });
     if (businessKey !== undefined && results[index]?.outcome === 'created')
       keys.push({ job, kind: 'business', key: businessKey });
+    const [tenant, result] = [job.followsTenant && tenantInText(job.metadata), results[index]];
+    const debounceKey = mergeGroup(bareDebounceKeyOf(job), tenant);
+    // A tenant that merges a call already holds the key.
+    if (debounceKey && result && (result.outcome === 'created' || (!tenant && 'mergedDueInMs' in result)))
+      keys.push({
+        job,
+        kind: 'debounce',
+        key: debounceKey,
+        callId: isBusy?.(mergeGroupOf(job) ?? '') ? job.id : undefined,
+      });
   }
   return keys;
 }

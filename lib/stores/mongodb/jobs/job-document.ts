@@ -7,7 +7,7 @@ import type { Filter, UpdateFilter } from 'mongodb';
 import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/definition/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
-import { debounceKeyIn, mergeGroup, type NewJob } from '../../../store/jobs/new-job.js';
+import { debounceKeyIn, heldDebounceKeys, mergeGroup, type NewJob } from '../../../store/jobs/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
 import { errorGroupOf } from '../../../store/rules/error-groups.js';
 import {
@@ -221,17 +221,19 @@ function derivedFields(job: Pick<JobDocument, 'businessKey' | 'scheduleId'>, sta
   };
 }
 
-/** Returns the fields by which the other jobs of a `debounce` key find this job. They stay when the job ends. */
+/** Returns the fields by which the other jobs of a `debounce` key find this job. Only `heldDebounceKeys` goes when the job ends. */
 function debounceFields(
   job: Pick<JobDocument, '_id' | 'name' | 'createdAt' | 'scheduleId' | 'debounceNo' | 'tenant'>,
   state: JobState,
-): Pick<JobDocument, 'debounceKey' | 'debounceNo'> {
+): Pick<JobDocument, 'debounceKey' | 'debounceNo' | 'heldDebounceKeys'> {
   if (!state.limits) return {};
   const live = isLive(state) ? { id: job._id, name: job.name } : undefined;
   const key = mergeGroup(debounceKeyIn(state.limits, live), job.tenant);
-  if (key === undefined) return { debounceKey: undefined, debounceNo: undefined };
+  const held = live ? heldDebounceKeys(state.limits, job.tenant) : [];
+  const scope = job.tenant !== undefined && { heldDebounceKeys: held.length > 0 ? held : undefined };
+  if (key === undefined) return { debounceKey: undefined, debounceNo: undefined, ...scope };
   const debounceKey = job.scheduleId === undefined ? key : SCHEDULED_KEY_PREFIX + key;
-  return { debounceKey, debounceNo: job.debounceNo ?? job.createdAt.getTime() };
+  return { debounceKey, debounceNo: job.debounceNo ?? job.createdAt.getTime(), ...scope };
 }
 
 function queueOf(state: JobState): QueueKind | undefined {

@@ -22,7 +22,7 @@ import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf, type JobFilter } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, inSnapshot } from './scan-jobs.js';
-import { declareScopes, withScopes } from '../insert/job-scopes.js';
+import { declareScopes, needsScopes, withScopes } from '../insert/job-scopes.js';
 import { isProduction } from '../../../support/input/environment.js';
 import { pinPayloads } from './pin-payloads.js';
 
@@ -38,9 +38,9 @@ export function mongoJobRecords(database: Database): JobRecords<MongoTransaction
         // Ratchet knows neither those documents nor their shards. So this warning is the only sign that a read may miss them.
         if (transaction && database.isSharded && jobs[0])
           database.logger.warn('SHARDS_COMMIT_LATE', { jobName: jobs[0].name });
-        const scoped = jobs.some((job) => job.isScopeUnknown) ? await withScopes(database, jobs) : jobs;
-        const placed = jobs.some(hasStatedKey) ? await withQueues(database, scoped) : scoped;
-        return await insertJobs(database, placed, transaction?.session);
+        const placed = jobs.some(hasStatedKey) ? await withQueues(database, jobs) : jobs;
+        const scoped = placed.some(needsScopes) ? await withScopes(database, placed) : placed;
+        return await insertJobs(database, scoped, transaction?.session);
       }),
     restore: (jobs) =>
       app(async () => restoreJobs(database, await withQueues(database, await withScopes(database, jobs)))),

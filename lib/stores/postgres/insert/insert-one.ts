@@ -10,7 +10,7 @@ import type { JobStatus } from '../../../jobs/job-status.js';
 import { tenantInText } from '../../../jobs/values/job-extras.js';
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import { KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
-import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import { bareDebounceKeyOf, hasStatedKey, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import { type FoundStatus, repeatOf, unreadOwner, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -80,8 +80,11 @@ export async function insertOne(
   transaction: StoreTransaction | undefined,
 ): Promise<Inserted> {
   const parameters = parametersFor(session, encode(session, job), transaction);
-  // A debounced job without an idempotency key waits for no lock, because `merge_job` polls.
-  const isBrief = !transaction && job.keyWaitedMs !== undefined && !(job.debounce && !job.idempotencyKey);
+  // A debounced job without an idempotency key and without tenants waits for no lock, because `merge_job` polls.
+  const isBrief =
+    !transaction &&
+    job.keyWaitedMs !== undefined &&
+    !(job.debounce && !job.idempotencyKey && !job.tenantField);
   const waking = isBrief ? insertBrieflyAndWake : insertAndWake;
   const [woken] = (transaction ? undefined : await insertWithWakeup(session, job, waking, parameters)) ?? [];
   const row =
@@ -180,8 +183,8 @@ export function insertFirst(
 ): Promise<FirstInsertResult> | undefined {
   // After a test has moved the clock, a partition of the history may have to be created first.
   if (job.batch || job.isBuffered || job.debounce || session.offsetMs !== 0) return undefined;
-  // The scope of the job's keys must be read first.
-  if (job.isScopeUnknown && tenantInText(job.metadata)) return undefined;
+  // The scope of the job's keys, or the queue of its `orderKey`, must be read first.
+  if ((job.isScopeUnknown && tenantInText(job.metadata)) || hasStatedKey(job)) return undefined;
   // Only a reply without `explains` names the writer. A rejected job then gets no reply, and is sent again.
   const json = encode(session, job, '');
   if (!session.encoding.certainlyHolds(json)) return undefined;
@@ -212,6 +215,8 @@ function encode(
   if (job.idempotencyKey)
     more += job.idempotencyKey.lastsWhileLive ? ',"key_lasts":true' : ',"key_lasts":false';
   if (job.debounce) more += ',"debounce":true';
+  const debounceKey = bareDebounceKeyOf(job);
+  if (debounceKey) more += `,"debounce_key":${jsonText(debounceKey)}`;
   if (receipt) more += `,"receipt":${jsonText(receipt.key)},"key_ms":${receipt.expiresInMs}`;
   if (parent) more += `,"parent_seq":${parent.claimSeq},"generation":${session.generation}`;
   return insertRow(job, 0, more, payload);

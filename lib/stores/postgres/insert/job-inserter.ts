@@ -241,7 +241,7 @@ function streamOf({ priority, lane }: NewJob): string {
 }
 
 function isKeyed(job: NewJob): boolean {
-  return job.businessKey !== undefined || job.idempotencyKey !== undefined || job.debounce !== undefined;
+  return (job.businessKey ?? job.idempotencyKey ?? job.debounce ?? job.followsTenant) !== undefined;
 }
 
 function chunks(jobs: readonly NewJob[]): NewJob[][] {

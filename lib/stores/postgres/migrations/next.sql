@@ -100,8 +100,8 @@ begin
     select coalesce(string_agg(distinct format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
       from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
-      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
-                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
+      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
+                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));

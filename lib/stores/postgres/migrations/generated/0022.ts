@@ -434,6 +434,7 @@ begin
       'max_retries', new_job.max_retries, 'timeout_ms', new_job.timeout_ms, 'tags', new_job.tags, 'limit_key', new_job.limit_key,
       'line', new_job.line, 'line_order', new_job.line_order, 'turns', new_job.turns, 'rate_turns', new_job.rate_turns,
       'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000), 'key_lasts', expiry_ms is null, 'is_strict', true,
+      'debounce_key', case when order_key is not null then stated_debounce_key(job_name, order_key) end,
       'business_key', scope || new_job.business_key, 'on_conflict', on_conflict, 'explains', true, 'is_sql', true)), 0, 0, false);
   end if;
   if not starts_with(reply, 'created') then
@@ -569,6 +570,14 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.stated_debounce_key(name text, order_key text)
+returns text language plpgsql stable security definer set search_path to $schema$, pg_temp as $ratchet$
+begin
+  return (select (q.rule ->> 'limit') || E'\t' || case when q.rule ->> 'keySource' = 'payload' then order_key else '' end
+            from queue_rule q where q.job_name = name and q.rule -> 'followsTenant' is not null);
+end
+$ratchet$;
+
 create or replace function $schema$.context_tenant(job_id uuid, field text)
 returns text language plpgsql stable strict set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 begin
@@ -627,6 +636,7 @@ declare
   own_tenant text;
   own_key text;
   has_key boolean;
+  has_debounce_scopes boolean := false;
   is_replacing boolean;
   looks_first boolean;
   twin record;
@@ -683,6 +693,15 @@ begin
         end if;
       end if;
     end if;
+    if given ? 'debounce_key' then
+      has_debounce_scopes := own_tenant is not null or given ? 'tenant_field' or has_tenants();
+      if has_debounce_scopes and not given ? 'is_part' then
+        if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+        perform lock_key_scopes(array[new_job.name], null, array[concat(E'\x1ftenant\x1f' || own_tenant || E'\x1f', given ->> 'debounce_key')]);
+        -- The due time is the job's position, which must come after that of the call which held the lock.
+        new_job.scheduled_at := greatest(new_job.scheduled_at, clock_timestamp() + (offset_ms + coalesce((given ->> 'delay_ms')::float8, 0)) * interval '1 millisecond');
+      end if;
+    end if;
 
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
@@ -699,6 +718,9 @@ begin
         if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
         return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
       end if;
+    end if;
+    if has_debounce_scopes and own_tenant is null then
+      if is_debounced_in_scope(array[given ->> 'debounce_key']) then reply := 'rejected missing'; exit decision; end if;
     end if;
 
     new_job.status := case when given ? 'line' then 3 else 0 end;
@@ -825,7 +847,7 @@ begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
          bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
-         bool_or(i ? 'tenant_field') or has_tenants() as scopes
+         bool_or(i ? 'debounce_key') as debounce_keys, bool_or(i ? 'tenant_field') or has_tenants() as scopes
     into uses from unnest(items) i;
 
   if uses.scopes or uses.tenant_keys or uses.twins then
@@ -833,15 +855,25 @@ begin
      where uses.scopes and i #>> '{metadata,ratchet:extras,tenant}' is null or starts_with(coalesce(i ->> 'key', i ->> 'business_key'), E'\x1ftenant\x1f');
   end if;
 
+  if uses.debounce_keys then
+    perform lock_key_scopes(array_agg(i ->> 'name'), null, array_agg(concat(E'\x1ftenant\x1f' || tenant || E'\x1f', i ->> 'debounce_key')))
+       from unnest(items) i, jsonb_extract_path_text(i, 'metadata', 'ratchet:extras', 'tenant') tenant
+      where i ? 'debounce_key' and (uses.scopes or tenant is not null) having count(*) > 0;
+  end if;
+
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
   -- One check covers all jobs that have the same lane, priority, parent and scope.
   is_usual := not exists (
     select from (select distinct on (i -> 'name', i -> 'lane', i -> 'priority', i -> 'parent_id', i -> 'parent_seq', i -> 'is_scope_unknown',
                                      i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
-     where insert_job(k.i - '{key,receipt,business_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
+     where insert_job(k.i - '{key,receipt,business_key,debounce_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
   ) and not exists (
     select from unnest(items) i where uses.scopes and i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
        and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
+  if is_usual and uses.scopes and uses.debounce_keys then
+    is_usual := not is_debounced_in_scope((select array_agg(distinct i ->> 'debounce_key') from unnest(items) i
+                                            where i ? 'debounce_key' and i #>> '{metadata,ratchet:extras,tenant}' is null));
+  end if;
 
   if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
   if uses.tenant_keys then
@@ -971,7 +1003,7 @@ begin
        group by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
        order by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
     loop
-      reply := insert_job(items[part.last] - '{key_check,receipt,parent_seq}'::text[] || jsonb_build_object('id', items[part.first] -> 'id', 'has_key', true),
+      reply := insert_job(items[part.last] - '{key_check,receipt,parent_seq,debounce_key}'::text[] || jsonb_build_object('id', items[part.first] -> 'id', 'has_key', true),
                           offset_ms, sent_at_ms, false);
       -- Only an error can undo the earlier merges. A call in the app's transaction never gets "locked".
       if reply = 'locked' then
@@ -996,6 +1028,46 @@ begin
     asked_ids := array(select distinct split_part(r, ' ', 2)::uuid from unnest(items, replies) u (i, r) where i ? 'key_check' and r ~ '^(existing|repeated)');
   end if;
   return json_build_object('replies', replies, 'statuses', case when asked_ids <> '{}' then job_statuses(asked_ids, inserted_at) end);
+end
+$ratchet$;
+
+create or replace function $schema$.is_debounced_in_scope(bare_keys text[])
+returns boolean language plpgsql stable security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' set jit to 'off' as $ratchet$
+declare
+  max_lookups constant integer := 50000;
+  tenants text[];
+  queues uuid[];
+begin
+  if bare_keys is null then return false; end if;
+  with recursive seen (tenant) as (
+    select '' union all
+    select (select j.metadata #>> '{ratchet:extras,tenant}' from job j where j.metadata #>> '{ratchet:extras,tenant}' > s.tenant order by 1 limit 1)
+      from seen s where s.tenant is not null)
+  select array_agg(s.tenant) into tenants from seen s where s.tenant <> '';
+  if tenants is null then return false; end if;
+  -- For a large call, reading the jobs of all tenants once is faster.
+  if cardinality(bare_keys) > 1 and cardinality(bare_keys)::bigint * cardinality(tenants) > max_lookups then
+    return exists (
+      select unnest(bare_keys) intersect
+      select unnest(array[regexp_replace(j.turns[1], E'^([^\t]*\t)\x1ftenant\x1f[^\x1f]*\x1f', E'\\1'), case when j.turns[1] = l.prefix || l.tenant then l.prefix end])
+        from job j, lateral (select split_part(j.turns[1], E'\t', 1) || E'\t', j.metadata #>> '{ratchet:extras,tenant}') l (prefix, tenant)
+       where j.metadata #>> '{ratchet:extras,tenant}' is not null and j.line is not null);
+  end if;
+  -- A tenant's job can also wait in the global queue, behind an earlier job without a tenant.
+  queues := array(
+    select left(encode(sha256(convert_to(
+             case when t is null then k when strpos(k, E'\t') = length(k) then k || t
+                  else overlay(k placing E'\t\x1ftenant\x1f' || t || E'\x1f' from strpos(k, E'\t') for 1) end, 'UTF8')), 'hex'), 32)::uuid
+      from unnest(bare_keys) k, unnest(array_append(tenants, null)) t);
+  -- Each part can use only one index: job_line, job_paused_line and job_turns.
+  return exists (select from unnest(queues) q, lateral (
+                   (select from job j where j.line = q and (j.status = 3 or j.status = 2 and j.line_order = 2)
+                       and (j.metadata #>> '{ratchet:extras,tenant}' is not null) is true order by j.line limit 1)
+                   union all
+                   (select from job j where j.line = q and j.status = 2 and (j.metadata #>> '{ratchet:extras,tenant}' is not null) is true limit 1)) waiting)
+      or exists (select unnest(queues) intersect
+                 select j.line from (select r.line, r.metadata from job r where r.status = 1 and r.line is not null order by r.bucket offset 0) j
+                  where j.metadata #>> '{ratchet:extras,tenant}' is not null);
 end
 $ratchet$;
 
@@ -1390,7 +1462,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
@@ -1407,8 +1479,8 @@ begin
     select coalesce(string_agg(distinct format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
       from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
-      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
-                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes'),
+      join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
+                   ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));

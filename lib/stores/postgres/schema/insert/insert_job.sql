@@ -22,6 +22,7 @@
 --              job is only "accepted". The status is left out, and the caller has called lock_key_scopes.
 --   is_apart   The payload is large, and the caller inserts it into job_payload.
 --   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
+-- "debounce_key" is the result of bareDebounceKeyOf, for a job whose debounce key follows its tenant.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
 -- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
@@ -38,6 +39,7 @@ declare
   own_tenant text;
   own_key text;
   has_key boolean;
+  has_debounce_scopes boolean := false;
   is_replacing boolean;
   looks_first boolean;
   twin record;
@@ -94,6 +96,15 @@ begin
         end if;
       end if;
     end if;
+    if given ? 'debounce_key' then
+      has_debounce_scopes := own_tenant is not null or given ? 'tenant_field' or has_tenants();
+      if has_debounce_scopes and not given ? 'is_part' then
+        if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+        perform lock_key_scopes(array[new_job.name], null, array[concat(E'\x1ftenant\x1f' || own_tenant || E'\x1f', given ->> 'debounce_key')]);
+        -- The due time is the job's position, which must come after that of the call which held the lock.
+        new_job.scheduled_at := greatest(new_job.scheduled_at, clock_timestamp() + (offset_ms + coalesce((given ->> 'delay_ms')::float8, 0)) * interval '1 millisecond');
+      end if;
+    end if;
 
     if own_key is not null and not has_key then
       select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
@@ -110,6 +121,9 @@ begin
         if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
         return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
       end if;
+    end if;
+    if has_debounce_scopes and own_tenant is null then
+      if is_debounced_in_scope(array[given ->> 'debounce_key']) then reply := 'rejected missing'; exit decision; end if;
     end if;
 
     new_job.status := case when given ? 'line' then 3 else 0 end;

@@ -33,7 +33,7 @@ begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
          bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
-         bool_or(i ? 'tenant_field') or has_tenants() as scopes
+         bool_or(i ? 'debounce_key') as debounce_keys, bool_or(i ? 'tenant_field') or has_tenants() as scopes
     into uses from unnest(items) i;
 
   if uses.scopes or uses.tenant_keys or uses.twins then
@@ -41,15 +41,25 @@ begin
      where uses.scopes and i #>> '{metadata,ratchet:extras,tenant}' is null or starts_with(coalesce(i ->> 'key', i ->> 'business_key'), E'\x1ftenant\x1f');
   end if;
 
+  if uses.debounce_keys then
+    perform lock_key_scopes(array_agg(i ->> 'name'), null, array_agg(concat(E'\x1ftenant\x1f' || tenant || E'\x1f', i ->> 'debounce_key')))
+       from unnest(items) i, jsonb_extract_path_text(i, 'metadata', 'ratchet:extras', 'tenant') tenant
+      where i ? 'debounce_key' and (uses.scopes or tenant is not null) having count(*) > 0;
+  end if;
+
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
   -- One check covers all jobs that have the same lane, priority, parent and scope.
   is_usual := not exists (
     select from (select distinct on (i -> 'name', i -> 'lane', i -> 'priority', i -> 'parent_id', i -> 'parent_seq', i -> 'is_scope_unknown',
                                      i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
-     where insert_job(k.i - '{key,receipt,business_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
+     where insert_job(k.i - '{key,receipt,business_key,debounce_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
   ) and not exists (
     select from unnest(items) i where uses.scopes and i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
        and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
+  if is_usual and uses.scopes and uses.debounce_keys then
+    is_usual := not is_debounced_in_scope((select array_agg(distinct i ->> 'debounce_key') from unnest(items) i
+                                            where i ? 'debounce_key' and i #>> '{metadata,ratchet:extras,tenant}' is null));
+  end if;
 
   if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
   if uses.tenant_keys then
@@ -179,7 +189,7 @@ begin
        group by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
        order by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
     loop
-      reply := insert_job(items[part.last] - '{key_check,receipt,parent_seq}'::text[] || jsonb_build_object('id', items[part.first] -> 'id', 'has_key', true),
+      reply := insert_job(items[part.last] - '{key_check,receipt,parent_seq,debounce_key}'::text[] || jsonb_build_object('id', items[part.first] -> 'id', 'has_key', true),
                           offset_ms, sent_at_ms, false);
       -- Only an error can undo the earlier merges. A call in the app's transaction never gets "locked".
       if reply = 'locked' then

@@ -93,6 +93,30 @@ export function describeDebounce({ it, expect }: Cases): void {
     expect(ids.map((id) => ids.indexOf(id))).toEqual([0, 1, 2, 0, 4, 5]);
   });
 
+  for (const [form, stored, key] of [
+    ['its own queue', scopedKey('a', 'k'), 'k'],
+    ['the global queue', 'k', 'k'],
+    ['the queue of an empty key', 'a', ''],
+  ] as const)
+    it(`a debounced call without a tenant is refused while a tenant's job is live in ${form}`, async (scene) => {
+      const { limited, call } = debouncing(scene);
+      const scope = { followsTenant: true, tenantField: 'org' } as const;
+      const insert = (...keys: string[]) =>
+        scene.jobs.insert(keys.map((one) => ({ ...call(one, 2), ...scope })));
+      const refused = { outcome: 'held', tenantFault: 'missing' };
+      await scene.jobs.insert([{ ...call(stored, 1), ...scope, ...extras({ tenant: 'a' }) }]);
+      expect(await insert(key)).toMatchObject([refused]);
+      expect(await insert('other', key)).toMatchObject([{ outcome: 'left_out' }, refused]);
+      await scene.jobs.control({ kind: 'pause' }, {});
+      expect(await insert(key)).toMatchObject([refused]);
+      await scene.jobs.control({ kind: 'resume' }, {});
+      scene.travel(HOUR_MS);
+      const running = await limited.admitOne();
+      expect(await insert(key)).toMatchObject([refused]);
+      await scene.node.settle(running, FAILED);
+      expect(await insert(key)).toMatchObject([{ outcome: 'created' }]);
+    });
+
   /** Returns a running debounced job. A later call with the same key is due. */
   async function beforeLaterCall(scene: Scene, later: Partial<NewJob> = {}) {
     const { limited, call } = debouncing(scene);
