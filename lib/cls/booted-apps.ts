@@ -5,7 +5,7 @@
 import { type BootingApp, bootObservers, contextEnhancers } from '../jobs/definition/job-hooks.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { AppCls, type Cls } from './app-cls.js';
-import { startsEmptyStore } from './store-enhancers.js';
+import { disarmEnhancer } from './store-enhancers.js';
 
 /** The key under which a CLS store holds the id of the job that the store was created for. */
 export const JOB_ID = Symbol('ratchet job');
@@ -37,5 +37,7 @@ function noteApp({ providers, hooks, instance }: BootingApp): void {
 }
 
 function replacesJobStore(enhancer: object): boolean {
-  return services.values().some((cls) => cls.has(JOB_ID)) && startsEmptyStore(enhancer);
+  return hasJobStore() && disarmEnhancer(enhancer, hasJobStore);
 }
+
+const hasJobStore = (): boolean => services.values().some((cls) => cls.has(JOB_ID));

@@ -239,7 +239,7 @@ export function handlersProvider(): FactoryProvider {
         payloadBytes: engine.limits.payloadBytes,
         overrides: options.overrides,
       };
-      const enhancers = new HandlerEnhancers(creator, modules, wanted, logger);
+      const enhancers = new HandlerEnhancers(creator, modules, wanted, logger, engine.context);
       if (adoptCron) directory.adoptCron(route.name);
       const { builtInHandlers } = directory.entry(route.name);
       const explorer = new JobExplorer(

@@ -22,6 +22,7 @@ import {
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/definition/backoff.js';
 import type { JobContextOptions, JobErrorHook } from '../jobs/definition/job-hooks.js';
+import { keepingTenant } from '../jobs/definition/kept-tenant.js';
 import { JOB_LIMITS } from '../jobs/rules/job-rules.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import type { Store } from '../store/store.js';
@@ -361,7 +362,8 @@ function readContext(reader: OptionSection): JobContextOptions | undefined {
     if (given[key] !== undefined && !isValid(given[key]))
       reader.refuse(`context.${key}`, wrongValue(given[key], allowed));
   const { tenant, tags, keepInSchedules } = hooks;
-  return { ...functions, tenant, keepInSchedules, tags: tags && ((saved) => tags.call(hooks, saved)) };
+  const kept = tenant === undefined ? functions : keepingTenant(functions, tenant);
+  return { ...kept, tenant, keepInSchedules, tags: tags && ((saved) => tags.call(hooks, saved)) };
 }
 
 function readPoll(poll: OptionSection): WorkerSettings['poll'] {

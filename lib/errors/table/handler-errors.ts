@@ -230,4 +230,12 @@ export const HANDLER_ERRORS = {
       `Job ${showValue(jobName)} did not run, because the option context.run ended without ` +
       'calling next. Call next and return its promise, as in (saved, ctx, next) => storage.run(saved, next).',
   },
+  /** A guard or interceptor has removed the job's tenant from the context. Make it leave the context of a job as it is. */
+  TENANT_LOST: {
+    name: 'TenantLostError',
+    describe: (owner: string, tenant: string, field: string) =>
+      `${owner} did not run, because a guard or interceptor has removed the job's tenant ${showValue(tenant, 200)} from ` +
+      `the field ${field} of context.capture(). Make that guard or interceptor keep the context when ` +
+      "context.getType() is 'ratchet'. To work across tenants, use forAllTenants().",
+  },
 } satisfies ErrorTable;

@@ -68,7 +68,10 @@ export const optionalTransactions = new WeakMap<object, () => boolean>();
  */
 export const OFFERED_TRANSACTION = Symbol('ratchet: offered transaction');
 
-/** Each function returns true for a guard or interceptor that would replace the restored context. A handler skips those. */
+/** The value that `context.getType()` returns in a guard or an interceptor of a handler. */
+export const CONTEXT_TYPE = 'ratchet';
+
+/** Each function keeps a guard or interceptor from replacing the restored context. It returns true if the handler must skip it. */
 export const contextEnhancers = new Set<(enhancer: object) => boolean>();
 
 /** One provider in Nest's container. `instance` changes when Nest creates the provider. */

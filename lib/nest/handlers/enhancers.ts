@@ -6,6 +6,7 @@ import type { ContextId, ExternalContextCreator, ModuleRef, ModulesContainer } f
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
+import { CONTEXT_TYPE, type JobContextOptions } from '../../jobs/definition/job-hooks.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
 import { type AppliedKind, appliedKinds } from './declared-enhancers.js';
 import { subscribingCreator } from './interception.js';
@@ -18,9 +19,6 @@ import {
   type ProviderWrapper,
 } from './invoker.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-
-/** The value that `context.getType()` returns in a guard or an interceptor. */
-const CONTEXT_TYPE = 'ratchet';
 
 type Call = (...parameters: unknown[]) => Promise<unknown>;
 
@@ -43,6 +41,7 @@ export class HandlerEnhancers {
     private readonly modules: ModulesContainer,
     private readonly settings: EnhancerSettings,
     private readonly logger: EngineLogger,
+    private readonly context: JobContextOptions | undefined,
   ) {}
 
   /**
@@ -111,7 +110,8 @@ export class HandlerEnhancers {
   #create({ wrapper, key, owner, kinds }: EnhancedMethod, instance: object, contextId?: ContextId): Call {
     const guards = kinds.some(({ option }) => option === 'guards');
     const interceptors = kinds.some(({ option }) => option === 'interceptors');
-    return subscribingCreator(creatorFor(this.creator, wrapper, kinds), owner, this.logger).create(
+    const creator = creatorFor(this.creator, wrapper, kinds);
+    return subscribingCreator(creator, owner, this.logger, this.context).create(
       instance,
       methodOf(instance, key),
       String(key),

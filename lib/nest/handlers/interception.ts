@@ -9,7 +9,8 @@ import type { ExternalContextCreator } from '@nestjs/core';
 import { Observable } from 'rxjs';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/definition/job-definition.js';
-import { contextEnhancers } from '../../jobs/definition/job-hooks.js';
+import { contextEnhancers, type JobContextOptions } from '../../jobs/definition/job-hooks.js';
+import { requireKeptTenant } from '../../jobs/definition/kept-tenant.js';
 import { isObservable, type LazySource, runLazy } from '../../jobs/values/lazy-values.js';
 import { keepingOutcome, onCallOf } from './interceptor-outcome.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
@@ -42,6 +43,7 @@ export function subscribingCreator(
   creator: ExternalContextCreator,
   owner: string,
   logger: EngineLogger,
+  hooks: JobContextOptions | undefined,
 ): ExternalContextCreator {
   const nest = creator as unknown as {
     interceptorsConsumer: InterceptorsConsumer;
@@ -64,10 +66,14 @@ export function subscribingCreator(
     },
   };
   const interceptorsConsumer: InterceptorsConsumer = {
-    intercept: async (all, parameters, instance, method, callHandler, type) => {
+    intercept: async (all, parameters, instance, method, callMethod, type) => {
       const interceptors = all.filter(keepsContext).map((interceptor) => keepingOutcome(interceptor, owner));
       // The context is the last parameter of every kind of handler.
       const context = parameters.at(-1) as JobContext;
+      const callHandler = (): Promise<unknown> => {
+        requireKeptTenant(hooks, context, owner);
+        return callMethod();
+      };
       if (interceptors.length === 0) return await runHandlerResult(callHandler(), owner, context);
       return await new Interception(owner, context).run(callHandler, (watched) =>
         nest.interceptorsConsumer.intercept(interceptors, parameters, instance, method, watched, type),
