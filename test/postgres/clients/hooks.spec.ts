@@ -342,6 +342,60 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
       ]);
     });
 
+    describe.each(TYPEORM_VERSIONS)('with subscribers of TypeORM $version for the start', ({ make }) => {
+      async function bootTypeOrm(options: Options = {}) {
+        const dataSource = await make((await createDatabase()).url).initialize();
+        cleanups.push(() => dataSource.destroy());
+        const app = await boot<QueryRunner['manager']>({ dataSource, ...options } as Options);
+        return { ...app, subscribers: dataSource.subscribers };
+      }
+
+      it('fires each hook once with the tenant, also for a savepoint', async () => {
+        const { run, alert, alerts, subscribers } = await bootTypeOrm();
+        const tenantsOf = (runner: QueryRunner) => (runner.data['tenants'] ??= []) as unknown[];
+        subscribers.push({
+          beforeTransactionStart: async ({ queryRunner }) => {
+            tenantsOf(queryRunner).push(tenants.getStore());
+            // Ratchet's own transactions fire the hook too, without a tenant.
+            if (tenants.getStore()) await alert('before');
+          },
+          afterTransactionStart: ({ manager }) =>
+            manager.query(`select set_config('app.tenant', $1, true)`, [tenants.getStore()]),
+        });
+        const seen = await run(async (manager) => {
+          const rows = await manager.query<object[]>(`select current_setting('app.tenant') as tenant`);
+          await manager.transaction(() => Promise.resolve());
+          return [rows, tenantsOf(manager.queryRunner!)];
+        });
+        expect(seen).toEqual([[{ tenant: 'acme' }], ['acme', 'acme']]);
+        expect(await alerts()).toEqual(['before for acme', 'before for acme']);
+      });
+
+      it('fails the attempt with the error of such a hook', async () => {
+        const { run, subscribers } = await bootTypeOrm();
+        subscribers.push({ afterTransactionStart: () => Promise.reject(new Error('Unknown tenant.')) });
+        await expect(run(() => undefined)).rejects.toThrow('Unknown tenant.');
+      });
+
+      it('fires them before the hooks of the rollback if context.run fails', async () => {
+        const { run, subscribers } = await bootTypeOrm({
+          context: {
+            ...context,
+            run: (saved, ctx, next) =>
+              ctx.transaction ? Promise.reject(new Error('Locked.')) : context.run(saved as never, ctx, next),
+          },
+        });
+        const seen: string[] = [];
+        subscribers.push({
+          afterTransactionStart: () => void seen.push('start'),
+          afterTransactionRollback: () => void seen.push('rollback'),
+        });
+        await expect(run(() => undefined)).rejects.toThrow('Locked.');
+        await until(() => seen.includes('rollback'));
+        expect(seen).toEqual(['start', 'rollback']);
+      });
+    });
+
     it('lets an afterCommit hook of Sequelize enqueue while the option transaction still finds its transaction', async () => {
       const { url } = await createDatabase();
       const sequelize = new Sequelize(url, { logging: false });

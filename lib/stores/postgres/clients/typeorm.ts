@@ -36,7 +36,9 @@ export interface DataSourceShape {
  * awaits them and would report a committed transaction as failed.
  */
 export interface SubscriberShape {
+  readonly isOfRatchet?: true;
   beforeTransactionStart?(event: { readonly queryRunner: object }): Promise<void> | undefined;
+  afterTransactionStart?(event: { readonly queryRunner: object }): Promise<void> | undefined;
   beforeTransactionCommit?(event: { readonly queryRunner: object }): Promise<void> | undefined;
   beforeTransactionRollback?(event: { readonly queryRunner: object }): void;
   afterTransactionCommit?(event: { readonly queryRunner: object }): void;

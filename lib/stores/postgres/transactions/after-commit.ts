@@ -70,6 +70,7 @@ export class AfterCommit {
   #watched: WeakRef<DataSourceShape>[] = [];
 
   readonly #subscriber: SubscriberShape = {
+    isOfRatchet: true,
     beforeTransactionStart: ({ queryRunner }) => this.boundaries?.beforeStart(queryRunner),
     beforeTransactionCommit: ({ queryRunner }) => this.#beforeCommit(queryRunner),
     beforeTransactionRollback: ({ queryRunner }) => this.#beforeRollback(queryRunner),

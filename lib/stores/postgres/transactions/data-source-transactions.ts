@@ -9,7 +9,8 @@ import { isRatchetError, ratchetError } from '../../../errors/catalogue.js';
 import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/definition/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
-import { DEFAULT_POOL_SIZE } from '../clients/client.js';
+import { DEFAULT_POOL_SIZE, logFailedHook } from '../clients/client.js';
+import { startWithoutHooks } from '../clients/typeorm-start-hooks.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { Outstanding } from '../../../support/collections/renewed-map.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
@@ -79,13 +80,14 @@ export class DataSourceTransactions implements TransactionSource {
         await runner.release();
         return undefined;
       }
-      await guard(runner.startTransaction(isolation));
+      const startHooks = await guard(startWithoutHooks(runner, () => runner.startTransaction(isolation)));
       return new DataSourceTransaction(
         runner as unknown as Runner,
         this.dataSource,
         owner,
         this.guardMs,
         this.logger,
+        startHooks,
       );
     } catch (error) {
       await discardRunner(runner, error);
@@ -158,6 +160,8 @@ class DataSourceTransaction implements StartedTransaction {
     private readonly owner: string,
     private readonly guardMs: number,
     private readonly logger: EngineLogger,
+    /** Notifies the app's subscribers of the start. Undefined once that has happened. */
+    private startHooks: (() => Promise<void>) | undefined,
   ) {
     this.handle = this.manager = runner.manager;
     this.#own = {
@@ -187,6 +191,17 @@ class DataSourceTransaction implements StartedTransaction {
 
   attach(own: OwnTransaction): void {
     this.#job = own;
+  }
+
+  fireStartHooks(): Promise<void> | undefined {
+    const fire = this.#takeStartHooks();
+    return fire && (this.#job?.fireHooks('outside', fire) ?? fire());
+  }
+
+  #takeStartHooks(): (() => Promise<void>) | undefined {
+    const { startHooks } = this;
+    this.startHooks = undefined;
+    return startHooks;
   }
 
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
@@ -277,6 +292,12 @@ class DataSourceTransaction implements StartedTransaction {
       // only be sent after all of them have failed.
       await this.#awaitReply(this.#waitForStatements());
     }
+    // The hooks of the start are still due if the handler was never called, and a hook of the rollback may rely on them.
+    const startHooks = this.#takeStartHooks();
+    if (startHooks)
+      await this.#awaitReply(
+        this.#withSubscribers('outside', startHooks).catch((error: unknown) => logFailedHook('start', error)),
+      );
     // A depth of 1 makes TypeORM roll back the whole transaction, even if savepoints are still open.
     runner.transactionDepth = 1;
     await this.#awaitReply(this.#withSubscribers('outside', this.#own.rollbackTransaction));
