@@ -233,6 +233,7 @@ export const STORE_TREATMENTS = {
       doubt: 'has no values',
     },
     pin: 'has no values',
+    continuationOf: 'has no values',
     context: { current: 'has no values', run: 'has no values' },
     surroundingCallback: 'has no values',
     'surroundingCallback()': {

@@ -133,6 +133,7 @@ export class BackgroundOpen {
       close: 'opens or closes',
       isOpen: 'sends no request',
       pin: 'sends no request',
+      continuationOf: 'sends no request',
       context: 'sends no request',
       surroundingCallback: 'sends no request',
       openedByHandler: 'sends no request',

@@ -36,6 +36,11 @@ export interface Transactions<Tx = unknown> {
    * Without this method, the later writes could end up in the retry instead of the original transaction.
    */
   pin?(handle: unknown): unknown;
+  /**
+   * @internal Returns the handle with which the calling code goes on, if the module option `transaction` has found `handle`.
+   * That is the outer handle after a released savepoint, undefined after a commit, and otherwise `handle` itself.
+   */
+  continuationOf?(handle: unknown): unknown;
   /** Set if the app's database client passes transactions on in an async context of its own. */
   readonly context?: TransactionContext | undefined;
   /**

@@ -308,8 +308,12 @@ export class Intake {
   /** Returns the open transaction that the module option `transaction` finds for the calling code, if any. */
   #ambientTransaction(): unknown {
     if (!this.#ambient) return undefined;
-    const handle = OwnTransaction.unlessLeft(this.#ambient());
-    return this.transactions.isOpen(handle) ? handle : undefined;
+    const { transactions } = this;
+    const found = this.#ambient();
+    const handle = OwnTransaction.unlessLeft(
+      transactions.continuationOf ? transactions.continuationOf(found) : found,
+    );
+    return transactions.isOpen(handle) ? handle : undefined;
   }
 
   #surroundingCallback(): TransactionCallback | undefined {

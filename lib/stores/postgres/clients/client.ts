@@ -29,10 +29,10 @@ export interface Client {
   /** True if the value is a handle of this client, whether or not the handle is inside a transaction. */
   owns(handle: unknown): boolean;
   /**
-   * True if the handle's transaction has ended, and the calling code may go on without it, as a hook after the commit may.
-   * The module option `transaction` has then found no transaction. Only set for clients that have such hooks.
+   * Returns the handle with which the calling code goes on, if the module option `transaction` has found `handle`. That is
+   * the outer handle after a released savepoint, and undefined after a commit. Only set for clients that show how a transaction has ended.
    */
-  isLeft?(handle: unknown): boolean;
+  continuationOf?(handle: unknown): unknown;
   /**
    * Returns the transaction of a handle. Returns `undefined` if the handle is the client itself, outside any
    * transaction.

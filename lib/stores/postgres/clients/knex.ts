@@ -15,6 +15,7 @@ import {
   requireRoot,
 } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
+import { continuationOf, watchRollbacks } from './knex-ends.js';
 import { type PgClient, queryOn, whenEnded } from './pg.js';
 
 interface Knex extends KnexHandle {
@@ -31,6 +32,7 @@ export const knex: Client = {
   name: 'Knex instance',
   transactionHint: 'the trx of knex.transaction()',
   owns: (handle) => hasMethods(handle, 'queryBuilder', 'raw', 'transaction'),
+  continuationOf,
   open({ isTransaction, isCompleted, client }: Knex) {
     if (!isTransaction) return undefined;
     if (client.dialect !== 'postgresql')
@@ -67,6 +69,7 @@ export function fromKnex(
   options?: WithStrings<HandlerTransactionOptions>,
 ): HandlerTransactionSource {
   requireRoot('fromKnex', knex.owns(db) && !db.isTransaction, 'the instance that knex() returned');
+  watchRollbacks(db as Knex);
   return {
     poolSize: poolSizeOf(options, at(db, 'client', 'pool', 'max')),
     run: (work, isolationLevel) => (db as Knex).transaction(work, { isolationLevel }),

@@ -38,7 +38,7 @@ export const mikroOrm: Client = {
   transactionHint: 'the em that em.transactional() hands to its callback',
   defersWrites: true,
   owns: (handle) => hasMethods(handle, 'getTransactionContext'),
-  isLeft: hasLeftTransaction,
+  continuationOf: (em: Manager) => (hasLeftTransaction(em) ? undefined : em),
   open(em: Manager) {
     const inner = em.getTransactionContext();
     if (!inner) return undefined;

@@ -60,12 +60,17 @@ function requireVersion6(database: unknown): void {
 const hasEnded = ({ finished, parent }: Transaction): boolean =>
   finished !== undefined || (parent ? hasEnded(parent) : false);
 
+function continuationOf(transaction: Transaction): Transaction | undefined {
+  if (!hasEnded(transaction) || transaction.finished === 'rollback') return transaction;
+  return transaction.parent ? continuationOf(transaction.parent) : undefined;
+}
+
 export const sequelize: Client = {
   name: 'Sequelize instance',
   transactionHint: 'the transaction of sequelize.transaction()',
   owns: (handle) =>
     isInstance(handle) || (hasMethods(handle, 'afterCommit') && isInstance(at(handle, 'sequelize'))),
-  isLeft: ({ finished, parent }: Transaction) => finished === 'commit' && !parent,
+  continuationOf,
   open(transaction: Transaction | Sequelize) {
     requireVersion6(isInstance(transaction) ? transaction : transaction.sequelize);
     if (isInstance(transaction)) return undefined;

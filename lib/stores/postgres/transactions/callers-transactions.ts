@@ -83,9 +83,12 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   }
 
   isOpen(handle: unknown): boolean {
+    return Boolean(clientOf(handle)?.open(handle) ?? this.#enlistment.isInside(handle));
+  }
+
+  continuationOf(handle: unknown): unknown {
     const client = clientOf(handle);
-    if (client?.isLeft?.(handle)) return false;
-    return Boolean(client?.open(handle) ?? this.#enlistment.isInside(handle));
+    return client?.continuationOf ? client.continuationOf(handle) : handle;
   }
 
   /**

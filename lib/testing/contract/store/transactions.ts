@@ -211,6 +211,14 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await late).toBe(undefined);
   });
 
+  it('continuationOf, if the store has it, keeps the handle of an open transaction', async (scene) => {
+    const transactions = transactionsOf(scene);
+    const isKept = await scene.opened.inTransaction((handle) =>
+      Promise.resolve(!transactions.continuationOf || transactions.continuationOf(handle) === handle),
+    );
+    expect(isKept).toBe(true);
+  });
+
   it('openedByHandler, if the store has it, ignores a transaction that no handler has opened', async (scene) => {
     const found = await scene.opened.inTransaction(() =>
       Promise.resolve(transactionsOf(scene).openedByHandler?.()),
