@@ -21,6 +21,8 @@ export interface ActionRules<Service> {
   tenantOf?(service: Service): string | undefined;
   /** For methods that can join a transaction, returns true if the calling code has one open. */
   inTransaction?(service: Service): boolean;
+  /** Returns the id of the job that the action has created, which shows a replay that a transaction was committed. */
+  createdJobOf?(answer: unknown): string | undefined;
   /** Turns the JSON form of an answer back into that answer. */
   revive?(service: Service, stored: unknown): unknown;
 }
@@ -38,13 +40,15 @@ export function recordActions<Service extends object>(
     const method = prototype[name] as (...args: unknown[]) => Promise<unknown>;
     const apply = (_: unknown, service: Service, args: unknown[]): Promise<unknown> => {
       const recorder = recorderOfCaller();
-      const identity = recorder && identityOf(name, args, service, rules);
-      if (!recorder || !identity) return method.apply(service, args);
+      const call = recorder && describeCall(name, args, service, rules);
+      if (!recorder || !call) return method.apply(service, args);
       return recorder.makeOnce<unknown, ActionNote>({
-        identity,
+        identity: call.identity,
         run: async (keep) => {
           const answer = await withoutRecording(() => method.apply(service, args));
-          keep?.({ answer: JSON.stringify(answer, withMarkedDates) });
+          const note = { answer: JSON.stringify(answer, withMarkedDates) };
+          const id = rules.createdJobOf?.(answer);
+          keep?.(!call.isJoining ? note : id === undefined ? undefined : { ...note, id, needsCommit: true });
           return answer;
         },
         answerOf: ({ answer }) => {
@@ -58,27 +62,30 @@ export function recordActions<Service extends object>(
 }
 
 /**
- * Returns undefined if the call must not be recorded. A preview changes nothing. An action in
- * a transaction leaves nothing behind from which a replay could tell a commit from a rollback.
+ * Returns undefined if the call must not be recorded. A preview changes nothing. For an action in
+ * a transaction, only a job that the action has created lets a replay tell a commit from a rollback.
  */
-function identityOf<Service>(
+function describeCall<Service>(
   method: string,
   args: readonly unknown[],
   service: Service,
   rules: ActionRules<Service>,
-): CallIdentity | undefined {
+): { readonly identity: CallIdentity; readonly isJoining: boolean } | undefined {
   try {
     const options = args.length > 1 ? args.at(-1) : undefined;
     if (propertyOf(options, 'preview') === true) return undefined;
-    if (propertyOf(options, 'transaction') ?? rules.inTransaction?.(service)) return undefined;
-    return {
+    const passed = propertyOf(options, 'transaction');
+    const isJoining = Boolean(passed ?? rules.inTransaction?.(service));
+    if (isJoining && !rules.createdJobOf) return undefined;
+    const identity = {
       kind: `${rules.label}.${method}`,
       name: targetName(args[0]),
       keys: '',
       tenant: rules.tenantOf?.(service) ?? null,
-      inputs: [textOf(args)],
+      inputs: [textOf(passed ? args.with(-1, { ...(options as object), transaction: undefined }) : args)],
       isSafeToRepeat: true,
     };
+    return { identity, isJoining };
   } catch {
     // The method itself reports an invalid argument.
     return undefined;

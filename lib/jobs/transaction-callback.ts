@@ -67,6 +67,12 @@ export class TransactionCallback {
     return TransactionCallback.#find((callback) => callback.handle === handle);
   }
 
+  /** Returns the transaction of the calling job, or else the surrounding callback, that has `handle`. */
+  static holderOf(handle: unknown): OwnTransaction | TransactionCallback | undefined {
+    const own = OwnTransaction.current();
+    return own?.handle === handle ? own : TransactionCallback.of(handle);
+  }
+
   /**
    * True if the calling code would keep this job or batch from ever ending by waiting for it.
    *

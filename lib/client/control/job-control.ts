@@ -18,7 +18,6 @@ import { jobStorage } from '../../jobs/current-job.js';
 import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../../jobs/job-filter.js';
 import { ACTS_ON, leavesOutWaiting, TERMINAL_STATUSES } from '../../jobs/job-status.js';
-import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import { priorityOf, rankOf } from '../../jobs/definition/priority.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -186,8 +185,7 @@ export class JobControl {
     const { matched, changed } = await changeWithin(intake, transaction, cancel, (step) =>
       this.#notify({ kind: 'cancel' }, step.changed),
     );
-    const own = OwnTransaction.current();
-    const holder = own?.handle === transaction ? own : TransactionCallback.of(transaction);
+    const holder = TransactionCallback.holderOf(transaction);
     for (const { id } of changed) holder?.noteHeld(id);
     // The check is not awaited, because open transactions may hold every connection of the app's pool.
     if (matched === 0) this.#warnIfUnseen(query).catch(() => undefined);

@@ -4,7 +4,7 @@
  */
 import { recordActions } from '../replayable-actions.js';
 import { JOB_LIMITS } from '../../jobs/rules/job-rules.js';
-import { OwnTransaction } from '../../jobs/own-transaction.js';
+import { TransactionCallback } from '../../jobs/transaction-callback.js';
 import { areOtherTenants, type TenantId } from '../../jobs/rules/tenants.js';
 import type { TransactionOption } from '../../jobs/definition/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
@@ -66,8 +66,6 @@ export interface RecurringSchedulerParts extends ScheduleControlParts {
 const LIST_ALL_PAGE_SIZE = 100;
 const DEFAULT_LIMIT = 50;
 const DEFAULT_PREVIEW = 10;
-const TRIGGER_FIX =
-  'To join, pass { transaction }. To commit separately on purpose, pass transaction: false.';
 
 /**
  * Manages recurring schedules at run time. Inject it to create, update and delete schedules in code. It can also pause,
@@ -100,17 +98,19 @@ export class RecurringScheduler {
       label: 'recurring',
       tenantOf: (self: RecurringScheduler) => self.#callersTenant(),
     };
+    const joining = {
+      ...rules,
+      inTransaction: (self: RecurringScheduler) => self.#parts.intake.inTransaction(),
+    };
     recordActions(
       this.prototype,
       ['create', 'update', 'pause', 'resume', 'delete', 'cancelRecurringJobByBusinessKey'],
-      {
-        ...rules,
-        inTransaction: (self) => self.#parts.intake.inTransaction(),
-      },
+      joining,
     );
     recordActions(this.prototype, ['cancelRecurringJobsByTag'], rules);
     recordActions(this.prototype, ['trigger'], {
-      ...rules,
+      ...joining,
+      createdJobOf: (answer) => (answer as TriggeredOccurrence).job?.id,
       revive: (self, stored) => {
         const { job, ...occurrence } = stored as TriggeredOccurrence;
         return { ...occurrence, job: job && new AwaitableHandle(self.#parts.results, job, undefined) };
@@ -210,8 +210,7 @@ export class RecurringScheduler {
 
   /**
    * Adds an extra occurrence now, without changing the regular due times. This also works for a schedule that is
-   * paused, has not started or has ended. The job gets the schedule's context, and not the caller's. The call
-   * commits separately unless you pass `transaction`.
+   * paused, has not started or has ended. The job gets the schedule's context, and not the caller's.
    *
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    * @throws `RECURRING_SCHEDULE_OF_NODES` if the schedule has `scope: 'node'`.
@@ -227,19 +226,21 @@ export class RecurringScheduler {
     const { intake, results } = this.#parts;
     const read = readTrigger(this.#parts.maker, id, options, () => intake.inTransaction());
     readId('trigger', id);
-    if (read.transaction === undefined) intake.warnCannotJoin('recurring.trigger', TRIGGER_FIX);
-    const { occurrence, end } = await this.#within(
+    const { transaction } = read;
+    const { occurrence, end, handle } = await this.#within(
       read.label,
-      { transaction: read.transaction ?? false },
-      (control) => control.trigger(id, read),
+      { transaction },
+      async (control, handle) => ({
+        ...(await control.trigger(id, read)),
+        handle,
+      }),
     );
     if (occurrence.outcome !== 'enqueued') {
       const { at: scheduledFor, ...decided } = occurrence;
       return { ...decided, scheduledFor, job: undefined };
     }
     const { at, jobId, name, lane } = occurrence.job;
-    const own = OwnTransaction.current();
-    if (end && own && own.handle === read.transaction) own.noteHeld(jobId);
+    if (end) TransactionCallback.holderOf(handle)?.noteHeld(jobId);
     end?.bring(jobId);
     return {
       outcome: 'enqueued',
@@ -456,7 +457,7 @@ export class RecurringScheduler {
   #within<T>(
     label: string,
     options: unknown,
-    change: (control: ScheduleControl) => Promise<T>,
+    change: (control: ScheduleControl, handle: unknown) => Promise<T>,
     control = this.#control(label),
   ): Promise<T> {
     const { intake, transactions } = this.#parts;
@@ -466,7 +467,9 @@ export class RecurringScheduler {
     const name = 'A method that changes a schedule';
     if (!transactions && transaction === undefined)
       intake.warnCannotJoin(name, 'A mock transaction cannot hold schedules. Test this with manualRatchet.');
-    return intake.choose({ name, isAction: true }, transaction, (chosen) => control.within(chosen, change));
+    return intake.choose({ name, isAction: true }, transaction, (chosen) =>
+      control.within(chosen, (joined) => change(joined, chosen)),
+    );
   }
 
   async *#each(

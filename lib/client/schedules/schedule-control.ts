@@ -231,7 +231,7 @@ export class ScheduleControl {
     { label, payload, ifBusy, transaction }: ReadTrigger,
   ): Promise<{ occurrence: Decided; end: TransactionEnd | undefined }> {
     const { store, end } = this.#target;
-    const hint = transaction === undefined ? JOIN_HINT : '';
+    const hint = transaction === undefined && !end ? JOIN_HINT : '';
     const { row } = await this.#existing('trigger', id, hint);
     if (row.scope === 'node') throw ratchetError('RECURRING_SCHEDULE_OF_NODES', 'trigger', id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });

@@ -114,7 +114,7 @@ export interface TriggerOptions<Transaction = AnyTransaction> {
   /**
    * Makes the run part of this transaction, so that the call sees the transaction's changes to the schedule.
    *
-   * @defaultValue none, even inside a transaction that an enqueue would join
+   * @defaultValue the transaction that an enqueue would join
    */
   transaction?: Transaction | undefined;
 }

@@ -1,9 +1,10 @@
 /** `recurring.trigger` in a `@Transactional()` method. */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
 import { Transactional } from '@nestjs-cls/transactional';
 import { Injectable } from '@nestjs/common';
-import { defineJob, Job, RatchetEvents, RecurringScheduler } from 'nestjs-ratchet';
+import { defineJob, Job, type JobContext, RatchetEvents, RecurringScheduler } from 'nestjs-ratchet';
 import { bootWithCls, currentTransaction } from '../../support/cls-app.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
@@ -13,6 +14,8 @@ import { until } from '../../support/until.js';
 const apps = new HandlerApps();
 const Digest = defineJob<string>('digest', { tags: (text) => [`length:${text.length}`] });
 const SetUp = defineJob('set-up', { maxRetries: 0 });
+const SetUpPlainly = defineJob('set-up-plainly', { maxRetries: 0 });
+const Flow = defineJob('flow', { maxRetries: 2, backoff: { type: 'none' } });
 const SCHEDULE = { id: 'digest', every: '24h', job: Digest, payload: 'first' } as const;
 const NO_POLLS = { poll: { burst: '1m', min: '1m', max: '1m' } } as const;
 const SEPARATELY = /recurring.trigger was called inside .*but commits separately/;
@@ -38,6 +41,23 @@ class Service {
   async setUp(): Promise<unknown> {
     const { job } = await this.recurring.trigger('digest', { transaction: currentTransaction() });
     return await job?.result();
+  }
+
+  @Job(SetUpPlainly, { transactional: true })
+  async setUpPlainly(): Promise<unknown> {
+    return await (await this.recurring.trigger('digest')).job?.result();
+  }
+
+  @Job(Flow)
+  async flow(_: unknown, ctx: JobContext): Promise<void> {
+    await ctx.step('first', () => undefined);
+    const work = async (): Promise<void> => {
+      await this.recurring.trigger('digest');
+      if (ctx.failures === 0) throw new Error('Roll back.');
+    };
+    await this.run(work).catch(() => undefined);
+    if (ctx.failures > 0) await ctx.step('second', () => undefined);
+    if (ctx.failures < 2) throw new Error('Replay.');
   }
 }
 
@@ -134,26 +154,36 @@ describeWithTransactions('a trigger with { transaction }', () => {
 });
 
 describeWithTransactions('a trigger without { transaction } in a transaction', () => {
-  it('survives a rollback, and warns unless it has transaction: false', async () => {
+  it('is rolled back, unless it has transaction: false', async () => {
     const { recurring, service } = await boot();
     await recurring.create({ ...SCHEDULE, overlap: 'allow' });
     const work = async () => {
       await recurring.trigger('digest', { transaction: false });
-      expect(apps.lines(SEPARATELY)).toEqual([]);
       await recurring.trigger('digest');
       throw new Error('Roll back.');
     };
     await expect(service.run(work)).rejects.toThrow('Roll back.');
-    expect(await recurring.occurrences('digest')).toHaveLength(2);
-    expect(apps.lines(SEPARATELY)).toEqual([expect.stringContaining('pass { transaction }')]);
+    expect(await recurring.occurrences('digest')).toHaveLength(1);
+    expect(apps.lines(SEPARATELY)).toEqual([]);
   });
 
-  it('names the option if the transaction has created or changed the schedule', async () => {
+  it('sees the schedule that the transaction has created', async () => {
     const { recurring, service } = await boot();
+    const { job } = await service.run(async () => {
+      await recurring.create(SCHEDULE);
+      await expect(recurring.trigger('digest', { transaction: false })).rejects.toThrow(/was removed\.$/);
+      return await recurring.trigger('digest');
+    });
+    expect(await job?.result()).toBe('first');
+  });
+
+  it('names the option if it has not found the transaction that has created or changed the schedule', async () => {
+    const { recurring, service } = await boot();
+    const outside = AsyncLocalStorage.snapshot();
+    const trigger = () => outside(() => recurring.trigger('digest'));
     await service.run(async () => {
       await recurring.create(SCHEDULE);
-      await expect(recurring.trigger('digest')).rejects.toThrow(/NOT_FOUND.*pass \{ transaction \}/);
-      await expect(recurring.trigger('digest', { transaction: false })).rejects.toThrow(/was removed\.$/);
+      await expect(trigger()).rejects.toThrow(/NOT_FOUND.*pass \{ transaction \}/);
     });
     for (const change of [
       () => recurring.update('digest', { payload: 'new' }),
@@ -161,13 +191,27 @@ describeWithTransactions('a trigger without { transaction } in a transaction', (
     ]) {
       await service.run(async () => {
         await change();
-        await expect(recurring.trigger('digest')).rejects.toMatchObject({
+        await expect(trigger()).rejects.toMatchObject({
           code: 'STORE_FAULT',
           retryable: true,
           message: expect.stringMatching(/"digest".*pass \{ transaction \}/),
         });
       });
     }
+  });
+
+  it('does not let a transactional handler wait for its job', async () => {
+    const { scheduler, recurring } = await boot();
+    await recurring.create(SCHEDULE);
+    await expect((await scheduler.enqueue(SetUpPlainly)).result()).rejects.toThrow('RESULT_OF_UNCOMMITTED');
+    expect(await recurring.occurrences('digest')).toEqual([]);
+  });
+
+  it('is repeated by the replay of a workflow only if its transaction was rolled back', async () => {
+    const { scheduler, recurring } = await boot();
+    await recurring.create({ ...SCHEDULE, overlap: 'allow' });
+    await (await scheduler.enqueue(Flow)).result();
+    expect(await recurring.occurrences('digest')).toHaveLength(1);
   });
 });
 

@@ -1,7 +1,7 @@
 /** Calls without the option `transaction` inside a transaction callback of the client in `handlerTransactions`. */
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type Knex } from 'knex';
-import { type AnyTransaction, defineJob, type JobContext } from 'nestjs-ratchet';
+import { type AnyTransaction, defineJob, type JobContext, RecurringScheduler } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { SOURCES, type Subject } from './set-ups.js';
@@ -58,6 +58,18 @@ describe.each(SOURCES.map(({ name }) => name).filter((name) => name !== 'pg'))('
     });
     await Promise.all(calls);
     expect(await mails()).toEqual(['kept', 'kept', 'kept']);
+  });
+
+  it('commits and rolls back a trigger inside it', async () => {
+    const { app, client, rolledBack } = await boot(name);
+    const recurring = app.get(RecurringScheduler);
+    await recurring.create({ id: 'digest', every: '24h', job: Mail, payload: 'due', overlap: 'allow' });
+    await rolledBack(() => recurring.trigger('digest', { payload: 'lost' }));
+    await client.transaction(async () => {
+      const { job } = await recurring.trigger('digest', { payload: 'kept' });
+      await expect(job?.result()).rejects.toMatchObject({ code: 'RESULT_OF_UNCOMMITTED' });
+    });
+    expect(await mails()).toEqual(['kept']);
   });
 
   it('is not joined if it is read-only, has ended, or belongs to another instance of the client', async () => {

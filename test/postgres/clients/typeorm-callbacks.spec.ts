@@ -273,6 +273,18 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
     expect(await mails()).toEqual(['handler', 'handler', 'listener']);
   });
 
+  it('rolls a trigger back with the callback', async () => {
+    const { app, source, rolledBack } = await boot();
+    const recurring = app.get(RecurringScheduler);
+    await recurring.create({ id: 'digest', every: '24h', job: Mail, payload: 'due', overlap: 'allow' });
+    await rolledBack(() => recurring.trigger('digest', { payload: 'lost' }));
+    await source.transaction(async () => {
+      const { job } = await recurring.trigger('digest', { payload: 'kept' });
+      await expect(job?.result()).rejects.toMatchObject(UNCOMMITTED);
+    });
+    expect(await mails()).toEqual(['kept']);
+  });
+
   it('rejects result() inside the callback, and answers it afterwards', async () => {
     const { scheduler, source, mail } = await boot();
     const waiting = await mail('canceled');
