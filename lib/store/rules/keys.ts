@@ -202,6 +202,22 @@ export function findHolder<Holder extends Omit<KeyOwner, 'id'>>(
     : ownerInScope(taker.name, key, tenants, lookUp);
 }
 
+/** A job or a schedule that wants a business key, in the form in which that key is stored. */
+export type KeyTaker = Omit<KeyOwner, 'id'> & { readonly businessKey?: string | undefined };
+
+/** Leaves out each taker whose business key goes to an earlier taker of the list. */
+export function firstTakers<Taker extends KeyTaker>(takers: readonly Taker[]): Taker[] {
+  const holders = new Map<string, Taker>();
+  const tenants = new Set<string | undefined>();
+  return takers.filter((taker) => {
+    if (taker.businessKey === undefined) return true;
+    if (findHolder(taker, taker.businessKey, (key) => holders.get(key), tenants)) return false;
+    holders.set(taker.businessKey, taker);
+    tenants.add(taker.tenant);
+    return true;
+  });
+}
+
 /** Gives an owner without a tenant the tenant of its job's context. The SQL function `unstored_tenant` has the same rule. */
 export function seenBy(job: NewJob, owner: KeyOwner | undefined, known: KnownTenants): KeyOwner | undefined {
   const metadata = job.tenantField && owner && !owner.tenant && known.metadataOf?.(owner.id);

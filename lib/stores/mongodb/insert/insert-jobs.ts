@@ -106,7 +106,7 @@ function isLarge(jobs: readonly NewJob[]): boolean {
  */
 async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
   if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled) return false;
-  if (job.followsTenant && hasTenants(database, job)) return false;
+  if (job.followsTenant && (await hasTenants(database, [job]))) return false;
   if (job.businessKey !== undefined || (await readDisabled(database, [job]))(job).length > 0) return false;
   await database.jobs.insertOne(documentOf(database, job));
   return true;

@@ -31,14 +31,23 @@ export async function withScopes<Job extends NewJob>(
   database: Database,
   jobs: readonly Job[],
 ): Promise<readonly Job[]> {
-  const isEmpty = realTime.monotonicMs() < (emptyUntilMs.get(database) ?? 0);
+  const isEmpty = isKnownEmpty(database);
   const needsRead = jobs.some((job) => needsScopes(job) && (!isEmpty || tenantInText(job.metadata)));
   return needsRead ? inDeclaredScopes(jobs, await readScopes(database)) : jobs;
 }
 
-/** True if the app has tenants. A process without `context.tenant` knows that only if its last read has found a scope. */
-export function hasTenants(database: Database, job: Pick<NewJob, 'tenantField'>): boolean {
-  return job.tenantField !== undefined || emptyUntilMs.get(database) === 0;
+/** True if the app has tenants. A caller without `context.tenant` learns that from the scopes that workers have declared. */
+export async function hasTenants(
+  database: Database,
+  callers: readonly { readonly tenantField?: string | undefined }[],
+): Promise<boolean> {
+  if (callers.length === 0) return false;
+  if (callers.some(({ tenantField }) => tenantField) || emptyUntilMs.get(database) === 0) return true;
+  return !isKnownEmpty(database) && (await readScopes(database)).size > 0;
+}
+
+function isKnownEmpty(database: Database): boolean {
+  return realTime.monotonicMs() < (emptyUntilMs.get(database) ?? 0);
 }
 
 async function readScopes(database: Database): Promise<Map<string, DeclaredScope>> {

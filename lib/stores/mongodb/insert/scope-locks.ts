@@ -1,15 +1,14 @@
 /**
  * Makes a transaction that takes a key without a tenant conflict with each transaction that takes the same key for a tenant.
- * Two tenants must not conflict, so they cannot all write one document. The inserts and schedules call this file.
+ * Two tenants must not conflict, so they cannot all write one document. The inserts, redrives and schedules call this file.
  *
  * Each call first announces its key outside its transaction, and then reads the announcements of the other side. So of two
  * concurrent calls, at least one sees the other. A call writes its own lock inside its transaction, and also the lock of each
- * call that it has seen. An app without tenants sends no command here.
+ * call that it has seen. An app without tenants writes nothing here.
  */
 import { createHash } from 'node:crypto';
 import { unscoped } from '../../../jobs/rules/tenants.js';
-import { tenantInText } from '../../../jobs/values/job-extras.js';
-import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { KeyTaker } from '../../../store/rules/keys.js';
 import type { Database } from '../database.js';
 import type { KeyDocument } from '../documents.js';
 import { hasTenants } from './job-scopes.js';
@@ -20,8 +19,9 @@ const LOCK_SUFFIX = ':lock';
 /** An announcement must outlast its transaction, which the server ends after one minute by default. */
 const INTENT_MS = 300_000;
 
-export interface TakenKey {
-  readonly job: Pick<NewJob, 'name' | 'metadata' | 'tenantField'>;
+export interface TakenKey extends Pick<KeyTaker, 'name' | 'tenant'> {
+  /** The option `context.tenant` of the caller, if the caller is known to have that option. */
+  readonly tenantField?: string | undefined;
   readonly kind: 'idempotency' | 'business' | 'debounce';
   /** The key as it is stored. */
   readonly key: string;
@@ -31,10 +31,14 @@ export interface TakenKey {
 
 /** Returns the documents that the transaction must write with `writeKeyRows`. */
 export async function scopeLocksOf(database: Database, keys: readonly TakenKey[]): Promise<KeyDocument[]> {
-  const intents = keys.flatMap(({ job, kind, key, callId = '' }) => {
+  const locksBareKeys = await hasTenants(
+    database,
+    keys.filter(({ tenant }) => !tenant),
+  );
+  const intents = keys.flatMap(({ name, tenant: caller, kind, key, callId = '' }) => {
     const { tenant, key: bare } = unscoped(key);
-    if (tenant === undefined && (!hasTenants(database, job) || tenantInText(job.metadata))) return [];
-    const topic = INTENT_PREFIX + hashOf(`${kind}\0${job.name}\0${bare}`);
+    if (tenant === undefined && (!locksBareKeys || caller)) return [];
+    const topic = INTENT_PREFIX + hashOf(`${kind}\0${name}\0${bare}`);
     // An announcement has its side as its `bareKey`, so that one read finds all calls of that side.
     const [side, otherSide] = tenant === undefined ? [`${topic}:all`, topic] : [topic, `${topic}:all`];
     return { _id: `${side}:${hashOf(`${tenant ?? ''}\0${callId}`)}`, side, otherSide };
@@ -53,6 +57,12 @@ export async function scopeLocksOf(database: Database, keys: readonly TakenKey[]
   );
   const calls = [...intents, ...seen.filter(({ expiresAt }) => expiresAt > now)];
   return calls.map(({ _id }) => ({ _id: _id + LOCK_SUFFIX, jobId: '', expiresAt: now }));
+}
+
+export function businessKeysOf(takers: readonly KeyTaker[]): TakenKey[] {
+  return takers.flatMap(({ name, tenant, businessKey: key }) =>
+    key === undefined ? [] : { name, tenant, kind: 'business', key },
+  );
 }
 
 /** A hash leaves nothing of a tenant for `removeTenant` to delete. */

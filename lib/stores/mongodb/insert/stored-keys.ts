@@ -9,8 +9,8 @@ import {
   findHolder,
   type FoundStatus,
   isKeyHeld,
-  type KeyOwner,
   type KeyRow,
+  type KeyTaker,
   type KnownKeys,
   type KnownTenants,
   mayOutlastPeriod,
@@ -186,24 +186,6 @@ async function requireCurrentHolders(
   );
 }
 
-/** Reads who holds the twins of these jobs' business keys. The returned function gives the job that keeps a job from a redrive. */
-export async function readTwins(
-  database: Database,
-  jobs: readonly JobHead[],
-): Promise<(job: JobHead) => JobHead | undefined> {
-  const holderOf = await readHoldersFor(
-    database,
-    jobs.filter(({ status }) => status === 'failed'),
-  );
-  return (job) => {
-    const holder = holderOf(job);
-    // The unique index reports the holder of the key itself, at the time of the write.
-    return holder?.heldKey === job.businessKey ? undefined : holder;
-  };
-}
-
-type KeyTaker = Omit<KeyOwner, 'id'> & { readonly businessKey?: string | undefined };
-
 /** Reads what `findHolder` needs for these schedules or failed jobs, and returns that rule. */
 export async function readHoldersFor(
   database: Database,
@@ -243,17 +225,15 @@ async function readHolders(
   return new Map(found.map((job) => [job.heldKey ?? '', job]));
 }
 
-/** Returns those `debounce` keys of the jobs without a tenant that a tenant holds. An app without tenants sends no command. */
+/** Returns those `debounce` keys of the jobs without a tenant that a tenant holds. An app without tenants reads no jobs. */
 async function readDebouncedInScope(
   database: Database,
   session: ClientSession,
   jobs: readonly NewJob[],
 ): Promise<Set<string>> {
-  const keys = jobs.flatMap((job) =>
-    job.followsTenant && hasTenants(database, job) && !tenantInText(job.metadata)
-      ? (bareDebounceKeyOf(job) ?? [])
-      : [],
-  );
+  const callers = jobs.filter((job) => job.followsTenant && !tenantInText(job.metadata));
+  if (!(await hasTenants(database, callers))) return new Set();
+  const keys = callers.flatMap((job) => bareDebounceKeyOf(job) ?? []);
   const options = { session, projection: { status: 1, heldDebounceKeys: 1 } };
   const found = await readInParts([...new Set(keys)], ($in) =>
     database.jobs.find({ heldDebounceKeys: { $exists: true, $in } }, options),

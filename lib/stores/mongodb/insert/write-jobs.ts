@@ -142,17 +142,19 @@ function takenKeysOf(
 ): TakenKey[] {
   const keys: TakenKey[] = [];
   for (const [index, job] of jobs.entries()) {
-    const { idempotencyKey, businessKey } = job;
+    const { name, tenantField, idempotencyKey, businessKey } = job;
+    if (!idempotencyKey && businessKey === undefined && !job.followsTenant) continue;
+    const caller = { name, tenant: tenantInText(job.metadata), tenantField };
     if (idempotencyKey && taken.has(idempotencyKey.key))
-      keys.push({ job, kind: 'idempotency', key: idempotencyKey.key });
+      keys.push({ ...caller, kind: 'idempotency', key: idempotencyKey.key });
     if (businessKey !== undefined && results[index]?.outcome === 'created')
-      keys.push({ job, kind: 'business', key: businessKey });
+      keys.push({ ...caller, kind: 'business', key: businessKey });
     const [tenant, result] = [job.followsTenant && tenantInText(job.metadata), results[index]];
     const debounceKey = mergeGroup(bareDebounceKeyOf(job), tenant);
     // A tenant that merges a call already holds the key.
     if (debounceKey && result && (result.outcome === 'created' || (!tenant && 'mergedDueInMs' in result)))
       keys.push({
-        job,
+        ...caller,
         kind: 'debounce',
         key: debounceKey,
         callId: isBusy?.(mergeGroupOf(job) ?? '') ? job.id : undefined,

@@ -47,7 +47,7 @@ export interface ChangeResult {
   readonly changed: ChangedJob[];
   /** The jobs that an open transaction holds. */
   readonly locked: JobHead[];
-  /** The jobs whose change a unique index has refused, such as a redrive while another job holds the business key. */
+  /** The jobs whose change a unique index has refused, and the redriven jobs whose business key another job holds. */
   readonly refused: JobHead[];
 }
 
@@ -117,6 +117,19 @@ export async function changeWithin(
   );
   await database.jobs.insertOne(failureJob, { session });
   return { before, change, failureJob };
+}
+
+/** Writes changes that fail no job, inside a transaction in which the caller has seen that the jobs are unchanged. */
+export async function updateAllWithin(
+  database: Database,
+  session: ClientSession,
+  planned: readonly ChangedJob[],
+): Promise<void> {
+  const revision = newRevision();
+  const operations = planned.map(({ before, change }) => ({
+    updateOne: { filter: { _id: before._id }, update: updateOf(before, change, revision, database.now) },
+  }));
+  if (operations.length > 0) await database.jobs.bulkWrite(operations, { session });
 }
 
 async function write(

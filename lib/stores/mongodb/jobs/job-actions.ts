@@ -36,7 +36,7 @@ import {
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
-import { readTwins } from '../insert/stored-keys.js';
+import { readHoldersFor } from '../insert/stored-keys.js';
 
 /** The maximum number of jobs in one step of a bulk action. */
 export const CHUNK_JOBS = 500;
@@ -81,11 +81,7 @@ async function actOn(
   let timeouts = 0;
   for (let round = 1; left.length > 0; round += 1) {
     const options = { projection: HEAD, sort: { _id: 1 }, hint: '_id_', batchSize: left.length + 1 } as const;
-    const found = await database.jobs.find(allOf({ _id: { $in: left } }, filter), options).toArray();
-    // No unique index covers a twin without a tenant.
-    const twinOf = await readTwins(database, action.kind === 'redrive' ? found : []);
-    refused.push(...found.filter(twinOf));
-    const jobs = found.filter((job) => !twinOf(job));
+    const jobs = await database.jobs.find(allOf({ _id: { $in: left } }, filter), options).toArray();
     const rule = ruleOf(action);
     // A job that has changed since this read may no longer match, so the next round reads it with the filter again.
     const read = new Set<JobHead>(jobs);
@@ -145,12 +141,8 @@ export async function redriveJob(database: Database, id: string): Promise<Redriv
   if (redriven) return { outcome: 'redriven', lane: redriven.lane, priority: redriven.priority };
   const businessKey = refused[0]?.businessKey;
   if (businessKey !== undefined) {
-    const holder = await database.jobs.findOne({ heldKey: businessKey }, { projection: { _id: 1 } });
-    return {
-      outcome: 'held',
-      holder: (holder ?? refused.map(await readTwins(database, refused))[0])?._id,
-      businessKey,
-    };
+    const [holder] = refused.map(await readHoldersFor(database, refused));
+    return { outcome: 'held', holder: holder?._id, businessKey };
   }
   const [job] = await readHeads(database, [id]);
   if (!job) return { outcome: 'not_found' };

@@ -5,6 +5,7 @@
  */
 import type { ClientSession } from 'mongodb';
 import { describeError } from '../../../errors/describe-error.js';
+import { tenantInText } from '../../../jobs/values/job-extras.js';
 import {
   type FiringPlan,
   type FiringState,
@@ -15,7 +16,8 @@ import {
   triggerOutcomeOf,
   untoldAfter,
 } from '../../../store/rules/firings.js';
-import { scopeLocksOf, type TakenKey } from '../insert/scope-locks.js';
+import { firstTakers } from '../../../store/rules/keys.js';
+import { businessKeysOf, scopeLocksOf } from '../insert/scope-locks.js';
 import { readHoldersFor } from '../insert/stored-keys.js';
 import { writeKeyRows } from '../insert/write-jobs.js';
 import {
@@ -300,6 +302,12 @@ async function writeChanges(
       'The jobs of these schedules are too large for one transaction.',
       undefined,
     );
+  const takers = jobs.flatMap(({ name, metadata, businessKey }) =>
+    businessKey === undefined ? [] : { name, tenant: tenantInText(metadata), businessKey },
+  );
+  // The caller then splits the schedules, so that the later one finds the job of the earlier one.
+  if (changes.length > 1 && firstTakers(takers).length < takers.length)
+    throw new StoreError('bad_row', 'Two of these schedules want the same business key.', undefined);
   const updates = changes.map(({ schedule, plan, wereWaiting, fields }) => {
     const waiting =
       (schedule.waiting ?? 0) + (wereWaiting ? -plan.occurrences.length : plan.outcome.waiting.length);
@@ -322,10 +330,7 @@ async function writeChanges(
       : { insertOne: { document } },
   );
   if (writes.length > 0) await occurrencesOf(database).bulkWrite(writes, { session });
-  const keys = jobs.flatMap((job): TakenKey[] =>
-    job.businessKey === undefined ? [] : [{ job, kind: 'business', key: job.businessKey }],
-  );
-  await writeKeyRows(database, session, await scopeLocksOf(database, keys));
+  await writeKeyRows(database, session, await scopeLocksOf(database, businessKeysOf(takers)));
   if (jobs.length > 0)
     await database.jobs.insertMany(
       jobs.map((job) => newJobDocument(job, now)),

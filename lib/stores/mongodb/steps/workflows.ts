@@ -38,9 +38,11 @@ import {
   type ChangeResult,
   type JobRule,
   LOCK_WAIT_MS,
+  updateAllWithin,
 } from '../jobs/change-jobs.js';
-import { newRevision, updateOf } from '../jobs/job-document.js';
+import { newRevision } from '../jobs/job-document.js';
 import { allOf, filterOf, type JobFilter } from '../jobs/job-filter.js';
+import { redriveKeyed } from '../jobs/redrive-keyed.js';
 import { scanJobs } from '../jobs/scan-jobs.js';
 import { supersededIds } from '../jobs/superseded-jobs.js';
 import { LIVE, progressOfBatches } from './batches.js';
@@ -98,20 +100,24 @@ async function redriveJobs(
     const change = rule(job, now);
     return change && { ...change, state: { ...change.state, undo: undoById.get(job._id) } };
   };
-  const children = jobs
-    .filter(({ batch }) => batch)
-    .flatMap((before) => {
+  const plan = (part: readonly JobHead[] = []): ChangedJob[] =>
+    part.flatMap((before) => {
       const change = withUndo(before, database.now);
       return change ? { before, change } : [];
     });
-  const isWritten = children.length === 0 || (await redriveChildren(database, children));
-  const others = await changeJobs(
-    database,
-    jobs.filter(({ batch }) => !batch),
-    withUndo,
+  // The job of a batch has no business key.
+  const parts = Object.groupBy(jobs, ({ batch, businessKey }) =>
+    batch ? 'children' : businessKey === undefined ? 'plain' : 'keyed',
   );
-  if (isWritten) return { ...others, changed: [...children, ...others.changed] };
-  return { ...others, locked: [...children.map(({ before }) => before), ...others.locked] };
+  const children = plan(parts.children);
+  const isWritten = children.length === 0 || (await redriveChildren(database, children));
+  const keyed = await redriveKeyed(database, plan(parts.keyed));
+  const plain = await changeJobs(database, parts.plain ?? [], withUndo);
+  return {
+    changed: [...(isWritten ? children : []), ...keyed.changed, ...plain.changed],
+    locked: [...(isWritten ? [] : children.map(({ before }) => before)), ...keyed.locked, ...plain.locked],
+    refused: [...keyed.refused, ...plain.refused],
+  };
 }
 
 /** Reopens the batches in the same transaction, because a batch that has ended is never checked again. */
@@ -119,11 +125,8 @@ async function redriveChildren(database: Database, children: readonly ChangedJob
   const work = async (session: ClientSession): Promise<boolean> => {
     const unchanged = { $or: children.map(({ before: { _id, revision } }) => ({ _id, revision })) };
     if ((await database.jobs.countDocuments(unchanged, { session })) < children.length) return false;
+    await updateAllWithin(database, session, children);
     const revision = newRevision();
-    const operations = children.map(({ before, change }) => ({
-      updateOne: { filter: { _id: before._id }, update: updateOf(before, change, revision, database.now) },
-    }));
-    await database.jobs.bulkWrite(operations, { session });
     const ids = [...new Set(children.flatMap(({ before }) => before.batch?.id ?? []))];
     for (const batch of await findByIds(batchesOf(database), ids, { session })) {
       const next = batchAfterRedrive(batch);

@@ -119,18 +119,17 @@ const TAKER = `d.name, d.business_key, ${tenantIn('d')}`;
  *
  * The CTEs read `clock (now)` and `taken`, which must contain locked rows of the dead letter. The result is the CTE
  * `changed`. Rows are inserted in business key order, as in an enqueue, so that a redrive and an enqueue cannot
- * deadlock.
+ * deadlock. The sort comes before `lock_twins`, so that this function sees the rows that the statement has inserted so far.
  */
 export function redriving(schema: string): string {
   const partition = `to_regclass(${quoteLiteral(`${schema}.execution_`)} || to_char(d.ended_at at time zone 'UTC', 'YYYYMMDD'))`;
   return `
 revived as (
   insert into ${schema}.job (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, executions, progress, last_error, status)
-  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error,
+  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, (select now from clock), d.claim_seq + 1, d.executions, d.progress, d.error,
          case when d.line is null then ${STATUS.pending} else ${STATUS.waiting} end
-    from taken d cross join clock c
+    from (select * from taken order by business_key, id offset 0) d
    where d.business_key is null or ${schema}.lock_twins(${TAKER}, false)
-   order by d.business_key, d.id
   on conflict do nothing
   returning id, name, version, lane, priority, line
 ),

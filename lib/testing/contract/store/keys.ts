@@ -227,4 +227,9 @@ export function describeTakenKeys({ it, expect }: Cases): void {
       expect(await scene.jobs.redrive(id)).toMatchObject({ ...HELD, holder: holder.id });
     expect((await scene.jobs.control({ kind: 'redrive' }, {})).changed).toEqual([]);
   });
+
+  it("one redrive revives either a job without a tenant or a tenant's job with its business key", async (scene) => {
+    for (const call of [{}, scoped(A)]) await scene.failOne('no', jobOf(scene, 'businessKey', 'key', call));
+    expect((await scene.jobs.control({ kind: 'redrive' }, {})).changed.length).toBe(1);
+  });
 }
