@@ -20,6 +20,7 @@ import { type Fixture, fixtureFiles } from '../upgrade/fixtures.js';
 import { describeJobs } from '../upgrade/job-cases.js';
 import { defineMixedApp } from '../upgrade/mixed-app.mjs';
 import { describeDormancyBesideOldNodes } from '../upgrade/dormant-cases.js';
+import { describeHeldKeysBesideOldNodes } from '../upgrade/held-key-cases.js';
 import { describeMixedNodes } from '../upgrade/mixed-cases.js';
 import { loadDump } from '../upgrade/mongodb-dump.mjs';
 import { describeOldNodes } from '../upgrade/old-node-cases.js';
@@ -64,6 +65,7 @@ describe.each(fixturesSince(3))(
 );
 describeMixedNodes('MongoDB', createDatabase);
 describeDormancyBesideOldNodes('MongoDB', createDatabase);
+describeHeldKeysBesideOldNodes('MongoDB', createDatabase);
 describeOldNodes('MongoDB', createDatabase);
 
 it('the commands in docs/security.md turn encryption off', async () => {

@@ -21,9 +21,13 @@ export interface AppDatabase {
   tablesWith(schema: string, text: string): Promise<string[]>;
   /** Returns all calls, oldest first. */
   calls(): Promise<Call[]>;
+  /** Moves the stored times of all idempotency keys back. */
+  ageKeys(ms: number): Promise<unknown>;
   /** Returns the numbers of the migrations that the default schema has. */
   migrations(): Promise<number[]>;
   close(): Promise<void>;
 }
+
+export function isMongoUrl(url: string): boolean;
 
 export function openAppDatabase(url: string, mongoStore?: typeof MongoDb.mongoStore): Promise<AppDatabase>;

@@ -46,6 +46,11 @@ async function openPostgres(url) {
       }
       return found.sort();
     },
+    ageKeys: (ms) =>
+      source.query(
+        'update ratchet.idempotency_key set expires_at = expires_at - $1::interval, named_until = named_until - $1::interval',
+        [`${ms} milliseconds`],
+      ),
     migrations: async () =>
       (await source.query('select version from ratchet.migration order by 1')).map(({ version }) => version),
     calls: () => source.query('select job, name, key, release from outside.call order by no'),
@@ -78,6 +83,15 @@ async function openMongoDb(url, mongoStore) {
           found.push(name);
       }
       return found.sort();
+    },
+    async ageKeys(ms) {
+      for (const field of ['expiresAt', 'periodEndsAt'])
+        await client
+          .db()
+          .collection('ratchet.key')
+          .updateMany({ [field]: { $exists: true } }, [
+            { $set: { [field]: { $subtract: [`$${field}`, ms] } } },
+          ]);
     },
     migrations: () => client.db().collection('ratchet.migration').distinct('_id'),
     calls: () => calls.find().sort({ _id: 1 }).project({ _id: 0 }).toArray(),

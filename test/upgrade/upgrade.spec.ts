@@ -7,6 +7,7 @@ import { describeRepairs, describeUnfinishedDeploy } from './features-0.4.0-case
 import { fixturesSince, openAsApp } from './fixtures.js';
 import { describeJobs } from './job-cases.js';
 import { describeDormancyBesideOldNodes } from './dormant-cases.js';
+import { describeHeldKeysBesideOldNodes } from './held-key-cases.js';
 import { describeMixedNodes } from './mixed-cases.js';
 import { describeOldNodes } from './old-node-cases.js';
 import { describeWorkflows } from './workflow-cases.js';
@@ -27,4 +28,5 @@ describe.each(fixturesSince(21))(
 const openEmpty = async () => openAsApp(await createTestDatabase());
 describeMixedNodes('PostgreSQL', openEmpty);
 describeDormancyBesideOldNodes('PostgreSQL', openEmpty);
+describeHeldKeysBesideOldNodes('PostgreSQL', openEmpty);
 describeOldNodes('PostgreSQL', openEmpty);
