@@ -14,7 +14,7 @@ import {
 } from '../../lib/index.js';
 import { type BreakerChange, type BreakerReport } from '../../lib/store/limits/limit-store.js';
 import { realTime } from '../../lib/support/timing/clock.js';
-import { type Action, type Fault, type JobPlan } from './workload/workload.js';
+import { type Action, type Fault, type JobPlan, type OrderEvent } from './workload/workload.js';
 
 export interface Span {
   readonly fromMs: number;
@@ -249,6 +249,22 @@ export interface DigestHistory {
   };
 }
 
+/** The call of an event `order`. A call that a fault has left without an answer has no end. */
+export interface OrderCall extends Span {
+  readonly order: OrderEvent;
+  jobId?: string;
+  /** The code of the error, if the call was refused because of its key. */
+  refusal?: string;
+}
+
+export interface OrderJob {
+  readonly id: string;
+  /** The call that has created the job. */
+  readonly call: OrderCall;
+  readonly endMs: number;
+  readonly error: string | undefined;
+}
+
 export class History {
   readonly originMs = realTime.now().getTime();
   /** The plans of all jobs by label, also of the children that handlers make up. */
@@ -276,6 +292,8 @@ export class History {
   readonly reports: Report[] = [];
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
   readonly digest: DigestHistory = { declarations: [], startsMs: [] };
+  readonly orders: OrderCall[] = [];
+  readonly orderJobs = new Map<string, OrderJob>();
   readonly archivedIds = new Set<string>();
   /** The jobs that still exist at the end of the run. */
   readonly remainingIds = new Set<string>();

@@ -1,6 +1,13 @@
 /** Describes a failed run for a person: the broken rule, the definitions involved, and a timeline of the jobs involved. */
 import { type Finding } from './checks/index.js';
-import { type Call, type History, type JobHistory, type Report, type Request } from './history.js';
+import {
+  type Call,
+  type History,
+  type JobHistory,
+  type OrderCall,
+  type Report,
+  type Request,
+} from './history.js';
 import { type Verdict } from './simulate.js';
 
 type Line = readonly [atMs: number, text: string];
@@ -49,6 +56,7 @@ function timelineOf(history: History, jobs: readonly JobHistory[]): Line[] {
       .filter(({ change, jobId }) => change !== 'none' || jobs.some(({ id }) => id === jobId))
       .map((each) => reportLine(history, each)),
     ...history.requests.filter(concerns).map((request) => requestLine(history, request)),
+    ...(jobs.length === history.jobs.size ? history.orders.map((call) => orderLine(history, call)) : []),
     ...jobs.flatMap((job) => jobLines(history, job)),
   ];
 }
@@ -72,6 +80,12 @@ function requestLine(
   const job = history.jobs.get(jobId ?? '');
   const answer = [outcome, errorCode, job && nameOf(job)].filter(Boolean).join(', ');
   return [fromMs, `${isReversal ? 'end of ' : ''}${kind} ${compact(details)} → ${answer} at ${toMs}`];
+}
+
+function orderLine({ orderJobs }: History, { order, jobId, refusal, fromMs, toMs }: OrderCall): Line {
+  const job = orderJobs.get(jobId ?? '');
+  const answer = job ? `the job of the call at ${job.call.fromMs}, live until ${job.endMs},` : refusal;
+  return [fromMs, `${compact({ ...order, atMs: undefined })} → ${answer ?? 'unknown'} at ${toMs}`];
 }
 
 function jobLines(history: History, job: JobHistory): Line[] {

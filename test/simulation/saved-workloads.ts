@@ -72,6 +72,7 @@ export function pathsOf({
   requests,
   reports,
   removals,
+  orders,
 }: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
@@ -91,6 +92,7 @@ export function pathsOf({
     ...calls.flatMap(({ works }) =>
       works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),
     ),
+    ...orders.flatMap(({ refusal }) => (refusal ? `order answered ${refusal}` : [])),
     ...removals.map(({ spared = 0 }) => `removal spared ${spared}`),
     ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),

@@ -17,6 +17,7 @@ import { KEY_RULES } from './keys.js';
 import { LIMIT_RULES } from './limits.js';
 import { LIVENESS_RULES } from './liveness.js';
 import { NODE_RULES } from './nodes.js';
+import { ORDER_RULES } from './orders.js';
 import { REPAIR_RULES } from './repairs.js';
 import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
@@ -36,6 +37,7 @@ const RULES: Rules = {
   ...TIME_RULES,
   ...REPORT_RULES,
   ...KEY_RULES,
+  ...ORDER_RULES,
   ...SUCCESSOR_RULES,
   ...ACTION_RULES,
   ...NODE_RULES,

@@ -15,10 +15,11 @@ import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { Random } from '../../support/random.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Absence, type Disturbance, type History } from '../history.js';
-import { DIGEST, type Fault, type NodePlan, type Workload } from '../workload/workload.js';
+import { type Fault, isSideJob, type NodePlan, SHOPS, type Workload } from '../workload/workload.js';
 import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
 import { handlersOf, registerHandler, type World } from './handlers.js';
+import { OrderHandlers } from './orders.js';
 import { remoteStore } from './remote-store.js';
 import { Service } from './service.js';
 import { Network, SimulatedProcess } from './simulated-process.js';
@@ -69,10 +70,14 @@ export class Cluster {
       badDeploys: new Set(),
       appData,
     };
-    this.#machines = [undefined, ...workload.nodes].map((plan, index) => ({
-      id: plan?.id ?? 'web',
+    const machines = [
+      { id: 'web' },
+      ...workload.nodes.map((plan) => ({ id: plan.id, plan })),
+      ...(workload.settings.orderPeriodMs ? SHOPS.map((id) => ({ id })) : []),
+    ];
+    this.#machines = machines.map((machine, index) => ({
+      ...machine,
       network: new Network(new Random(workload.seed * 8 + index), workload.settings.latencyMs),
-      ...(plan && { plan }),
       boots: 0,
     }));
   }
@@ -252,9 +257,14 @@ export class Cluster {
     // With an odd seed, a node keeps its id through a restart and recovers its own jobs. Otherwise the other nodes must notice.
     const nodeId = workload.seed % 2 === 1 ? id : process.name;
     const options = { store, nodeId, clock: { useValue: process }, worker: plan !== undefined };
-    const { registersLate } = workload.settings;
+    const { registersLate, orderPeriodMs } = workload.settings;
+    const isShop = SHOPS.some((shop) => shop === id);
     const app = await this.#createApp(
-      { ...options, ...(plan && this.#workerOptions(plan)) },
+      {
+        ...options,
+        ...(plan && this.#workerOptions(plan)),
+        ...(isShop && { idempotencyExpiry: orderPeriodMs }),
+      },
       plan && handlersOf(world, process, registersLate ? [] : workload.definitions),
       process,
     );
@@ -264,7 +274,7 @@ export class Cluster {
       });
     for (const status of ['succeeded', 'failed'] as const)
       app.get(RatchetEvents).on(`job.${status}`, ({ jobId, name }) => {
-        if (!process.isKilled && name !== DIGEST) history.endEvents.push({ jobId, status });
+        if (!process.isKilled && !isSideJob(name)) history.endEvents.push({ jobId, status });
       });
     machine.up = { app, process };
     const late = (plan && registersLate ? workload.definitions : []).map(
@@ -280,7 +290,7 @@ export class Cluster {
   #workerOptions({ concurrency, serveLanes, mailSlots }: NodePlan): Partial<RatchetModuleOptions> {
     const { settings } = this.workload;
     const archive = (jobs: readonly { id: string; name: string }[]): void => {
-      for (const { id, name } of jobs) if (name !== DIGEST) this.history.archivedIds.add(id);
+      for (const { id, name } of jobs) if (!isSideJob(name)) this.history.archivedIds.add(id);
     };
     const { handlerTransactions } = this.world.appData ?? {};
     return {
@@ -325,13 +335,12 @@ export class Cluster {
         },
       }),
     } as RatchetModuleOptions;
-    const { decorator } = this.workload.settings;
+    const { decorator, orderPeriodMs } = this.workload.settings;
     const digests =
       handlers && process && decorator ? [digestProvider(decorator, this.history, process)] : [];
+    const providers = handlers ? [handlers, ...digests, ...(orderPeriodMs ? [OrderHandlers] : [])] : [];
     class App {}
-    Module({ imports: [RatchetModule.forRoot(options)], providers: handlers ? [handlers, ...digests] : [] })(
-      App,
-    );
+    Module({ imports: [RatchetModule.forRoot(options)], providers })(App);
     const app = await NestFactory.createApplicationContext(App, {
       logger: this.#logger(),
       abortOnError: false,

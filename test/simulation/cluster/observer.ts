@@ -4,9 +4,10 @@ import { type JobInfo, JobScheduler, RecurringScheduler, type StoreError } from 
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { retry } from '../../../lib/support/timing/retry.js';
 import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
-import { DIGEST, LEFTOVER, type Workload } from '../workload/workload.js';
+import { isSideJob, LEFTOVER, type Workload } from '../workload/workload.js';
 import { noteDigestAtEnd } from './decorated-schedule.js';
 import { type Payload } from './definitions.js';
+import { noteOrderJob } from './orders.js';
 import { otherTenant } from '../workload/tenancy.js';
 import { probeAsStranger, probeAtEnd, probeSchedules } from './tenant-probes.js';
 
@@ -87,7 +88,7 @@ export class Observer {
     return sample;
   }
 
-  /** Leaves out the leftovers and digests, which do not count against the bound on the jobs of a run. */
+  /** Leaves out the side jobs, which do not count against the bound on the jobs of a run. */
   async #find(filter: Parameters<JobScheduler['find']>[0]): Promise<readonly JobInfo[]> {
     const found: JobInfo[] = [];
     let cursor: string | undefined;
@@ -98,7 +99,8 @@ export class Observer {
         delayMs: (error, failures) =>
           failures < 3 && (error as StoreError).sourceCode === SNAPSHOT_TOO_OLD ? 0 : undefined,
       });
-      found.push(...page.jobs.filter(({ name }) => name !== LEFTOVER && name !== DIGEST));
+      found.push(...page.jobs.filter(({ name }) => !isSideJob(name)));
+      for (const job of page.jobs) noteOrderJob(this.history, job);
       if (found.length > 1_000)
         throw new Error('The run has more than 1000 jobs, which no workload explains.');
       cursor = page.cursor;

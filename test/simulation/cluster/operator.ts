@@ -11,10 +11,17 @@ import { batchIdOf } from '../../../lib/jobs/definition/batches.js';
 import { realTime, sleep, within } from '../../../lib/support/timing/clock.js';
 import { type AwaitedResult, type History, type JobHistory, type Request } from '../history.js';
 import { bareKey, otherTenant, TENANTS } from '../workload/tenancy.js';
-import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
+import {
+  type Action,
+  type EnqueueEvent,
+  type ScheduleEvent,
+  SHOPS,
+  type Workload,
+} from '../workload/workload.js';
 import { type Cluster } from './cluster.js';
 import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
 import { type Observer } from './observer.js';
+import { sendOrder } from './orders.js';
 import { FAULTS } from './service.js';
 
 /** After these errors, nothing has changed. */
@@ -49,6 +56,8 @@ export class Operator {
         return this.#enqueue(action);
       case 'schedule':
         return this.#schedule(action);
+      case 'order':
+        return sendOrder(this.cluster.appOf(action.shop ?? SHOPS[0]).app, this.history, action);
       case 'redrive':
         return this.#redrive(action);
       case 'signal':

@@ -99,6 +99,9 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
       return emptySamples > 5;
     }, true);
     await cluster.settle();
+    // A repetition shows whether retention has deleted a key that a live job still holds.
+    if (workload.settings.retention)
+      for (const event of workload.events) if (event.kind === 'order') await operator.act(event);
     await observer.finish();
     history.committed = await stage.appData?.committed();
   } catch (error) {

@@ -22,6 +22,7 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
   ...{
     enqueue: true,
     schedule: true,
+    order: true,
     signal: true,
     cancel: true,
     pause: true,

@@ -16,6 +16,16 @@ export const LEFTOVER = 'leftover';
 /** The name of a job that every node has, and the id of its `@Recurring` schedule. Only the rules about dormancy see these jobs. */
 export const DIGEST = 'digest';
 
+/** The names of the jobs of the events `order`. Only the rules about orders see these jobs. */
+export const ORDER_NAMES = ['payment', 'reminder'] as const;
+/** The processes without a worker that send the orders. */
+export const SHOPS = ['shop1', 'shop2'] as const;
+
+/** True for the jobs that have rules of their own, and no plan. */
+export function isSideJob(name: string): boolean {
+  return [LEFTOVER, DIGEST, ...ORDER_NAMES].includes(name);
+}
+
 export interface DecoratorPlan {
   readonly everyMs: number;
   readonly untilMs: number;
@@ -50,6 +60,8 @@ export interface Settings {
   readonly tenancy?: 'sharedKeys' | 'perTenant';
   readonly isEncrypted?: boolean;
   readonly decorator?: DecoratorPlan;
+  /** The option `idempotencyExpiry` of the shops. Only a workload with this field has shops. */
+  readonly orderPeriodMs?: number;
   /** Each node starts without handlers, and then registers them one by one with `RatchetHandlers`. */
   readonly registersLate?: boolean;
   /** The definitions have wrong lanes and numbers, which the module option `overrides` corrects. */
@@ -232,10 +244,27 @@ export interface ScheduleEvent {
   readonly isRenamed?: boolean;
 }
 
+/** A keyed call for a definition without the option `perTenant`. */
+export interface OrderEvent {
+  readonly kind: 'order';
+  readonly shop?: (typeof SHOPS)[number];
+  readonly name: (typeof ORDER_NAMES)[number];
+  /** A webhook has no tenant. */
+  readonly tenant?: string;
+  readonly key: string;
+  /** The job stays live for at least this long. */
+  readonly delayMs: number;
+  /** With this field, the key is a business key. Otherwise it is an idempotency key. */
+  readonly onConflict?: 'reject' | 'return' | 'replace';
+  /** The `expiresIn` of the idempotency key. */
+  readonly ownPeriodMs?: number;
+}
+
 /** An event with `forMs` is taken back after that time. */
 export type Action =
   | EnqueueEvent
   | ScheduleEvent
+  | OrderEvent
   | { readonly kind: 'signal'; readonly label: string; readonly id: string }
   | { readonly kind: 'cancel'; readonly label: string }
   | { readonly kind: 'pause'; readonly label: string; readonly forMs: number }
@@ -307,7 +336,13 @@ export function stepsOf({ parts = [] }: Pick<DefinitionPlan, 'parts'>): StepPart
 
 /** Multiplies every duration, for a run on real time. A duration stays above the minimum that Ratchet accepts. */
 export function scaleWorkload(workload: Workload, factor: number): Workload {
-  const minimumsMs: Record<string, number> = { graceMs: 2_000, everyMs: 1_000, priorityBoostMs: 1_000 };
+  const minimumsMs: Record<string, number> = {
+    graceMs: 2_000,
+    everyMs: 1_000,
+    priorityBoostMs: 1_000,
+    orderPeriodMs: 1_000,
+    ownPeriodMs: 1_000,
+  };
   return JSON.parse(JSON.stringify(workload), (name, value: unknown) =>
     name.endsWith('Ms') && typeof value === 'number' && value > 0
       ? Math.max(minimumsMs[name] ?? 1, Math.round(value * factor))
