@@ -1,6 +1,6 @@
 /**
  * Tells both stores whether the calling code has left the transaction of a MikroORM EntityManager. MikroORM keeps an ended
- * transaction in the manager, where the module option `transaction` still finds it. The hooks after a commit or rollback
+ * transaction in the manager, where the module option `transaction` still finds it. The hooks after a commit, and the hooks of a rollback,
  * must be able to enqueue. Other work that outlives a rollback must stay rejected, because its rows are gone.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -23,16 +23,17 @@ interface DriverTransaction {
 const watchedPrototypes = new WeakSet();
 /** The transactions that have begun to end, and have not reported a commit. */
 const uncommitted = new WeakSet();
-/** Holds the transaction whose `afterTransactionRollback` hooks have started the calling code. */
+/** Holds the transaction whose hooks before or after the rollback have started the calling code. */
 const rollbackHooks = new AsyncLocalStorage<object>();
 
-/** True if the manager's transaction has committed, or if the calling code is a hook after its rollback. */
+/** True if the manager's transaction has committed, or if the calling code is a hook of its rollback. */
 export function hasLeftTransaction(em: MikroOrmHandle): boolean {
   watchEnds(em);
   const transaction = em.getTransactionContext() as DriverTransaction | undefined;
   // The hooks of a savepoint run inside the transaction around it.
-  if (!transaction || transaction.savepointName !== undefined || !hasEnded(transaction)) return false;
-  return !uncommitted.has(transaction) || rollbackHooks.getStore() === transaction;
+  if (!transaction || transaction.savepointName !== undefined) return false;
+  // A job that joined in `beforeTransactionRollback` would be lost, and a failed flush has aborted the transaction.
+  return rollbackHooks.getStore() === transaction || (hasEnded(transaction) && !uncommitted.has(transaction));
 }
 
 function hasEnded(transaction: DriverTransaction): boolean {
@@ -57,7 +58,7 @@ export function watchEnds(em: MikroOrmHandle): void {
       if (event === 'beforeTransactionCommit' || event === 'beforeTransactionRollback')
         uncommitted.add(transaction);
       if (event === 'afterTransactionCommit') uncommitted.delete(transaction);
-      if (event === 'afterTransactionRollback')
+      if (event.endsWith('TransactionRollback'))
         return rollbackHooks.run(transaction, () => dispatchEvent.call(this, event, ...rest));
     }
     return dispatchEvent.call(this, event, ...rest);

@@ -223,6 +223,35 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         expect(await alerts()).toEqual(['commit for acme', 'rollback for acme']);
       });
 
+      it('keeps the job of beforeTransactionRollback in a request as in a job, also after a failed flush', async () => {
+        const { run, orm, alert, alerts, subscribe } = await bootMikroOrm(withRecipe);
+        await run((em) => void em.create(Note, { text: 'taken' }));
+        subscribe({ beforeTransactionRollback: () => alert('rollback') });
+        const request = (work: () => unknown) => tenants.run('acme', () => orm.em.transactional(work));
+        const flush = () => (orm.em.create(Note, { text: 'taken' }), orm.em.flush());
+        for (const inTransaction of [request, run]) {
+          await expect(inTransaction(() => Promise.reject(new Error('Undo.')))).rejects.toThrow('Undo.');
+          await expect(inTransaction(flush)).rejects.toThrow('note_pkey');
+        }
+        await expect(tenants.run('acme', () => RequestContext.create(orm.em, flush))).rejects.toThrow(
+          'note_pkey',
+        );
+        expect(await alerts()).toEqual(Array.from({ length: 5 }, () => 'rollback for acme'));
+      });
+
+      it('lets afterTransactionCommit use the manager, whereas MikroORM refuses that in a request', async () => {
+        const { run, orm, subscribe } = await bootMikroOrm(withRecipe);
+        const counts: unknown[] = [];
+        subscribe({
+          afterTransactionCommit: async ({ em }: { em: EntityManager }) =>
+            counts.push(await em.count(Note).catch(() => 'refused')),
+        });
+        await orm.em.transactional(() => undefined);
+        await run((em) => void em.create(Note, { text: 'kept' }));
+        await until(() => counts.length === 2);
+        expect(counts).toEqual(['refused', 1]);
+      });
+
       it('fires each hook once, with the tenant and the unit of work', async () => {
         const { run, subscribe } = await bootMikroOrm(withRecipe);
         const events = [
