@@ -19,6 +19,15 @@ export const jobStorage = new AsyncLocalStorage<{
   readonly isUnrecorded?: true;
 }>();
 
+/** The part of `step` in `jobStorage` that a store uses. */
+export interface TransactionUser {
+  /**
+   * Reports that the step uses a transaction which its handler has begun. The step then counts as done only if that
+   * transaction commits. A statement of the step must wait for the result.
+   */
+  useTransaction?(handle: unknown): Promise<unknown> | undefined;
+}
+
 /**
  * Returns the context of the job that the calling code runs in, at any call depth. Returns `undefined` outside a job.
  * Use it for logs and traces. Other code that needs the context should take it as a parameter.

@@ -21,6 +21,7 @@ import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import type { FailedStep, Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { decodeStepValue, encodeForUndo, encodeStepValue } from './step-value.js';
+import { jobStorage } from '../../jobs/current-job.js';
 import type { EnteredStep } from './surrounding-transactions.js';
 import { troubleIn } from './trouble.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
@@ -199,9 +200,21 @@ export class Attempts {
         this.#transactions ??= new StepTransactions(this.parts, replay);
         return await this.#transactions.run({ step: this.#asFailed(step, record), settings, call, write });
       }
-      const calling = this.#call(step, { name, isOver: false }, key, record);
+      const scope: StepScope = { name, isOver: false };
+      let entering: Promise<void> | undefined;
+      const enterLate = async (handle: unknown): Promise<void> => {
+        entered = await this.#enterLate(step, handle);
+        if (!entered) return;
+        record = { ...record, needsCommit: true };
+        write = { ...write, advances: false };
+        void (this.#callsInTransaction ??= new Outstanding()).add(calling);
+      };
+      if (step.surroundingTransaction === undefined)
+        scope.useTransaction = (handle) => (scope.isOver ? undefined : (entering ??= enterLate(handle)));
+      const calling = this.#call(step, scope, key, record);
       if (entered) void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       const result = await calling;
+      if (entering) await entering;
       if (!replay.isOver()) returned = { result };
       succeeded = success(result);
     } catch (error) {
@@ -317,6 +330,19 @@ export class Attempts {
       });
     if (entered === 'impossible') log.warn('STEPS_IN_FOREIGN_TRANSACTION');
     return typeof entered === 'string' ? undefined : entered;
+  }
+
+  /** Like `#enter`, for a step that is about to use a transaction which the handler has begun by hand. */
+  async #enterLate(step: Step, handle: unknown): Promise<EnteredStep | undefined> {
+    this.replay.calls.noteUsed(handle);
+    if (this.replay.records.isUndoing) {
+      const allowed =
+        'cannot be undone in a transaction that the handler has begun, because that transaction will not commit. ' +
+        'Open the transactions inside the step and its compensation instead.';
+      throw ratchetError('INVALID_STEP', 'ctx.step', 'name', step.name, allowed);
+    }
+    // Outside the job's context, the call that ties the step does not count as a further use by the step.
+    return await jobStorage.exit(() => this.#enter({ ...step, surroundingTransaction: handle }));
   }
 
   /**

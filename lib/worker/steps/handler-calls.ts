@@ -98,6 +98,7 @@ export class HandlerCalls {
   isAwaited = (call: AnyCall): boolean => call.uses.roles.size > 0;
   onAnswer: AnswerListener | undefined;
   readonly #pending = new Set<AnyCall>();
+  #used: readonly unknown[] = [];
   #halted: AnyCall[] = [];
   #stop: { readonly rejected: Rejected; readonly makeReason: () => Error; reason?: Error } | undefined;
   #wasUnawaited = false;
@@ -113,7 +114,16 @@ export class HandlerCalls {
   constructor(
     private readonly onChange: () => void,
     private readonly failCommit: (transaction: unknown) => Promise<void>,
+    private readonly isOpen: (transaction: unknown) => boolean,
   ) {}
+
+  /**
+   * Notes a transaction that a step has used, although the handler had not shown that it surrounds the step. Any pending
+   * call may keep the handler from ending that transaction, so each call counts as inside while the transaction is open.
+   */
+  noteUsed(transaction: unknown): void {
+    this.#used = [...this.#used.filter((each) => each !== transaction && this.isOpen(each)), transaction];
+  }
 
   get pending(): ReadonlySet<AnyCall> {
     return this.#pending;
@@ -154,7 +164,7 @@ export class HandlerCalls {
   }
 
   get hasCallInTransaction(): boolean {
-    return [...this.#pending].some(({ kind }) => kind.transaction !== undefined);
+    return [...this.#pending].some(({ kind }) => this.#transactionOf(kind) !== undefined);
   }
 
   /** The error with which calls are rejected after the execution has stopped. Undefined until the first rejection. */
@@ -176,7 +186,7 @@ export class HandlerCalls {
    */
   settle<T>(call: Call<T>, answer: () => T): void {
     if (!this.#pending.delete(call)) return;
-    if (call.kind.transaction !== undefined) this.answeredInTransactionMs = realTime.monotonicMs();
+    if (this.#transactionOf(call.kind) !== undefined) this.answeredInTransactionMs = realTime.monotonicMs();
     let value: T;
     try {
       value = answer();
@@ -242,16 +252,21 @@ export class HandlerCalls {
       // Prevent an unhandled rejection. A handler does not have to await every call, and did not cause this error.
       call.promise.whenSettled();
       const reason = (this.#stop.reason ??= this.#stop.makeReason());
-      const { transaction } = call.kind;
+      const transaction = this.#transactionOf(call.kind);
       if (transaction === undefined) call.reject(reason);
       else void this.#failCommitOnce(transaction).then(() => call.reject(reason));
     }
     this.onChange();
   }
 
-  #rejects({ isWait, transaction }: CallKind, rejected: Rejected): boolean {
+  #transactionOf({ transaction }: CallKind): unknown {
+    return transaction ?? this.#used.findLast(this.isOpen);
+  }
+
+  #rejects(kind: CallKind, rejected: Rejected): boolean {
     if (this.#rounds > MAX_ROUNDS) return false;
-    return transaction !== undefined || rejected === 'all calls' || (rejected === 'steps' && !isWait);
+    if (this.#transactionOf(kind) !== undefined) return true;
+    return rejected === 'all calls' || (rejected === 'steps' && !kind.isWait);
   }
 
   #failCommitOnce(transaction: unknown): Promise<void> {

@@ -91,7 +91,7 @@ export interface ReplayParts {
   readonly owner: string;
   readonly node: {
     readonly journal: Pick<Journal, 'write'>;
-    readonly surrounding: Pick<SurroundingTransactions, 'failCommit'>;
+    readonly surrounding: Pick<SurroundingTransactions, 'failCommit' | 'isOpen'>;
     /**
      * How long the replay waits for the handler to reach a recorded step. A parallel branch may do slow work before its
      * next step.
@@ -125,6 +125,7 @@ export class Replay {
   readonly calls = new HandlerCalls(
     () => this.advance(),
     (transaction) => this.parts.node.surrounding.failCommit(transaction, this.parts.job),
+    (transaction) => this.parts.node.surrounding.isOpen(transaction),
   );
   readonly heldUp = new HeldUpTime();
   #records = new Records([]);

@@ -4,6 +4,7 @@
  */
 import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
 import type { FailedAttempt } from '../../jobs/definition/job-hooks.js';
+import type { TransactionUser } from '../../jobs/current-job.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { StepContext } from '../../jobs/definition/steps.js';
 import type { TransactionSettings } from '../../jobs/definition/transactional.js';
@@ -35,7 +36,7 @@ export interface Step {
 }
 
 /** The async scope of one call of a step's function, including all async work that the function starts. */
-export interface StepScope {
+export interface StepScope extends TransactionUser {
   readonly name: string;
   /** The step's own transaction. This member and the next three are set only for a transactional step. */
   readonly transaction?: unknown;

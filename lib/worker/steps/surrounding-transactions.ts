@@ -20,7 +20,7 @@ import { realTime, within } from '../../support/timing/clock.js';
  * of the app.
  */
 export interface AmbientIntake {
-  readonly transactions?: Pick<Transactions, 'faultIn' | 'openedByHandler' | 'watchRollback'>;
+  readonly transactions?: Pick<Transactions, 'faultIn' | 'isOpen' | 'openedByHandler' | 'watchRollback'>;
   within<T>(handle: unknown, work: (inside: unknown) => Promise<T>): Promise<T>;
   surroundingTransaction?(): unknown;
 }
@@ -63,6 +63,10 @@ export class SurroundingTransactions {
       if (isRatchetError(error, 'UNSUPPORTED_LIBRARY')) throw error;
       return undefined;
     }
+  }
+
+  isOpen(handle: unknown): boolean {
+    return this.intake.transactions?.isOpen(handle) === true;
   }
 
   /** Returns a function that tells whether the transaction was rolled back, or undefined if the store cannot tell. */

@@ -258,6 +258,26 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
     expect(await mails()).toEqual(['after commit', 'after rollback']);
   });
 
+  it('lets beforeTransactionCommit join a callback, but not a transaction that was begun by hand', async () => {
+    const { source, mail } = await boot({ worker: false });
+    const runner = source.createQueryRunner();
+    let hook: () => Promise<unknown>;
+    source.subscribers.push({ beforeTransactionCommit: () => hook() });
+    const calls: Promise<unknown>[] = [];
+    hook = () => mail('lost').then(undo);
+    await undone(source.transaction(async () => undefined));
+    hook = async () => (calls.push(mail('lost, not awaited')), undo());
+    await undone(source.transaction(async () => undefined));
+    hook = async () => void calls.push(mail('not awaited'), mail('not awaited'));
+    await runner.manager.transaction(async () => undefined);
+    await Promise.all(calls);
+    hook = () => mail('by hand').then(undo);
+    await runner.startTransaction();
+    await undone(runner.commitTransaction());
+    await runner.rollbackTransaction().then(() => runner.release());
+    expect(await mails()).toEqual(['by hand', 'not awaited', 'not awaited']);
+  });
+
   it('keeps the transaction from a handler or an event listener that a call inside the callback starts', async () => {
     const { app, scheduler, mail, start, rolledBack } = await boot();
     await (await start(() => mail('handler'))).result();
@@ -438,6 +458,7 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
     await second.rolledBack(() => second.mail('lost'));
     await second.app.close();
     expect([members(), source.subscribers, await mails()]).toEqual([before, [], []]);
+    expect(Object.hasOwn(source, 'createQueryRunner')).toBe(false);
   });
 
   it('keeps a wrapper that other code has added after the boot', async () => {

@@ -156,11 +156,13 @@ export interface CallbackMethod extends CallbackClient {
   isOnReplica?(handle: unknown): boolean;
   /** Set if the method takes no callback, but calls the app's code itself. Returns the handle that the code works with, if any. */
   handleIn?(given: readonly unknown[]): unknown;
+  /** Called when a callback has succeeded. Makes the client fire the hooks before its commit through `fire`. */
+  bindCommitHooks?(handle: unknown, fire: FireHooks): void;
   /** True if the client leaves the transaction open when the callback returns something other than a promise. */
   readonly mayEndByHand?: true;
 }
 
-/** @internal Calls `work` in the async context of the handler, but outside the handler's transaction. */
+/** @internal Calls `work`, which fires hooks of the client, in the async context that those hooks need. */
 export type FireHooks = (work: () => unknown) => unknown;
 
 /** Logs the error of a hook of the commit or rollback. Throwing it would hide how the transaction has ended. */

@@ -3,7 +3,7 @@
  * shape and never with `instanceof`, because a process may have loaded two copies of TypeORM.
  */
 import { at } from '../../../support/input/shapes.js';
-import type { CallbackMethod } from './client.js';
+import type { CallbackMethod, FireHooks } from './client.js';
 import { isIdle, type PgClient } from './pg.js';
 
 /** A TypeORM QueryRunner, which is one connection that may be inside a transaction. */
@@ -16,6 +16,8 @@ export interface QueryRunnerShape {
   readonly dataSource?: DataSourceShape;
   /** The runner's DataSource in TypeORM 0.3. */
   readonly connection?: DataSourceShape;
+  /** Notifies the subscribers of the DataSource. */
+  readonly broadcaster?: { broadcast: (event: string, ...rest: unknown[]) => unknown };
   query(
     text: string,
     parameters: unknown[],
@@ -98,8 +100,23 @@ export function callbacksOf(dataSource: { readonly manager: object }): CallbackM
     },
     isOnReplica: (handle) =>
       at(runnerOf(handle), 'mode') === 'slave' && at(dataSource, 'driver', 'isReplicated') === true,
+    bindCommitHooks,
     // typeorm-transactional replaces this property with a getter.
     managers: [() => dataSource.manager],
+  };
+}
+
+/** Only the next commit is bound, because the app may go on to use the runner for a transaction without a callback. */
+function bindCommitHooks(handle: unknown, fire: FireHooks): void {
+  const runner = runnerOf(handle);
+  const broadcaster = runner?.broadcaster;
+  if (!broadcaster || !runner.isTransactionActive) return;
+  const { broadcast } = broadcaster;
+  broadcaster.broadcast = (event, ...rest) => {
+    const fireHooks = (): unknown => broadcast.call(broadcaster, event, ...rest);
+    if (!event.includes('Transaction')) return fireHooks();
+    broadcaster.broadcast = broadcast;
+    return event === 'BeforeTransactionCommit' ? fire(fireHooks) : fireHooks();
   };
 }
 

@@ -24,6 +24,7 @@ import { AfterCommit } from './after-commit.js';
 import { ClientCalls } from './client-calls.js';
 import { CommitWatch } from './commit-watch.js';
 import { FollowedCallbacks } from './followed-callbacks.js';
+import { enterCallingStep, watchRunners } from './handlers-runners.js';
 import { Enlistment } from './enlistment.js';
 import type { AppTransactions, JoinedCall, Transactions } from '../../../store/transactions/transactions.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
@@ -41,6 +42,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly #clients: ClientCalls;
   readonly #callbacks: FollowedCallbacks;
   /** The next four fields are only used for TypeORM transactions. */
+  readonly #stopWatchingRunners: (() => void) | undefined;
   readonly #enlistment: Enlistment;
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
@@ -71,6 +73,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       reaches: (transaction) => store.reachedBy(transaction),
       join: (runner, job) => this.#joined.of(runner, this.#afterCommit.watch(runner), job),
     });
+    this.#stopWatchingRunners = dataSource && watchRunners(dataSource);
     const methods = [dataSource && callbacksOf(dataSource), source?.callbacks, source?.hooks];
     this.#callbacks = new FollowedCallbacks(
       methods.filter((method) => method !== undefined),
@@ -106,6 +109,8 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     };
     if (!client) {
       const joined = this.#enlistment.find(handle, isRunnerOfHandler(handle) ? undefined : job);
+      // A step may use the transaction only through this call. The step itself awaits the result.
+      enterCallingStep(joined.runner)?.catch(() => undefined);
       return this.#joinTypeOrm(joined, refuseReadOnly, job);
     }
     const opened = client.open(handle);
@@ -134,6 +139,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   /** Restores the methods of the app's database clients. Safe to call twice. */
   stopFollowing(): void {
     this.#callbacks.stop();
+    this.#stopWatchingRunners?.();
   }
 
   #joinTypeOrm(

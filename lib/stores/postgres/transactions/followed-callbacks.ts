@@ -104,8 +104,15 @@ function followed(work: Method, followers: ReadonlySet<CallbackMethod>, receiver
     const owners = [...followers].filter((method) => method.owns(handle, receiver));
     const [method] = owners;
     if (!method) return call();
-    const callback = new TransactionCallback(handle, owners, method);
-    callback.isReadOnly = method.isOnReplica?.(handle) ?? false;
-    return callback.run(call, method.mayEndByHand);
+    const inCallback = (part: () => unknown): unknown => {
+      const callback = new TransactionCallback(handle, owners, method);
+      callback.isReadOnly = method.isOnReplica?.(handle) ?? false;
+      return callback.run(part, method.mayEndByHand);
+    };
+    if (!method.bindCommitHooks) return inCallback(call);
+    return Promise.resolve(inCallback(call)).then((result) => {
+      method.bindCommitHooks?.(handle, inCallback);
+      return result;
+    });
   };
 }

@@ -17,6 +17,7 @@ import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
 import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
 
 type Marked = Pick<Enlisted, 'isMadeReadOnly'>;
+import { sendDirectly } from './handlers-runners.js';
 
 /** Matches raw SQL that may begin or end a transaction or savepoint. A false match only costs one extra statement. */
 const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|start|end)\b/i;
@@ -182,7 +183,7 @@ export class JoinedTransaction implements StoreTransaction {
   async query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]> {
     // `true` requests the structured result. Otherwise, TypeORM returns `[rows, count]` for UPDATE and DELETE …
     // RETURNING.
-    const { records } = await this.runner.query(text, [...parameters], true);
+    const { records } = await sendDirectly(this.runner, text, [...parameters], true);
     return records ?? [];
   }
 
