@@ -9,6 +9,7 @@ import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/rules/permits.js';
 import {
   bareDebounceKeyOf,
+  debounceKeyOf,
   type Inserted,
   mergeGroupOf,
   type NewJob,
@@ -19,7 +20,7 @@ import { compareIds } from './claims.js';
 import { ended, type JobState } from './job-state.js';
 import { extrasOf, tenantInText } from '../../jobs/values/job-extras.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
-import { areOtherTenants, needsTenant, ownerOf, scopedKey } from '../../jobs/rules/tenants.js';
+import { areOtherTenants, needsTenant, ownerOf, scopedKey, unscoped } from '../../jobs/rules/tenants.js';
 import type { DeclaredScope } from '../jobs/job-records.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 
@@ -238,13 +239,26 @@ export function unreadOwner(
   return { outcome: 'held', running: false, tenantFault, unread: { id, encrypted } };
 }
 
-/** Returns the `debounce` keys that the job may have if `perTenant` were switched. `tenantKey` stores an empty key as the tenant. */
-export function twinDebounceKeys({ debounce, limits, metadata }: NewJob): { key: string; group: string }[] {
-  const [permit, tenant] = [limits?.turns[0], debounce && tenantInText(metadata)];
-  if (!permit || !tenant) return [];
-  return [permit.key ? twinKeyOf(permit.key, tenant) : tenant, ...(permit.key === tenant ? [''] : [])]
-    .map((twin) => `${permit.limit}\t${twin}`)
-    .map((key) => ({ key, group: scopedKey(tenant, key) }));
+/** Returns the `debounce` keys that the job may have if `perTenant` were switched. */
+export function twinDebounceKeys(job: NewJob): { key: string; group: string }[] {
+  const [own, tenant] = [debounceKeyOf(job), tenantInText(job.metadata)];
+  if (own === undefined || !tenant) return [];
+  return twinQueuesOf(own, tenant).map((key) => ({ key, group: scopedKey(tenant, key) }));
+}
+
+/** Returns a `mergeGroup` and its twins. A tenant's later job supersedes its earlier jobs in all of these groups. */
+export function withTwinGroups(group: string): string[] {
+  const { tenant, key } = unscoped(group);
+  return tenant ? [group, ...twinQueuesOf(key, tenant).map((twin) => scopedKey(tenant, twin))] : [group];
+}
+
+/** `tenantKey` stores an empty key as the tenant, so a key that equals the tenant has two twins. */
+function twinQueuesOf(debounceKey: string, tenant: string): string[] {
+  const prefix = debounceKey.slice(0, debounceKey.indexOf('\t') + 1);
+  const key = debounceKey.slice(prefix.length);
+  return [key ? twinKeyOf(key, tenant) : tenant, ...(key === tenant ? [''] : [])].map(
+    (twin) => prefix + twin,
+  );
 }
 
 /**
@@ -337,17 +351,18 @@ export function withStatus(
 /** The result has a `mergedDueInMs` of 0 if the job must be merged. The store replaces that value when it merges. */
 function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: KnownKeys): Inserted {
   const key = mergeGroupOf(job) ?? '';
-  const last = known.lastDebounced?.(key);
+  const twins = twinDebounceKeys(job).flatMap(({ group }) => known.lastDebounced?.(group) ?? []);
+  // Without the option `perTenant`, a tenant's job may wait in the global queue. A merge moves that job to the tenant's queue.
+  const last = known.lastDebounced?.(key) ?? (job.followsTenant && twins[0]);
   const hasStarted = !last || last.state.status === 'running' || last.state.executions > 0;
   // A stated key may be wrong, and a merge would then overwrite the payload of another key.
   const isOpen = !hasStarted && statedKeyOf(last.id, last.state.limits?.turns) === undefined;
   // On MongoDB, a tenant's job that 0.2.0 has changed is stored in the group without a tenant.
   const isOwn = isOpen && seenBy(job, last, known)?.tenant === tenantInText(job.metadata);
   // A later job in the twin queue would run its older payload after the merged one.
-  const twins = twinDebounceKeys(job).flatMap(({ group }) => known.lastDebounced?.(group) ?? []);
   const isLast =
     isOwn &&
-    twins.every((twin) => (Number(twin.createdAt) - Number(last.createdAt) || compareIds(twin, last)) < 0);
+    twins.every((twin) => (Number(twin.createdAt) - Number(last.createdAt) || compareIds(twin, last)) <= 0);
   const id = targets.get(key) ?? (isLast ? last.id : undefined);
   targets.set(key, id ?? job.id);
   return id === undefined

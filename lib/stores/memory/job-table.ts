@@ -9,6 +9,7 @@ import type { PriorityRank } from '../../jobs/definition/priority.js';
 import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
+import { withTwinGroups } from '../../store/rules/keys.js';
 import { debounceKeyIn, heldDebounceKeys, mergeGroup, type NewJob } from '../../store/jobs/new-job.js';
 import {
   afterClaim,
@@ -118,13 +119,13 @@ export class JobTable {
 
   /** Returns the id of a later job with the same `debounce` key that is live or has succeeded. */
   successorOf(job: MemoryJob): string | undefined {
-    const ofKey = this.#debounced(debounceKeyIn(job.state.limits), job.tenant);
+    const ofKey = this.#withSameDebounceKey(job);
     return job.supersededBy ?? ofKey.find((other) => other.isLive && compareCreation(other, job) > 0)?.id;
   }
 
   /** True if another job with the same `debounce` key is pending or paused. */
   sharesDebounceKey(job: MemoryJob): boolean {
-    const ofKey = this.#debounced(debounceKeyIn(job.state.limits), job.tenant);
+    const ofKey = this.#withSameDebounceKey(job);
     return ofKey.some((other) => other !== job && other.isLive && other.state.status !== 'running');
   }
 
@@ -177,7 +178,7 @@ export class JobTable {
     this.#enqueue(job);
     if (wasLive && !job.isLive) this.#removeFromLive(job);
     if (state.status === 'succeeded')
-      for (const other of this.#debounced(debounceKeyIn(before.limits), job.tenant))
+      for (const other of this.#withSameDebounceKey(job, before.limits))
         if (
           (other.state.executions > 0 || other.state.pausedAt) &&
           compareCreation(other.lastCall ?? other, job) < 0
@@ -205,8 +206,13 @@ export class JobTable {
     for (const watcher of this.#watchers) watcher(job, job.state, undefined);
   }
 
-  #debounced(key: string | undefined, tenant?: string): MemoryJob[] {
-    return [...(this.#byDebounceKey.get(mergeGroup(key, tenant) ?? '')?.values() ?? [])];
+  #debounced(group: string): MemoryJob[] {
+    return [...(this.#byDebounceKey.get(group)?.values() ?? [])];
+  }
+
+  #withSameDebounceKey(job: MemoryJob, limits = job.state.limits): MemoryJob[] {
+    const group = mergeGroup(debounceKeyIn(limits), job.tenant);
+    return group === undefined ? [] : withTwinGroups(group).flatMap((one) => this.#debounced(one));
   }
 
   #addToLive(job: MemoryJob): void {

@@ -99,9 +99,12 @@ export async function writeJobs(
     if (!target || !job.debounce) throw new TypeError(`The job ${job.id} cannot be merged into ${id}.`);
     const runAt = dueAfterMerge(job.debounce, target.createdAt, now);
     const fresh = newJobDocument({ ...job, id, runAt }, now, target.createdAt);
-    const { debounceKey, debounceNo = 0, parentId } = target;
+    // The target may come from the twin queue, and must then become the last job of this key.
+    const debounceKey = mergeGroupOf(job) ?? '';
+    const debounceNo = Math.max(target.debounceNo ?? 0, keys.debounceNumbers.get(debounceKey) ?? 0);
+    const { parentId } = target;
     const fields = Object.fromEntries(MERGED_FIELDS.map((field) => [field, fresh[field]]));
-    const call = { mergedAt: now, debounceNo: debounceNo + 1, checkedNo: debounceNo + 1 };
+    const call = { mergedAt: now, debounceKey, debounceNo: debounceNo + 1, checkedNo: debounceNo + 1 };
     if (stored)
       changes.set(stored, {
         state: { ...stored, lane: job.lane, limits: job.limits, scheduledAt: runAt },

@@ -3,6 +3,7 @@
  * A job is later if its call came later, or if it was committed only after the other job had run.
  * The later job itself is the evidence. So whoever deletes a succeeded job must first call `markSuperseded`.
  */
+import { withTwinGroups } from '../../../store/rules/keys.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
@@ -136,7 +137,7 @@ export async function sharesDebounceKey(database: Database, job: JobHead): Promi
 
 function ofKey({ debounceKey = '' }: JobHead): JobFilter {
   const key = debounceKey.startsWith(SCHEDULED_KEY_PREFIX) ? debounceKey.slice(1) : debounceKey;
-  return { debounceKey: { $in: [key, SCHEDULED_KEY_PREFIX + key] } };
+  return { debounceKey: { $in: withTwinGroups(key).flatMap((one) => [one, SCHEDULED_KEY_PREFIX + one]) } };
 }
 
 /** Matches the jobs that were created after (`$gt`) or before (`$lt`) this job. */

@@ -74,8 +74,8 @@ left_out as materialized (
 }
 
 /** Returns SQL for the id of a job in `jobs` that has this status, and is later than the job of the row `f` of `debounce_failure`. */
-const laterJobIn = (schema: string, jobs: string, status: number): string =>
-  `(select j.id from ${jobs} j where j.line = f.line and j.status = ${status} and ${tenantIn('j')} is not distinct from f.tenant
+const laterJobIn = (schema: string, jobs: string, status: number, permit = 'f.permit'): string =>
+  `(select j.id from ${jobs} j where j.line = any (${schema}.debounce_lines(f.line, ${permit}, f.tenant)) and j.status = ${status} and ${tenantIn('j')} is not distinct from f.tenant
          and ((j.created_at, j.id) > (f.created_at, f.job_id)
               or f.was_last and not exists (select from ${schema}.debounce_failure o where o.job_id = j.id)) limit 1)`;
 
@@ -83,7 +83,7 @@ const laterJobIn = (schema: string, jobs: string, status: number): string =>
 const selectSuccessors: MakeStatement = (schema) => ({
   text: `
 select f.job_id::text as id, coalesce(f.superseded_by, ${laterJobIn(schema, `${schema}.job`, STATUS.waiting)}, ${laterJobIn(schema, `${schema}.job`, STATUS.paused)})::text as successor
-  from (select c.id as job_id, c.line, c.created_at, ${tenantIn('c')} as tenant, n.was_last,
+  from (select c.id as job_id, c.line, c.turns[1] as permit, c.created_at, ${tenantIn('c')} as tenant, n.was_last,
                case when n.is_superseded or n.merged_at is not distinct from c.merged_at then n.superseded_by end as superseded_by
           from ${schema}.job c left join ${schema}.debounce_failure n on n.job_id = any (array[c.id])
          where c.id = any ($1::uuid[]) and ${isForDebounce('c.turns[1]')}) f`,
@@ -106,7 +106,7 @@ export async function successorsOf(
  */
 function outdatedAmong(schema: string, condition: string): string {
   const hasLater = (jobs: string, status: number): string =>
-    `${laterJobIn(schema, jobs, status)} is not null`;
+    `${laterJobIn(schema, jobs, status, 'd.turns[1]')} is not null`;
   return `
 running as materialized (
   select j.id, j.line, j.status, j.created_at, j.metadata from ${schema}.job j

@@ -343,6 +343,7 @@ function fieldsOf(
     row += `,"tenant_field":${text(job.tenantField)},"owners":${jsonText(job.owners ?? {})}`;
   if (job.tenantField && job.debounce)
     row += `,"twin_keys":${jsonText(twinDebounceKeys(job).map(({ key }) => key))}`;
+  if (job.followsTenant && job.debounce) row += ',"follows_tenant":true';
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
   // A job in a batch always gets a `parent_id`: if it has no parent job, the batch's id is used. This tells the node to
   // check whether the batch is finished when the job ends.

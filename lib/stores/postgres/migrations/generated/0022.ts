@@ -585,6 +585,21 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.debounce_lines(line uuid, permit text, tenant text)
+returns uuid[] language plpgsql immutable set search_path to $schema$, pg_temp as $ratchet$
+declare
+  prefix text;
+  key text;
+begin
+  if tenant is null then return array[line]; end if;
+  prefix := split_part(permit, E'\t', 1) || E'\t';
+  key := substr(permit, length(prefix) + 1);
+  return line || array(
+    select left(encode(sha256(convert_to(prefix || twin, 'UTF8')), 'hex'), 32)::uuid
+      from unnest(array[case when key = '' then tenant else twin_key(key, tenant) end, case when key = tenant then '' end]) twin where twin is not null);
+end
+$ratchet$;
+
 create or replace function $schema$.declared_tenant(job_id uuid)
 returns text language plpgsql stable strict security definer set search_path to $schema$, pg_temp as $ratchet$
 declare
@@ -1160,6 +1175,7 @@ declare
   key_locks integer := coalesce(nullif(current_setting('ratchet.debounce_locks', true), ''), '0');
   has_key_lock boolean := false;
   pause_s float8 := 0.001;
+  searched uuid;
   last_id uuid;
   target job;
   call_at timestamptz;
@@ -1167,13 +1183,22 @@ begin
   -- The insert that follows reports a disabled priority.
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   loop
+    searched := new_job.line;
+    -- Without the option perTenant, a tenant's job may wait in the global queue. A merge moves that job to the tenant's queue.
+    if given ? 'follows_tenant' and own_tenant is not null then
+      select l.line into searched from unnest(debounce_lines(new_job.line, new_job.turns[1], own_tenant)) with ordinality l (line, no)
+       order by exists (select from job j where j.line = l.line and (j.status = 3 or j.status = 2 and j.line_order = 2)
+                           and (j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' = own_tenant) is true)
+                or exists (select from job j where j.line = l.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' = own_tenant) desc, l.no
+       limit 1;
+    end if;
     -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
     select j.id into last_id from (
-      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = searched and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
           and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
-      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = searched and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
       union all
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
       (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j
@@ -1188,7 +1213,7 @@ begin
       -- A job from before the option context.tenant has its tenant only in its context.
       and (own_tenant is not null or j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field') is null);
     -- A later job in the twin queue would run its older payload after the merged one.
-    if last_id is not null and given ? 'twin_keys' then
+    if last_id is not null and given ? 'twin_keys' and searched = new_job.line then
       perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
         select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and (t.status = 3 or t.status = 2 and t.line_order = 2)
            and (t.status = 3 and t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
@@ -1231,17 +1256,78 @@ begin
   new_job.idempotency_key := handler_key(given ->> 'key');
   new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
-  -- The trigger line_changed records this update for the next admission.
+  -- The trigger line_changed records this update for the next admission, but not the queue that the job leaves.
+  if target.line <> new_job.line then insert into line_change (line, name) values (target.line, target.name); end if;
   update job j
      set (version, lane, priority, max_retries, backoff, timeout_ms, tags, metadata, trace,
-            idempotency_key, turns, rate_turns, limit_key)
+            idempotency_key, line, turns, rate_turns, limit_key)
        = (new_job.version, new_job.lane, new_job.priority, new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.trace,
-            new_job.idempotency_key, new_job.turns, new_job.rate_turns, new_job.limit_key),
+            new_job.idempotency_key, new_job.line, new_job.turns, new_job.rate_turns, new_job.limit_key),
          merged_at = call_at, scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
    where j.id = target.id;
   if target.payload is null then delete from job_payload p where p.job_id = target.id; end if;
   if given ? 'large' then insert into job_payload (job_id, payload) values (target.id, given -> 'payload'); end if;
   return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - call_at) * 1000)));
+end
+$ratchet$;
+
+create or replace function $schema$.note_debounced_end()
+returns trigger language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  own_tenant constant text := old.metadata #>> '{ratchet:extras,tenant}';
+  is_new boolean;
+  lines uuid[];
+  overtaken uuid[];
+begin
+  -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
+  if tg_op = 'UPDATE' then
+    insert into debounce_failure (job_id, line, created_at, tenant)
+    select new.id, new.line, new.created_at, own_tenant where exists (select from debounce_failure f where f.line = new.line and f.tenant is not distinct from own_tenant and not f.is_superseded)
+        on conflict do nothing;
+    return null;
+  end if;
+  if exists (select from dead_letter d where d.id = old.id) then
+    insert into debounce_failure (job_id, line, created_at, tenant) values (old.id, old.line, old.created_at, own_tenant) on conflict do nothing;
+    -- No call is merged into the job any more, so the note of a success becomes final, or is dropped.
+    update debounce_failure f
+       set is_superseded = f.merged_at is not distinct from old.merged_at, superseded_by = case when f.merged_at is not distinct from old.merged_at then f.superseded_by end
+     where f.job_id = old.id and f.superseded_by is not null and not f.is_superseded;
+    -- If the key has no live job now, each job without a row is committed later, even if its call came first.
+    if not exists (select from job j where j.line = old.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+       and not exists (select from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant) then
+      update debounce_failure f set was_last = true where f.job_id = any (array(
+        select o.job_id from debounce_failure o where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded and not o.was_last for update skip locked));
+    end if;
+    return null;
+  end if;
+  -- A redriven job keeps its row, because the job may fail again.
+  if exists (select from job j where j.id = old.id) then return null; end if;
+  delete from debounce_failure f where f.job_id = old.id;
+  is_new := not found;
+  if tg_table_name <> 'job' then return null; end if;
+  if old.status <> 1 then return null; end if;
+  lines := debounce_lines(old.line, old.turns[1], own_tenant);
+  -- These jobs have let this job go first, because they are paused, or were resumed only after this job had started.
+  overtaken := array(
+    select j.id from job j where j.line = any (lines) and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+    union all
+    select j.id from job j where j.line = old.line and is_in_key_queue(j) and key_queue_position(j) <= greatest(old.scheduled_at, old.created_at)
+       and j.was_paused and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant);
+  if overtaken = '{}' and not exists (select from debounce_failure f where f.line = any (lines) and not f.is_superseded) then return null; end if;
+  -- A success may leave no history, but a cancel always does.
+  if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
+  insert into debounce_failure (job_id, line, created_at, tenant)
+  select j.id, j.line, j.created_at, own_tenant from job j where j.id = any (overtaken) on conflict do nothing;
+  -- A locked row is being deleted, and an outcome must not wait for that. A merged call can still give a live job the
+  -- newest payload, so the note for such a job only counts while the job's merged_at stays the same.
+  update debounce_failure f
+     set superseded_by = old.id, (is_superseded, merged_at) = (select count(*) = 0, max(j.merged_at) from job j where j.id = f.job_id)
+   where f.job_id = any (array(
+    select o.job_id from debounce_failure o
+     where o.line = any (lines) and o.tenant is not distinct from own_tenant and not o.is_superseded
+       and ((coalesce((select j.merged_at from job j where j.id = o.job_id), o.created_at), o.job_id) < (old.created_at, old.id) or o.was_last and is_new)
+       for update skip locked));
+  return null;
 end
 $ratchet$;
 
@@ -1462,7 +1548,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;

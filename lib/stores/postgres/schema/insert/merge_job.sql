@@ -17,6 +17,7 @@ declare
   key_locks integer := coalesce(nullif(current_setting('ratchet.debounce_locks', true), ''), '0');
   has_key_lock boolean := false;
   pause_s float8 := 0.001;
+  searched uuid;
   last_id uuid;
   target job;
   call_at timestamptz;
@@ -24,13 +25,22 @@ begin
   -- The insert that follows reports a disabled priority.
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   loop
+    searched := new_job.line;
+    -- Without the option perTenant, a tenant's job may wait in the global queue. A merge moves that job to the tenant's queue.
+    if given ? 'follows_tenant' and own_tenant is not null then
+      select l.line into searched from unnest(debounce_lines(new_job.line, new_job.turns[1], own_tenant)) with ordinality l (line, no)
+       order by exists (select from job j where j.line = l.line and (j.status = 3 or j.status = 2 and j.line_order = 2)
+                           and (j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' = own_tenant) is true)
+                or exists (select from job j where j.line = l.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' = own_tenant) desc, l.no
+       limit 1;
+    end if;
     -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
     select j.id into last_id from (
-      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = searched and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
           and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
-      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = searched and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
       union all
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
       (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j
@@ -45,7 +55,7 @@ begin
       -- A job from before the option context.tenant has its tenant only in its context.
       and (own_tenant is not null or j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field') is null);
     -- A later job in the twin queue would run its older payload after the merged one.
-    if last_id is not null and given ? 'twin_keys' then
+    if last_id is not null and given ? 'twin_keys' and searched = new_job.line then
       perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
         select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and (t.status = 3 or t.status = 2 and t.line_order = 2)
            and (t.status = 3 and t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
@@ -88,12 +98,13 @@ begin
   new_job.idempotency_key := handler_key(given ->> 'key');
   new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
-  -- The trigger line_changed records this update for the next admission.
+  -- The trigger line_changed records this update for the next admission, but not the queue that the job leaves.
+  if target.line <> new_job.line then insert into line_change (line, name) values (target.line, target.name); end if;
   update job j
      set (version, lane, priority, max_retries, backoff, timeout_ms, tags, metadata, trace,
-            idempotency_key, turns, rate_turns, limit_key)
+            idempotency_key, line, turns, rate_turns, limit_key)
        = (new_job.version, new_job.lane, new_job.priority, new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.trace,
-            new_job.idempotency_key, new_job.turns, new_job.rate_turns, new_job.limit_key),
+            new_job.idempotency_key, new_job.line, new_job.turns, new_job.rate_turns, new_job.limit_key),
          merged_at = call_at, scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
    where j.id = target.id;
   if target.payload is null then delete from job_payload p where p.job_id = target.id; end if;

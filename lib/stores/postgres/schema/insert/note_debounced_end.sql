@@ -9,6 +9,7 @@ returns trigger language plpgsql set search_path to "ratchet", pg_temp set enabl
 declare
   own_tenant constant text := old.metadata #>> '{ratchet:extras,tenant}';
   is_new boolean;
+  lines uuid[];
   overtaken uuid[];
 begin
   -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
@@ -38,13 +39,14 @@ begin
   is_new := not found;
   if tg_table_name <> 'job' then return null; end if;
   if old.status <> 1 then return null; end if;
+  lines := debounce_lines(old.line, old.turns[1], own_tenant);
   -- These jobs have let this job go first, because they are paused, or were resumed only after this job had started.
   overtaken := array(
-    select j.id from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+    select j.id from job j where j.line = any (lines) and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
     union all
     select j.id from job j where j.line = old.line and is_in_key_queue(j) and key_queue_position(j) <= greatest(old.scheduled_at, old.created_at)
        and j.was_paused and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant);
-  if overtaken = '{}' and not exists (select from debounce_failure f where f.line = old.line and not f.is_superseded) then return null; end if;
+  if overtaken = '{}' and not exists (select from debounce_failure f where f.line = any (lines) and not f.is_superseded) then return null; end if;
   -- A success may leave no history, but a cancel always does.
   if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
   insert into debounce_failure (job_id, line, created_at, tenant)
@@ -55,7 +57,7 @@ begin
      set superseded_by = old.id, (is_superseded, merged_at) = (select count(*) = 0, max(j.merged_at) from job j where j.id = f.job_id)
    where f.job_id = any (array(
     select o.job_id from debounce_failure o
-     where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded
+     where o.line = any (lines) and o.tenant is not distinct from own_tenant and not o.is_superseded
        and ((coalesce((select j.merged_at from job j where j.id = o.job_id), o.created_at), o.job_id) < (old.created_at, old.id) or o.was_last and is_new)
        for update skip locked));
   return null;

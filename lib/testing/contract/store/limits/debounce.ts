@@ -117,6 +117,42 @@ export function describeDebounce({ it, expect }: Cases): void {
       expect(await insert(key)).toMatchObject([{ outcome: 'created' }]);
     });
 
+  for (const [form, own, global] of [
+    ['a key', scopedKey('a', 'k'), 'k'],
+    ['the empty key', 'a', ''],
+  ] as const) {
+    const ofTenant = { tenantField: 'org', ...extras({ tenant: 'a' }) };
+
+    it(`a tenant's debounced call with ${form} is merged into the tenant's job in the global queue`, async (scene) => {
+      const { limited, call } = debouncing(scene);
+      const other = await scene.node.inserted({ ...call(global, 0), ...extras({ tenant: 'b' }) });
+      const { id } = await scene.node.inserted({ ...call(global, 1), ...ofTenant });
+      for (const no of [2, 3])
+        expect(
+          await scene.jobs.insert([{ ...call(own, no), ...ofTenant, followsTenant: true }]),
+        ).toMatchObject([{ outcome: 'existing', id }]);
+      expect([(await scene.view(other)).payload, (await scene.view({ id })).payload]).toEqual([0, 3]);
+      scene.travel(2 * HOUR_MS);
+      expect(await limited.admitIds()).toEqual([other.id, id].sort());
+    });
+
+    for (const later of ['waiting', 'succeeded'] as const)
+      it(`a bulk redrive leaves out a tenant's failed job with ${form} in the global queue, if its successor is ${later}`, async (scene) => {
+        const { limited, call } = debouncing(scene);
+        await scene.jobs.insert([{ ...call(global, 1), ...ofTenant }]);
+        scene.travel(HOUR_MS);
+        await scene.node.settle(await limited.admitOne(), FAILED);
+        await scene.jobs.insert([{ ...call(own, 2), ...ofTenant, followsTenant: true }]);
+        scene.travel(HOUR_MS);
+        if (later === 'succeeded')
+          await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' });
+        expect(await scene.jobs.control({ kind: 'redrive' }, {})).toMatchObject({
+          matched: 1,
+          superseded: 1,
+        });
+      });
+  }
+
   /** Returns a running debounced job. A later call with the same key is due. */
   async function beforeLaterCall(scene: Scene, later: Partial<NewJob> = {}) {
     const { limited, call } = debouncing(scene);
