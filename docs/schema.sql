@@ -396,6 +396,22 @@ create trigger redriven after delete on "ratchet".dead_letter
   for each row when (old.version > 2050000000 or old.parent_id is not null)
   execute function "ratchet".note_redrive();
 
+-- Removes the hold that a schedule's job had when it failed, and holds the redriven job if its schedule is dormant. The
+-- trigger runs at the end of the statement and after note_redrive, so the job is live and has its undo state.
+create or replace function "ratchet".hold_redriven_run()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  if not exists (select from job j where j.id = old.id) then return null; end if;
+  update job j set metadata = j.metadata - 'ratchet:hold' where j.id = old.id and j.metadata ->> 'ratchet:hold' is not null;
+  perform hold_schedule_jobs(array[s.id]) from schedule s where s.id = old.metadata ->> 'ratchet:schedule' and s.dormant_at is not null;
+  return null;
+end
+$ratchet$;
+
+create trigger redriven_run after delete on "ratchet".dead_letter
+  for each row when ((old.metadata ->> 'ratchet:schedule'::text) is not null)
+  execute function "ratchet".hold_redriven_run();
+
 -- The debounced jobs that have failed, were paused while a later job of their key ran, or got their key only after a
 -- job of that key had failed. A row stays until its job has succeeded, was canceled or was deleted. The function
 -- note_debounced_end keeps this table.
@@ -794,6 +810,8 @@ create table "ratchet".schedule (
   dormant_at timestamptz,
   -- The due time of a dormant schedule, whose next_at is null.
   dormant_next_at timestamptz,
+  -- When the last dormancy ended. The due times before that are subject to misfire.
+  woke_at timestamptz,
   constraint schedule_pkey primary key (id),
   constraint schedule_finite check (isfinite(anchor_at) and isfinite(next_at)),
   constraint schedule_misfire_check check (misfire = any (array['skip'::text, 'once'::text, 'catchUp'::text])),
@@ -4648,12 +4666,12 @@ begin
   perform pg_advisory_xact_lock(hashtext('nestjs-ratchet dormancy'), 'schedule'::regclass::oid::integer);
   with live as (
     select n.schedules, n.grace_ms from node n
-     where n.state = 'running' and (coalesce(n.grace_ms, 0) = 0
+     where n.state = 'running' and n.profile ->> 'hasUnsavedSchedules' is null and (coalesce(n.grace_ms, 0) = 0
            or n.heartbeat_at >= (select max(o.started_at) from node o) - n.grace_ms * interval '1 millisecond')
   )
   select array(select unnest(schedules) from live intersect select unnest(decorated)), exists (select from live where grace_ms > 0)
     into declared, has_worker;
-  update schedule set dormant_at = null where id = any (array(
+  update schedule set dormant_at = null, woke_at = date_trunc('milliseconds', marked_at) where id = any (array(
     select s.id from schedule s where s.id = any (declared) and s.dormant_at is not null for update skip locked));
   update job j
      set status = case j.status when 2 then 0 else j.status end, pause_requested = false, metadata = j.metadata - 'ratchet:hold'

@@ -2,13 +2,14 @@
  * The entry point of `schedules/` for the worker. `WorkerNode` uses it to register, start and stop the recurring
  * schedules of this node.
  */
+import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/definition/recurrence.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import { LEASE_MS } from './due-round.js';
 import type { NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';
 import { PostponedSchedules } from './postponed-schedules.js';
-import { RECURRING_LANE } from './recurring-parts.js';
+import { notifyScheduleDue, RECURRING_LANE } from './recurring-parts.js';
 import { RecurringRunner } from './recurring-runner.js';
 import { ScheduleAgreement, type ScheduleAgreementParts } from './schedule-agreement.js';
 import { requireExpressions } from './schedule-overrides.js';
@@ -19,6 +20,8 @@ import { RuleCache } from './time/recurrence-rule.js';
 export interface NodeRecurringParts extends Omit<ScheduleAgreementParts, 'rules'> {
   /** Runs the handler for one occurrence of a schedule with the scope `node`. */
   readonly run: (job: ClaimedJob) => NodeRun;
+  /** Records in the node's registration that the node has saved its schedules. */
+  readonly confirmSchedules: () => Promise<void>;
 }
 
 /**
@@ -63,17 +66,27 @@ export class NodeRecurring {
   }
 
   /**
-   * Saves this node's `@Recurring` schedules in the database. Call this before the node starts to run jobs.
+   * Saves this node's `@Recurring` schedules in the database, and only then wakes the dormant ones. Call this before the
+   * node starts to run jobs.
    *
    * @throws The errors of {@link ScheduleRegistration.register}.
    */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
+    const { annotated, messages } = this.#parts;
     const registration = new ScheduleRegistration({ ...this.#parts, until });
-    await this.#agreement.join(node, until, () => registration.register(this.#parts.annotated));
-    this.#postponed.add(registration.postponed);
+    await this.#agreement.join(node, until, () => registration.register(annotated));
+    const { postponed } = registration;
+    this.#postponed.add(postponed);
+    const saved = annotated.filter(
+      ({ spec }) => spec.expression !== NO_EXPRESSION && !postponed.has(spec.id),
+    );
+    await this.#wake(until, saved);
     // If a schedule was due just before this node started, this node would count that run as missed. An older node can
     // still fire the run normally, so let the older nodes go first.
-    if (await this.#olderNodesRun(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
+    if (!(await this.#olderNodesRun(node).catch(() => false))) return;
+    this.#yieldMs = NEWCOMER_YIELDS_MS;
+    // The older nodes have no timer for a schedule that has just woken.
+    if (annotated.length > 0) notifyScheduleDue(messages);
   }
 
   /**
@@ -83,12 +96,22 @@ export class NodeRecurring {
    * @throws The errors of {@link ScheduleRegistration.restore}.
    */
   async restore(until: ScheduleRegistrationParts['until']): Promise<void> {
-    const registration = new ScheduleRegistration({ ...this.#parts, until });
-    if (this.#parts.annotated.length > 0)
-      await until('registration of schedules', () => this.#parts.store.updateDormancy());
-    await registration.restore(this.#parts.annotated);
-    this.#postponed.add(registration.postponed);
+    await this.#wake(until, this.#parts.annotated);
     this.dueIn(0);
+  }
+
+  /** Wakes this node's schedules, and then restores those of `expected` that were removed or deleted while they were dormant. */
+  async #wake(
+    until: ScheduleRegistrationParts['until'],
+    expected: readonly AnnotatedSchedule[],
+  ): Promise<void> {
+    const { annotated, store, confirmSchedules } = this.#parts;
+    if (annotated.length === 0) return;
+    await until('registration of schedules', confirmSchedules);
+    await until('registration of schedules', () => store.updateDormancy());
+    const registration = new ScheduleRegistration({ ...this.#parts, until });
+    await registration.restore(expected);
+    this.#postponed.add(registration.postponed);
   }
 
   /** Starts running the schedules. If they are already running, switches them to the node's new id or epoch. */

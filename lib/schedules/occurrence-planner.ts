@@ -15,8 +15,8 @@ import type { RuleCache } from './time/recurrence-rule.js';
  * A run of a schedule counts as missed if it is fired more than this long after its due time.
  *
  * If several runs are due within this window, the newest always counts as on time. An older one counts as on time only
- * if this node was already running when it became due. In that case the node was merely delayed, for example by a slow
- * database.
+ * if this node was already running and the schedule was awake when it became due. In that case the node was merely
+ * delayed, for example by a slow database.
  */
 export const MISFIRE_AFTER_MS = 10_000;
 /**
@@ -74,9 +74,9 @@ export function planFiring(
   newJobId: () => string,
   upMs: number,
 ): Firing {
-  const { id, revision, nextAt, misfire, overlap, untold } = schedule;
+  const { id, revision, nextAt, misfire, overlap, untold, wokeAt } = schedule;
   const last = newest.at(-1);
-  const attendedMs = Math.min(MISFIRE_AFTER_MS, upMs);
+  const attendedMs = Math.min(MISFIRE_AFTER_MS, upMs, now.getTime() - (wokeAt?.getTime() ?? -Infinity));
   const onTime = newest.filter((at) => {
     const lateMs = now.getTime() - at.getTime();
     return at === last ? lateMs <= MISFIRE_AFTER_MS : lateMs <= attendedMs;

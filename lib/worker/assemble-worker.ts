@@ -129,7 +129,7 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
     bucketParts: bucketPartsOf(input, plan, claiming, recording, executor),
     node: () => node,
   });
-  const recurring = assembleRecurring(input, plan, executor);
+  const recurring = assembleRecurring(input, plan, executor, registration);
   const rescuer = assembleRescuer(input, plan);
   const changes = new HandlerChanges({
     clock,
@@ -359,6 +359,7 @@ function assembleRecurring(
   { store: { nodes }, schedules, locks, settings, messages, clock, events, debug }: WorkerInput,
   { annotated, logger, faults }: NodePlan,
   executor: Executor,
+  registration: Registration,
 ): NodeRecurring | undefined {
   if (settings.worker !== true) return undefined;
   return new NodeRecurring({
@@ -375,6 +376,7 @@ function assembleRecurring(
     convergenceMs: settings.recurring.convergenceMs,
     annotated,
     run: (job) => executor.start(job),
+    confirmSchedules: () => registration.confirmSchedules(),
   });
 }
 

@@ -255,6 +255,7 @@ export class RecurringScheduler {
    *
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    * @throws `RECURRING_SCHEDULE_ANNOTATED` if a live node declares the schedule with `@Recurring`.
+   * @throws `TENANT_CONFLICT` if the caller has a tenant, and the schedule is not that tenant's.
    *
    * @example
    * await recurring.delete('digest:7');

@@ -277,13 +277,20 @@ export class ScheduleControl {
 
   /** Deletes a schedule, and returns the number of its jobs that were canceled. */
   async delete(id: string): Promise<number> {
-    const { row } = await this.#existing('delete', id);
-    if (row.origin === 'annotation' && !row.dormant)
-      throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'delete', id, row.owner ?? id);
-    const deleted = await this.#delete([row]);
-    const canceled = deleted.get(id);
-    if (!canceled) throw await this.notFound('delete', id);
-    return canceled.length;
+    // The store keeps a schedule that a node has declared since the read, so the next read finds the reason.
+    for (let tries = 0; tries < MAX_TRIES; tries += 1) {
+      const { row } = await this.#existing('delete', id);
+      if (row.origin === 'annotation' && !row.dormant)
+        throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'delete', id, row.owner ?? id);
+      if (row.origin === 'annotation' && this.#caller.tenant !== undefined) {
+        const problem =
+          'comes from @Recurring and has no tenant, but the call has one. Make the call with forAllTenants().';
+        throw ratchetError('TENANT_CONFLICT', `delete: The schedule ${showValue(id, 200)} ${problem}`);
+      }
+      const canceled = (await this.#delete([row])).get(id);
+      if (canceled) return canceled.length;
+    }
+    throw ratchetError('RECURRING_SCHEDULE_CONTENDED', 'delete', id, MAX_TRIES);
   }
 
   /** Returns false if no schedule has the business key. The caller's own key takes precedence over a global key. */
@@ -588,7 +595,7 @@ export class ScheduleControl {
   async #delete(rows: readonly ScheduleRow[]): Promise<ReadonlyMap<string, readonly string[]>> {
     const { events } = this.#parts;
     const templates = new Map(rows.map(({ id, template }) => [id, template]));
-    const deleted = rows.length > 0 ? await this.#target.store.delete([...templates.keys()]) : [];
+    const deleted = rows.length > 0 ? await this.#target.store.delete([...templates.keys()], [], true) : [];
     this.#target.afterCommit(() => {
       for (const { id, canceled } of deleted) {
         const { name, lane, extras = '{}' } = templates.get(id) ?? {};

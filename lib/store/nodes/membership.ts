@@ -79,6 +79,11 @@ export interface NodeProfile {
   readonly expiresInMs?: Readonly<Record<string, number>>;
   /** The names of the jobs whose handlers have the option `chunk`. Such a job uses no slot of its own. */
   readonly chunked?: readonly string[];
+  /**
+   * Set until the node has saved its `@Recurring` schedules. Such a node neither wakes a schedule nor makes one dormant, so
+   * that a schedule never wakes with the settings of earlier code.
+   */
+  readonly hasUnsavedSchedules?: true;
   /** The names of the jobs that have `encrypted: false`. Absent without the option `encryption`. */
   readonly plainNames?: readonly string[];
   /** The settings that a job gets at its enqueue, in the order of `handlers`. */

@@ -1,6 +1,6 @@
 /**
  * Decides which `@Recurring` schedules are dormant, and which jobs a schedule keeps from starting. The memory store and the
- * MongoDB store call these rules. PostgreSQL has the same rules as SQL in `update_dormancy` and `hold_schedule_jobs`.
+ * MongoDB store call these rules. PostgreSQL has the same rules as SQL in `schema/schedules/`.
  *
  * A job is kept from starting by an ordinary pause, because every claim, outcome and rescue already respects a pause, also
  * on a node of 0.4.0. A `ScheduleHold` on the job tells that pause apart from an operator's.
@@ -21,14 +21,21 @@ export interface DeclaringNode {
   /** A node of the test kit has no grace period, because it sends no heartbeats. */
   readonly graceMs?: number | undefined;
   readonly schedules?: readonly string[] | undefined;
+  /** See `NodeProfile.hasUnsavedSchedules`. */
+  readonly hasUnsavedSchedules?: boolean | undefined;
 }
+
+type Identity = Pick<ScheduleRow, 'id' | 'origin' | 'removedAt'>;
+
+const isDecorated = ({ origin, removedAt }: Identity): boolean => origin === 'annotation' && !removedAt;
 
 const isLiveAt = (node: DeclaringNode, time: Date): boolean =>
   node.state === 'running' && !(node.graceMs && isStale(node, 0, time));
 
 /**
  * Returns the ids of the schedules that stay awake. After an outage of the database, every heartbeat is overdue. So a
- * node counts until it is declared dead, unless it was already overdue when the newest node started.
+ * node counts until it is declared dead, unless it was already overdue when the newest node started. A starting
+ * node counts once it has saved its schedules.
  *
  * Without a worker, nothing fires or runs, so `mayMark` is false, and a stopped cluster keeps its schedules as they are.
  * A sweep shows that a worker is there, unless that worker may be shutting down.
@@ -41,7 +48,7 @@ export function declarationsOf(
   readonly mayMark: boolean;
 } {
   const newest = new Date(Math.max(0, ...nodes.map(({ startedAt }) => startedAt.getTime())));
-  const live = nodes.filter((node) => isLiveAt(node, newest));
+  const live = nodes.filter((node) => isLiveAt(node, newest) && !node.hasUnsavedSchedules);
   return {
     declared: new Set(live.flatMap(({ schedules = [] }) => schedules)),
     mayMark:
@@ -50,18 +57,29 @@ export function declarationsOf(
 }
 
 /** Returns `ScheduleRow.dormant`, which is also true while no node is left to mark the schedule. */
-export function isDormant(
-  { id, origin, removedAt }: Pick<ScheduleRow, 'id' | 'origin' | 'removedAt'>,
-  nodes: readonly DeclaringNode[],
-  now: Date,
-): boolean {
-  if (origin !== 'annotation' || removedAt) return false;
-  return !nodes.some((node) => node.schedules?.includes(id) && isLiveAt(node, now));
+export function isDormant(schedule: Identity, nodes: readonly DeclaringNode[], now: Date): boolean {
+  return isDecorated(schedule) && !isDeclared(schedule, nodes, now);
+}
+
+/** True for a `@Recurring` schedule that a live node declares, even if that node is still starting. */
+export function isDeclared(schedule: Identity, nodes: readonly DeclaringNode[], now: Date): boolean {
+  return (
+    isDecorated(schedule) &&
+    nodes.some((node) => node.schedules?.includes(schedule.id) && isLiveAt(node, now))
+  );
 }
 
 /** True if a dormant or deleted schedule must pause the job. Compensations run even without the schedule. */
 export function needsHold(job: JobState): boolean {
   return job.undo !== 'begun' && isControllable(job, 'pause');
+}
+
+/**
+ * Returns the hold of a job that has just been redriven, which replaces the hold with which the job failed. The job waits for
+ * a dormant schedule, as a triggered run does. A deleted schedule never returns, so its redriven job is an ordinary job.
+ */
+export function holdAfterRedrive(job: JobState, isScheduleDormant: boolean): ScheduleHold | undefined {
+  return isScheduleDormant && needsHold(job) ? 'dormant' : undefined;
 }
 
 /** Returns what happens to a job whose schedule was deleted while it ran, or undefined while its execution continues. */

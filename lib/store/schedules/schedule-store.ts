@@ -35,7 +35,7 @@ export const MAX_WAITING_OCCURRENCES = 1_000;
  *
  * A `@Recurring` schedule that no live node declares is dormant. It keeps its due time, but is never due, and its
  * waiting occurrences stay waiting. Its jobs are paused, also one that `trigger` creates, until a node declares the
- * schedule again. `store/rules/dormancy.ts` has the rules.
+ * schedule again. A redrive pauses a job of a dormant schedule too, and ends the hold of a deleted one. `store/rules/dormancy.ts` has the rules.
  *
  * Each job gets the `extras` of the schedule's template in its metadata.
  *
@@ -74,11 +74,14 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   /**
    * Deletes schedules with their occurrences, and cancels their jobs that are not running. Returns the schedules that
    * existed. A running job gets a pause request, so that it cannot start again, and `cancelLeftJobs` ends it. The jobs in
-   * `sparedJobIds` are not changed. The engine never passes that argument inside a transaction.
+   * `sparedJobIds` are not changed. The engine never passes such ids inside a transaction.
+   *
+   * @param keepsDeclared - Leaves out a `@Recurring` schedule that is not dormant when it is locked.
    */
   abstract delete(
     ids: readonly string[],
     sparedJobIds?: readonly string[],
+    keepsDeclared?: boolean,
   ): Promise<readonly DeletedSchedule[]>;
 
   /** Returns methods that read and write schedules inside a transaction of the app. A store with `transactions` needs this. */
@@ -268,6 +271,8 @@ export type DueSchedule = ScheduleSpec & {
   readonly anchor: Date;
   readonly nextAt: Date;
   readonly lastAt: Date | undefined;
+  /** When the schedule's last dormancy ended. No node could have fired the earlier due times on time. */
+  readonly wokeAt?: Date | undefined;
   /**
    * The number of missed occurrences that have not yet been reported to a handler. The engine reports them by adding
    * this number to the field `missed` of the schedule's next run.

@@ -8,6 +8,7 @@ import { tenantInText, withTenant } from '../../jobs/values/job-extras.js';
 import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
 import { allOrNothing, inDeclaredQueues, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
+import { holdAfterRedrive } from '../../store/rules/dormancy.js';
 import { ended } from '../../store/rules/job-state.js';
 import {
   afterReplacement,
@@ -172,6 +173,9 @@ export function actOn(
   data.limits.keepPermits(job, owner?.registration.profile?.permitGraceMs, now);
   jobs.apply(job, change);
   data.steps.updateAfterAction(job, action.kind, now);
-  if (action.kind === 'redrive') markSupersededBatches(data, job);
+  if (action.kind !== 'redrive') return controlled;
+  markSupersededBatches(data, job);
+  job.scheduleHold = holdAfterRedrive(job.state, data.schedules.isOfDormantSchedule(job));
+  if (job.scheduleHold) actOn(data, job, { kind: 'pause' }, now);
   return controlled;
 }

@@ -140,6 +140,8 @@ export interface NodeDocument extends Omit<NodeRegistration, 'id' | 'disabled' |
   readonly epochNumber: number;
   /** Absent for a node of 0.4.0, which does not know `lastsWhileLive`. */
   readonly keepsHeldKeys?: true;
+  /** A copy of the profile's field, so that the dormancy of schedules needs no profiles. */
+  readonly hasUnsavedSchedules?: boolean;
   /** The node's `NodeProfile` as JSON text, because it has job names as keys. */
   readonly profile?: string | undefined;
   readonly disabled: readonly { readonly lane: string; readonly priorities: readonly PriorityRank[] }[];

@@ -38,6 +38,7 @@ export class Registration {
   readonly #past: NodeRef[] = [];
   #node: NodeRef | undefined;
   #renaming: Promise<NodeRef> | undefined;
+  #areSchedulesSaved = false;
 
   constructor(private readonly parts: RegistrationParts) {}
 
@@ -62,6 +63,14 @@ export class Registration {
   /** Writes the node's current description. */
   async update(): Promise<void> {
     if (this.#node) await this.parts.store.updateNode(this.#node, this.#registrationOf(this.#node.id));
+  }
+
+  /** Records that the node has saved its `@Recurring` schedules, which lets the dormant ones wake. */
+  async confirmSchedules(): Promise<void> {
+    this.#areSchedulesSaved = true;
+    // A registration that is in flight still says that the schedules are unsaved.
+    await this.#renaming;
+    await this.update();
   }
 
   /**
@@ -118,12 +127,16 @@ export class Registration {
 
   #registrationOf(id: string): NodeRegistration {
     const { describe, isDrainedByHand } = this.parts;
+    const description = describe();
+    const { schedules = [], profile } = description;
+    const isSaving = schedules.length > 0 && !this.#areSchedulesSaved;
     return {
       id,
       host: hostname(),
       pid: process.pid,
       process: this.#process,
-      ...describe(),
+      ...description,
+      ...(isSaving && profile && { profile: { ...profile, hasUnsavedSchedules: true } }),
       cordoned: isDrainedByHand(),
     };
   }

@@ -309,6 +309,7 @@ export class WorkerNode {
     this.parts.transactions.abandonAll();
     events.emit('failover', { wentBackInTime, released: released.length });
     if (wentBackInTime) this.parts.changes.restore();
+    if (wentBackInTime && this.#state === 'ready') this.#restoreSchedules();
     if (!wentBackInTime || this.#state !== 'serving') return;
     // Declare the limits and schedules again, because the commits that declared them at startup may have been lost.
     void retries.logFailure(

@@ -1,5 +1,5 @@
 /** A `@Recurring` runs exactly while some node declares it, and a deleted schedule's job does not start again. */
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import type { INestApplicationContext as App, Type } from '@nestjs/common';
 import { Cron } from '@nestjs/schedule';
 import { Test } from '@nestjs/testing';
@@ -12,14 +12,19 @@ import {
   Recurring,
   type RecurringContext,
   RecurringScheduler,
+  UnrecoverableError,
 } from 'nestjs-ratchet';
+import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
+import { RatchetMetrics } from 'nestjs-ratchet/metrics';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { uuidv7 } from 'uuidv7';
 import { Operator } from '../../../lib/admin/operator/operator.js';
+import { DebugPoints } from '../../../lib/events/engine-events.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { until } from '../../support/until.js';
+import { measured, valuesOf } from '../metrics/scrape.js';
 
 const apps = new HandlerApps();
 const HOUR_MS = 3_600_000;
@@ -141,6 +146,48 @@ describe('a schedule whose decorator a deploy has deleted', () => {
     expect(attempts.slice(0, 2)).toEqual([jobId, jobId]);
   });
 
+  it('reports an overdue job as paused, with no backlog in the metrics and a healthy node', async () => {
+    await (await boot([purging(() => {}, {})])).close();
+    const client = await boot([], { worker: false });
+    const jobId = await trigger(client);
+    const { now } = await connectionOf(client).schedules.byIds([]);
+    await client.get(JobScheduler).reschedule(jobId, { runAt: new Date(Number(now) - HOUR_MS) });
+    const imports = [...measured({ prometheus: { path: false } }).imports, RatchetHealthModule];
+    const { app } = await apps.boot({ probe: [Probe, () => {}] }, {}, { imports });
+    const page = async () => Object.entries(valuesOf((await app.get(RatchetMetrics).page()).text));
+    const aboveZero = (values: Awaited<ReturnType<typeof page>>) =>
+      values.flatMap(([series, value]) =>
+        /^(backlog_(?!reporter)|lane_blocked)/.test(series) && value ? series : [],
+      );
+    await until(async () => aboveZero(await page()).length > 0, 20_000);
+    expect(aboveZero(await page())).toEqual([
+      'backlog_jobs{lane="default",priority="normal",state="paused"}',
+    ]);
+    const { status, degraded = [] } = app.get(RatchetHealthIndicator).isReady().ratchet;
+    expect([status, degraded]).toEqual(['up', []]);
+  });
+
+  it.each(['by its id', 'by a filter'])(
+    'holds a failed job that is redriven %s, until the rollback',
+    async (how) => {
+      let runs = 0;
+      const run: Run = () => {
+        if ((runs += 1) === 1) throw new UnrecoverableError('no');
+      };
+      const old = await boot([purging(run, {})]);
+      const jobId = await trigger(old);
+      await reaches(old, jobId, 'failed');
+      const app = await boot([purging(run)]);
+      await old.close();
+      await afterRound(app);
+      const scheduler = app.get(JobScheduler);
+      await (how === 'by its id' ? scheduler.redrive(jobId) : scheduler.redrive({ name: 'purge' }));
+      expect(await scheduler.explain(jobId)).toMatchObject({ reason: 'schedule_dormant' });
+      await boot([purging(run, {})]);
+      await reaches(app, jobId, 'succeeded');
+    },
+  );
+
   it('holds a job that a shutdown has released', async () => {
     const started = deferred();
     let runs = 0;
@@ -232,6 +279,90 @@ describe('a schedule whose service is down, while another service uses the schem
     await afterRound(other);
     await boot([purging(() => {}, { misfire })]);
     await until(async () => (await outcomes(other)).join() === expected.join(), 10_000);
+  });
+
+  const every = (interval: string): Options => ({
+    overrides: { schedules: { purge: { expression: `@every ${interval}` } } },
+  });
+
+  it.each<[string, Settings, Options]>([
+    ['with enabled: false', { enabled: false }, {}],
+    ['disabled by its configuration', {}, { overrides: { schedules: { purge: { enabled: false } } } }],
+    ['with another interval', {}, every('5h')],
+  ])('does not fire with its old settings while the service returns %s', async (_, settings, options) => {
+    const misfire = { catchUp: 100 };
+    const other = await down({ misfire });
+    const app = await apps.create(
+      apps.module({}, options, { providers: [purging(() => {}, { misfire, ...settings })] }),
+    );
+    const [registered, passed] = [deferred(), deferred()];
+    app.get(DebugPoints).at('start.rescued', () => (registered.resolve(), passed.promise));
+    const starting = app.init();
+    await registered.promise;
+    await afterRound(other).finally(passed.resolve);
+    await starting;
+    await afterRound(other);
+    expect([await outcomes(other), await info(other)]).toMatchObject([[], { dormantSince: undefined }]);
+  });
+
+  it.each(['skip', 'once'] as const)(
+    'runs only the latest due time of a short dormancy with the misfire %s, although an older node fires it',
+    async (misfire) => {
+      const other = await boot([], { heartbeat: { interval: '1s' } });
+      const provider = () => [purging(() => {}, { misfire })];
+      await (await boot(provider(), every('1s'))).close();
+      const { schedules } = connectionOf(other);
+      const since = await schedules.now();
+      await until(async () => Number(await schedules.now()) - Number(since) > 4_000, 10_000);
+      const before = await schedules.now();
+      await boot(provider(), every('1s'));
+      const decided = async () =>
+        (await recurring(other).occurrences('purge', { since, before })).map(({ outcome }) => outcome);
+      await until(async () => (await decided()).length >= 4, 10_000);
+      expect(new Set((await decided()).slice(1))).toEqual(new Set(['missed']));
+    },
+  );
+
+  it('is not deleted if the service returns between the check and the deletion', async () => {
+    const other = await down({});
+    const { schedules } = connectionOf(other);
+    const remove = schedules.delete.bind(schedules);
+    jest.spyOn(schedules, 'delete').mockImplementationOnce(async (...request) => {
+      await boot([purging(() => {}, {})]);
+      return remove(...request);
+    });
+    await expect(recurring(other).delete('purge')).rejects.toMatchObject({
+      code: 'RECURRING_SCHEDULE_ANNOTATED',
+    });
+    expect(await info(other)).toMatchObject({ dormant: false });
+  });
+
+  it('is saved again if its deletion commits just after the returning service has read it', async () => {
+    const other = await down({});
+    const app = await apps.create(apps.module({}, {}, { providers: [purging(() => {}, {})] }));
+    const { nodes } = connectionOf(app);
+    const update = nodes.updateNode.bind(nodes);
+    jest.spyOn(nodes, 'updateNode').mockImplementationOnce(async (...request) => {
+      await connectionOf(other).schedules.delete(['purge']);
+      return update(...request);
+    });
+    await app.init();
+    expect([await info(other), await outcomes(other)]).toMatchObject([{ dormant: false }, []]);
+  });
+
+  it('cannot be deleted by a tenant', async () => {
+    await down({});
+    const context = {
+      capture: () => undefined,
+      run: (_saved: unknown, _job: unknown, work: () => Promise<unknown>) => work(),
+      tenant: 'org',
+    };
+    const schedules = recurring(await boot([], { worker: false, context }));
+    await expect(schedules.forTenant('north').delete('purge')).rejects.toMatchObject({
+      code: 'TENANT_CONFLICT',
+      message: expect.stringContaining('forAllTenants()'),
+    });
+    expect(await schedules.forAllTenants().delete('purge')).toEqual({ canceledJobs: 0 });
   });
 
   it('never catches up on the time of a pause', async () => {

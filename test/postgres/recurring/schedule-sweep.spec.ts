@@ -58,8 +58,14 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
     await before.runtime.close();
     // From now on it has no node: the window begins.
     expect(await look(0)).toBeUndefined();
-    expect(await look(CONVERGENCE_MS - 10_000)).toBeUndefined();
-    expect(await look(CONVERGENCE_MS + 1_000)).toBeInstanceOf(Date);
+    const endMs = Number((await fixture.row('old')).dormantSince) + CONVERGENCE_MS;
+    const lookAt = async (ms: number): Promise<Date | undefined> => {
+      after.real.travel(0);
+      return look(ms - Number(await fixture.schedules(after).now()));
+    };
+    // A slow first sweep may reach the end of the window, so the stored time of the removal shows whether it was early.
+    await lookAt(endMs - 200);
+    expect(Number(await lookAt(endMs))).toBeGreaterThanOrEqual(endMs);
     expect(lines).toEqual([
       expect.stringMatching(
         /^Removed 1 recurring schedule .*: "old"\. Its waiting jobs were canceled\. \[SCHEDULES_REMOVED\]$/,

@@ -182,6 +182,7 @@ export const SECTIONS: Sections = {
           'Infinite while the schedule is dormant, so that no node of 0.4.0 removes it. A removed schedule has a time here until its jobs are canceled.',
         dormant_at: 'Since when no live node declares the schedule.',
         dormant_next_at: 'The due time of a dormant schedule, whose next_at is null.',
+        woke_at: 'When the last dormancy ended. The due times before that are subject to misfire.',
         extras: 'What each job gets under the key ratchet:extras of its metadata.',
         features: 'Only nodes of 0.4.0 write and read this column.',
         key_orders: 'The order of the keys in the payload and the context, if jsonb changes that order.',

@@ -15,7 +15,11 @@ import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData } from '../memory-session.js';
 
 export function declaringNodes({ cluster }: MemoryData): DeclaringNode[] {
-  return [...cluster.nodes.values()].map((node) => ({ ...node.registration, ...node }));
+  return [...cluster.nodes.values()].map((node) => ({
+    ...node.registration,
+    ...node,
+    hasUnsavedSchedules: node.registration.profile?.hasUnsavedSchedules,
+  }));
 }
 
 export function updateDormancy(data: MemoryData, now: Date, isSweep = false): void {
@@ -24,6 +28,7 @@ export function updateDormancy(data: MemoryData, now: Date, isSweep = false): vo
     if (schedule.spec.origin !== 'annotation' || schedule.removedAt) continue;
     const jobs = [...data.schedules.liveJobs(schedule)];
     if (declared.has(schedule.spec.id)) {
+      if (schedule.dormantAt) schedule.wokeAt = now;
       schedule.dormantAt = undefined;
       for (const job of jobs.filter(({ scheduleHold }) => scheduleHold === 'dormant')) {
         job.scheduleHold = undefined;

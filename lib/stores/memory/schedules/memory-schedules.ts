@@ -6,7 +6,7 @@
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import type { ScheduleDates } from '../../../jobs/definition/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
-import { isDormant } from '../../../store/rules/dormancy.js';
+import { isDeclared, isDormant } from '../../../store/rules/dormancy.js';
 import {
   type FiringPlan,
   isOutsideDates,
@@ -120,12 +120,18 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   override delete(
     ids: readonly string[],
     sparedJobIds?: readonly string[],
+    keepsDeclared = false,
   ): Promise<readonly DeletedSchedule[]> {
     return this.session.run((now) =>
-      this.#findByIds(ids).map((schedule) => {
-        this.#table.byId.delete(schedule.spec.id);
-        return { id: schedule.spec.id, canceled: this.#cancelJobs(schedule, now, sparedJobIds) };
-      }),
+      this.#findByIds(ids)
+        .filter(
+          ({ spec, removedAt }) =>
+            !keepsDeclared || !isDeclared({ ...spec, removedAt }, declaringNodes(this.session.data), now),
+        )
+        .map((schedule) => {
+          this.#table.byId.delete(schedule.spec.id);
+          return { id: schedule.spec.id, canceled: this.#cancelJobs(schedule, now, sparedJobIds) };
+        }),
     );
   }
 
@@ -133,8 +139,10 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     return this.session.run((now) => {
       const { leases } = this.session.data;
       const all = [...this.#table.byId.values()].flatMap(
-        ({ spec, revision, anchor, nextAt, lastAt, untold, dormantAt }) =>
-          nextAt && nextAt <= now && !dormantAt ? { ...spec, revision, anchor, nextAt, lastAt, untold } : [],
+        ({ spec, revision, anchor, nextAt, lastAt, untold, dormantAt, wokeAt }) =>
+          nextAt && nextAt <= now && !dormantAt
+            ? { ...spec, revision, anchor, nextAt, lastAt, untold, ...(wokeAt && { wokeAt }) }
+            : [],
       );
       const isHeld = all.length > 0 && !leases.take(RECURRING_LEASE, ownerOf(node), leaseMs, now);
       const due = isHeld ? [] : all.filter(({ id }) => !except.includes(id));

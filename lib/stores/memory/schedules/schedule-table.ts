@@ -31,6 +31,8 @@ export interface MemorySchedule {
   untold: number;
   /** Since when no live node declares this `@Recurring` schedule. */
   dormantAt: Date | undefined;
+  /** When the last dormancy ended. */
+  wokeAt?: Date | undefined;
   removedAt: Date | undefined;
 }
 
@@ -44,8 +46,7 @@ export class ScheduleTable {
     private readonly cluster: ClusterTable,
   ) {
     jobs.watch((job, _before, change) => {
-      const { metadata } = job.job;
-      const run = metadata?.includes(RECURRENCE_KEYS.schedule) && recurrenceOf(parsed(metadata));
+      const run = runOf(job);
       if (!run) return;
       const { scheduleId: id, scheduledFor: at } = run;
       const schedule = change?.state.status === 'succeeded' ? this.byId.get(id) : undefined;
@@ -60,6 +61,11 @@ export class ScheduleTable {
 
   liveJobs({ spec }: MemorySchedule): ReadonlySet<MemoryJob> {
     return this.#liveJobs.get(spec.id) ?? new Set();
+  }
+
+  isOfDormantSchedule(job: MemoryJob): boolean {
+    const id = runOf(job)?.scheduleId;
+    return id !== undefined && this.byId.get(id)?.dormantAt !== undefined;
   }
 
   allLiveJobs(): MemoryJob[] {
@@ -104,4 +110,8 @@ export class ScheduleTable {
       if (nextAt && !dormantAt && nextAt.getTime() > afterMs) nextMs = Math.min(nextMs, nextAt.getTime());
     return nextMs === Infinity ? undefined : Math.max(0, nextMs - now.getTime());
   }
+}
+
+function runOf({ job: { metadata } }: MemoryJob): ReturnType<typeof recurrenceOf> {
+  return metadata?.includes(RECURRENCE_KEYS.schedule) ? recurrenceOf(parsed(metadata)) : undefined;
 }

@@ -68,6 +68,7 @@ function changeableFieldsOf({ lanes, handlers, profile, disabled = {} }: NodeReg
     lanes,
     handlers,
     profile: profile && JSON.stringify(profile),
+    hasUnsavedSchedules: profile?.hasUnsavedSchedules ?? false,
     disabled: Object.entries(disabled).map(([lane, priorities]) => ({ lane, priorities })),
   };
 }

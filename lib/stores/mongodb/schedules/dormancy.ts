@@ -9,6 +9,7 @@ import {
   actionAfterDeletion,
   declarationsOf,
   type DeclaringNode,
+  isDeclared,
   needsHold,
   type ScheduleHold,
 } from '../../../store/rules/dormancy.js';
@@ -37,8 +38,31 @@ const BY_SCHEDULE = { projection: HEAD, hint: 'liveScheduleId', batchSize: JOBS_
 export function readDeclaringNodes(
   database: Database,
 ): Promise<(DeclaringNode & { readonly handlers: readonly string[] })[]> {
-  const projection = { schedules: 1, handlers: 1, state: 1, startedAt: 1, heartbeatAt: 1, graceMs: 1 };
+  const projection = {
+    schedules: 1,
+    handlers: 1,
+    state: 1,
+    startedAt: 1,
+    heartbeatAt: 1,
+    graceMs: 1,
+    hasUnsavedSchedules: 1,
+  };
   return database.nodes.find({}, { projection }).toArray();
+}
+
+/**
+ * Returns the schedules that a live node declares. A node that registers later wakes its schedules, and that write conflicts
+ * with the caller's transaction.
+ */
+export async function declaredAmong(
+  database: Database,
+  schedules: readonly ScheduleDocument[],
+): Promise<ScheduleDocument[]> {
+  if (schedules.every(({ origin }) => origin !== 'annotation')) return [];
+  const nodes = await readDeclaringNodes(database);
+  return schedules.filter(({ _id: id, origin, removedAt }) =>
+    isDeclared({ id, origin, removedAt }, nodes, database.now),
+  );
 }
 
 /** Never rejects, because no node may fail to start or leave over this. The nodes repeat the update. */
@@ -88,7 +112,10 @@ async function mark(
   dormantAt: Date | undefined,
 ): Promise<boolean> {
   const { _id, writes } = schedule;
-  const update = scheduleUpdate(storedTimes(withRealTimes(schedule), dormantAt));
+  const update = scheduleUpdate({
+    ...storedTimes(withRealTimes(schedule), dormantAt),
+    ...(!dormantAt && { wokeAt: database.now }),
+  });
   const writing = schedulesOf(database).updateOne({ _id, writes }, update, { maxTimeMS: LOCK_WAIT_MS });
   return (await tolerate(CODE.timeLimit, writing))?.matchedCount !== 0;
 }

@@ -7,7 +7,8 @@
  * from the saved due time if it declares the schedule. The far `orphanedAt` keeps the node from removing the schedule.
  */
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
-import type { ScheduleDocument } from './schedule-documents.js';
+import type { Database } from '../database.js';
+import { type ScheduleDocument, schedulesOf } from './schedule-documents.js';
 
 type Times = Pick<ScheduleDocument, 'enabled' | 'anchor' | 'nextAt' | 'updatedAt'>;
 type StoredTimes = Times & Pick<ScheduleDocument, 'awake' | 'dormantAt' | 'orphanedAt'>;
@@ -43,4 +44,14 @@ export function dormantSince({
   orphanedAt,
 }: Pick<ScheduleDocument, 'dormantAt' | 'orphanedAt'>): Date | undefined {
   return isNever(orphanedAt) ? dormantAt : undefined;
+}
+
+/** Returns those of the ids whose schedules are marked as dormant. */
+export async function dormantAmong(database: Database, ids: readonly string[]): Promise<ReadonlySet<string>> {
+  if (ids.length === 0) return new Set();
+  const options = { projection: { dormantAt: 1, orphanedAt: 1 }, batchSize: ids.length + 1 };
+  const schedules = await schedulesOf(database)
+    .find({ _id: { $in: ids } }, options)
+    .toArray();
+  return new Set(schedules.filter(dormantSince).map(({ _id }) => _id));
 }

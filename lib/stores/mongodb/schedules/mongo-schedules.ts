@@ -81,8 +81,16 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
   override delete(
     ids: readonly string[],
     sparedJobIds?: readonly string[],
+    keepsDeclared?: boolean,
   ): Promise<readonly DeletedSchedule[]> {
-    return deleteSchedules(this.database, (work) => this.#write(work), ids, !!this.appSession, sparedJobIds);
+    return deleteSchedules(
+      this.database,
+      (work) => this.#write(work),
+      ids,
+      !!this.appSession,
+      sparedJobIds,
+      keepsDeclared,
+    );
   }
 
   override within(transaction: MongoTransaction): Promise<SchedulesWithin> {
@@ -145,7 +153,7 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
     return this.database.request('service', () => cancelLeftJobs(this.database, jobIds));
   }
 
-  /** A node that registers wakes its schedules. So either the removal is dropped, or that node finds the schedule removed. */
+  /** A node that starts wakes its schedules, and then reads them. So either the removal is dropped, or that node finds the schedule removed. */
   override sweep(windowMs: number): Promise<readonly string[]> {
     const { database } = this;
     return database.request('service', async () => {
@@ -227,10 +235,19 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
     for await (const schedule of cursor) {
       if (due.length + broken.length === limit || length > MAX_PAYLOAD_LENGTH)
         return { due, broken, more: true };
-      const { _id: id, revision, anchor, nextAt = now, lastAt, untold } = schedule;
+      const { _id: id, revision, anchor, nextAt = now, lastAt, untold, wokeAt } = schedule;
       const fault = faultOf(schedule);
       if (fault) broken.push({ id, revision, fault });
-      else due.push({ ...specOf(schedule), revision, anchor, nextAt, lastAt, untold });
+      else
+        due.push({
+          ...specOf(schedule),
+          revision,
+          anchor,
+          nextAt,
+          lastAt,
+          untold,
+          ...(wokeAt && { wokeAt }),
+        });
       length += fault ? 0 : schedule.template.payload.length;
     }
     return { due, broken, more: false };

@@ -37,6 +37,8 @@ export interface ScheduleDocument extends Omit<ScheduleSpec, 'id'> {
   /** Since when no live node declares the schedule. `dormant-document.ts` explains this field and `awake`. */
   readonly dormantAt?: Date | undefined;
   readonly awake?: { readonly anchor: Date; readonly updatedAt: Date } | undefined;
+  /** When the last dormancy ended. */
+  readonly wokeAt?: Date | undefined;
   /** Far in the future while the schedule is dormant. A removed schedule keeps this field until its jobs are canceled. */
   readonly orphanedAt?: Date | undefined;
   readonly removedAt?: Date | undefined;

@@ -16,7 +16,7 @@ import { requireFittingJobs } from '../insert/job-size.js';
 import { changeWithin } from '../jobs/change-jobs.js';
 import { ruleOf } from '../jobs/job-actions.js';
 import { HEAD } from '../jobs/job-document.js';
-import { holdJobsWithin } from './dormancy.js';
+import { declaredAmong, holdJobsWithin } from './dormancy.js';
 import { dormantSince, storedTimes, withRealTimes } from './dormant-document.js';
 import {
   historyOf,
@@ -139,22 +139,27 @@ export async function deleteSchedules(
   ids: readonly string[],
   isInApp: boolean,
   sparedJobIds?: readonly string[],
+  keepsDeclared = false,
 ): Promise<DeletedSchedule[]> {
   const deleted = new Map<string, string[]>();
   for (let isDone = ids.length === 0; !isDone;) {
-    const { schedules, canceled, hasMore } = await inTransaction(async (session) => {
-      const found = await readSchedules(database, session, { _id: { $in: ids } });
+    const { schedules, kept, canceled, hasMore } = await inTransaction(async (session) => {
+      const stored = await readSchedules(database, session, { _id: { $in: ids } });
+      const declared = keepsDeclared ? await declaredAmong(database, stored) : [];
+      const found = stored.filter((schedule) => !declared.includes(schedule));
       const jobs = await cancelJobs(database, session, found, sparedJobIds);
       const isLast = found.length > 0 && jobs.length < CANCEL_CHUNK;
       if (isLast) await holdJobsWithin(database, session, found, 'deleted', sparedJobIds);
       return {
         schedules: found,
+        kept: declared,
         canceled: jobs,
         hasMore: isLast && (await deleteDocuments(database, session, found)),
       };
     });
     for (let isLeft = hasMore && !isInApp; isLeft;)
       isLeft = await inTransaction((session) => deleteDocuments(database, session, schedules));
+    for (const { _id } of kept) deleted.delete(_id);
     for (const { _id } of schedules)
       deleted.set(_id, [
         ...(deleted.get(_id) ?? []),

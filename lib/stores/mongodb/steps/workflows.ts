@@ -13,6 +13,8 @@ import {
   narrowedTo,
   type WorkflowPage,
 } from '../../../store/jobs/job-control.js';
+import { afterAction } from '../../../store/rules/actions.js';
+import { holdAfterRedrive } from '../../../store/rules/dormancy.js';
 import { batchAfterRedrive } from '../../../store/rules/waits.js';
 import {
   batchesToSendAgain,
@@ -45,6 +47,7 @@ import { allOf, filterOf, type JobFilter } from '../jobs/job-filter.js';
 import { redriveKeyed } from '../jobs/redrive-keyed.js';
 import { scanJobs } from '../jobs/scan-jobs.js';
 import { supersededIds } from '../jobs/superseded-jobs.js';
+import { dormantAmong } from '../schedules/dormant-document.js';
 import { LIVE, progressOfBatches } from './batches.js';
 import { firstTimerOf } from './job-changes.js';
 import { batchesOf } from './step-documents.js';
@@ -96,13 +99,22 @@ async function redriveJobs(
   // The job's next execution deletes the records that name these batches. Until then, the flag only repeats the records.
   if (superseded.length > 0)
     await batchesOf(database).updateMany({ _id: { $in: superseded } }, { $set: { isSuperseded: true } });
-  const withUndo: JobRule = (job, now) => {
+  const dormantIds = await dormantAmong(
+    database,
+    jobs.flatMap(({ scheduleId }) => scheduleId ?? []),
+  );
+  const redriving: JobRule = (job, now) => {
     const change = rule(job, now);
-    return change && { ...change, state: { ...change.state, undo: undoById.get(job._id) } };
+    if (!change) return undefined;
+    const state = { ...change.state, undo: undoById.get(job._id) };
+    if (job.scheduleId === undefined) return { ...change, state };
+    const scheduleHold = holdAfterRedrive(state, dormantIds.has(job.scheduleId));
+    const paused = scheduleHold && afterAction(state, { kind: 'pause' }, now);
+    return { ...change, state, ...paused, fields: { ...change.fields, scheduleHold } };
   };
   const plan = (part: readonly JobHead[] = []): ChangedJob[] =>
     part.flatMap((before) => {
-      const change = withUndo(before, database.now);
+      const change = redriving(before, database.now);
       return change ? { before, change } : [];
     });
   // The job of a batch has no business key.
@@ -112,7 +124,7 @@ async function redriveJobs(
   const children = plan(parts.children);
   const isWritten = children.length === 0 || (await redriveChildren(database, children));
   const keyed = await redriveKeyed(database, plan(parts.keyed));
-  const plain = await changeJobs(database, parts.plain ?? [], withUndo);
+  const plain = await changeJobs(database, parts.plain ?? [], redriving);
   return {
     changed: [...(isWritten ? children : []), ...keyed.changed, ...plain.changed],
     locked: [...(isWritten ? [] : children.map(({ before }) => before)), ...keyed.locked, ...plain.locked],

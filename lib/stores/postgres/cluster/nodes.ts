@@ -46,7 +46,7 @@ export function returnNode(session: PostgresSession, node: NodeRegistration): Pr
 
 /**
  * Builds the statement that registers a node. The statement also clears `orphaned_at` on the schedules that the node
- * declares, and a trigger then wakes those that are dormant.
+ * declares. The dormant ones wake once the node has saved them.
  *
  * This statement and the cleanup of dormant schedules both lock the schedule's row. So either the cleanup sees the new
  * node and keeps the schedule, or the node later sees that the schedule was removed.

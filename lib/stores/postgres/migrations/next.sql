@@ -19,7 +19,8 @@ declare
   changes text[] := array[
     'drop trigger if exists reserved_job_failed on dead_letter',
     'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb, '
-      'add column if not exists dormant_at timestamptz, add column if not exists dormant_next_at timestamptz',
+      'add column if not exists dormant_at timestamptz, add column if not exists dormant_next_at timestamptz, '
+      'add column if not exists woke_at timestamptz',
     'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
@@ -121,3 +122,5 @@ create or replace trigger dormant_changed before update on "ratchet".schedule
   for each row when (new.dormant_at is not null or old.dormant_at is not null) execute function "ratchet".keep_dormant();
 create or replace trigger dormant_fired after update of job_seq on "ratchet".schedule
   for each row when (new.dormant_at is not null) execute function "ratchet".hold_new_jobs();
+create or replace trigger redriven_run after delete on "ratchet".dead_letter
+  for each row when (old.metadata ->> 'ratchet:schedule' is not null) execute function "ratchet".hold_redriven_run();

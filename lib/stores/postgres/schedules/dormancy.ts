@@ -1,6 +1,6 @@
 /**
  * Calls the SQL function `update_dormancy` for the PostgreSQL schedule store. A trigger on the table `node` already calls
- * that function, so this only catches up on locked rows, and on a node whose heartbeats have resumed.
+ * that function, so this only catches up on locked rows, and on a node that has saved its schedules or whose heartbeats have resumed.
  */
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql/statements.js';

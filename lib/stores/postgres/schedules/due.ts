@@ -57,7 +57,7 @@ chosen as materialized (
 )
 select 'due' as tag, h.key as id, s.revision::text as revision, to_json(s)::text as row
   from chosen h cross join lateral (
-    select ${SCHEDULE_COLUMNS} from ${schema}.schedule s where s.id = h.key limit 1
+    select ${SCHEDULE_COLUMNS}, ${epochMs('s.woke_at')} as woke_at from ${schema}.schedule s where s.id = h.key limit 1
   ) s
 union all
 select 'end', null, null, json_build_object(

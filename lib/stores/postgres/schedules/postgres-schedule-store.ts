@@ -31,11 +31,12 @@ export function postgresScheduleStore(session: PostgresSession): Required<Schedu
     now: () => session.now(),
 
     ...readsAndWrites(),
-    delete: (ids, sparedJobIds) => removal.delete(ids, undefined, sparedJobIds),
+    delete: (ids, ...options) => removal.delete(ids, undefined, ...options),
     within: (transaction) =>
       Promise.resolve({
         ...readsAndWrites(transaction),
-        delete: (ids) => withCommitGuard(session, transaction, () => removal.delete(ids, transaction)),
+        delete: (ids, ...options) =>
+          withCommitGuard(session, transaction, () => removal.delete(ids, transaction, ...options)),
       }),
 
     due: (request) => dueSchedules(session, request),

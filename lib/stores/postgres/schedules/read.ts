@@ -191,6 +191,8 @@ function decodeOccurrence(row: Row): OccurrenceRow {
 /** The stored fields of a schedule, without the fields that are computed when the schedule is read. */
 type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'dormant' | 'switchedOff'> & {
   readonly untold: number;
+  /** Only the query for due schedules selects this column. */
+  readonly wokeAt?: Date | undefined;
 };
 
 /**
@@ -227,7 +229,7 @@ export function readSchedule(text: string): ReadSchedule {
     nextAt: columns.date('next_at'),
     lastAt: columns.date('last_at'),
     paused: columns.flag('paused'),
-    ...defined({ dormantSince: columns.date('dormant_at') }),
+    ...defined({ dormantSince: columns.date('dormant_at'), wokeAt: columns.date('woke_at') }),
     removedAt: columns.date('removed_at'),
     fault: columns.optional('fault', String),
     createdAt: columns.date('created_at') ?? new Date(0),

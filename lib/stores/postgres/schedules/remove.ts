@@ -23,7 +23,17 @@ const DELETE_CHUNK = 20_000;
 
 /** Locks the schedules with the ids in `$1`. A schedule cannot create jobs or occurrences while its row is locked. */
 export const lockSchedules: MakeStatement = (schema) => ({
-  text: `select s.id from ${schema}.schedule s where s.id = any ($1::text[]) order by s.id for update of s`,
+  text: `select s.id, s.origin from ${schema}.schedule s where s.id = any ($1::text[]) order by s.id for update of s`,
+});
+
+/**
+ * Selects those of the schedules in `$2` that a live node declares. `$1` is the clock offset. The statement follows
+ * `lockSchedules`, so it sees a node whose registration has held one of the rows (see cluster/nodes.ts).
+ */
+const selectDeclared: MakeStatement = (schema) => ({
+  text: `
+select s.id from ${schema}.schedule s
+ where s.id = any ($2::text[]) and s.origin = 'annotation' and s.removed_at is null and not ${isDormant(schema, storeClock('$1'))}`,
 });
 
 /** Deletes one chunk of the occurrences of the schedules with the ids in `$1`. */
@@ -206,6 +216,8 @@ delete from ${schema}.schedule
 /** The result of one transaction of `ScheduleRemoval.delete`. */
 interface DeleteStep {
   readonly found: readonly string[];
+  /** The schedules that stay, because a live node declares them. */
+  readonly kept: readonly string[];
   readonly jobs: CanceledJobs['jobs'];
   /** True if no jobs or occurrences were left, so the schedules were deleted. */
   readonly complete: boolean;
@@ -228,16 +240,20 @@ export class ScheduleRemoval {
     ids: readonly string[],
     transaction?: StoreTransaction,
     sparedJobIds: readonly string[] = [],
+    keepsDeclared = false,
   ): Promise<readonly DeletedSchedule[]> {
     const canceled = new Map<string, string[]>();
     for (let complete = ids.length === 0; !complete;) {
       const step = await this.session.withPartitions(
         () =>
           transaction
-            ? this.#deleteStep(ids, sparedJobIds, transaction)
-            : ownTransaction(this.session, (inside) => this.#deleteStep(ids, sparedJobIds, inside)),
+            ? this.#deleteStep(ids, sparedJobIds, keepsDeclared, transaction)
+            : ownTransaction(this.session, (inside) =>
+                this.#deleteStep(ids, sparedJobIds, keepsDeclared, inside),
+              ),
         transaction,
       );
+      for (const id of step.kept) canceled.delete(id);
       for (const id of step.found) if (!canceled.has(id)) canceled.set(id, []);
       for (const { id, schedule } of step.jobs) canceled.get(schedule)?.push(id);
       complete = step.complete;
@@ -246,19 +262,27 @@ export class ScheduleRemoval {
   }
 
   async #deleteStep(
-    ids: readonly string[],
+    givenIds: readonly string[],
     sparedJobIds: readonly string[],
+    keepsDeclared: boolean,
     inside: StoreTransaction,
   ): Promise<DeleteStep> {
     const { session } = this;
-    const found = await writeInside(session, lockSchedules, [ids], 1, inside);
+    const idsOf = (rows: readonly Row[]): string[] => rows.map((row) => row['id'] as string);
+    const locked = await writeInside(session, lockSchedules, [givenIds], 1, inside);
+    const kept =
+      keepsDeclared && locked.some((row) => row['origin'] === 'annotation')
+        ? idsOf(await session.app(selectDeclared, [session.offsetMs, givenIds], inside))
+        : [];
+    const isGoing = (id: string): boolean => !kept.includes(id);
+    const ids = givenIds.filter(isGoing);
     const canceled = decodeCanceledJobs(
       await writeInside(session, cancelJobsOf, [session.offsetMs, ids, sparedJobIds], 2, inside),
     );
     const [occurrences] = await writeInside(session, deleteOccurrencesOf, [ids], 1, inside);
     const complete = canceled.complete && Number(occurrences?.['deleted']) < DELETE_CHUNK;
     if (complete) await writeInside(session, deleteSchedules, [ids, sparedJobIds], 1, inside);
-    return { found: found.map((row) => row['id'] as string), jobs: canceled.jobs, complete };
+    return { found: idsOf(locked).filter(isGoing), kept, jobs: canceled.jobs, complete };
   }
 
   async sweep(windowMs: number): Promise<readonly string[]> {

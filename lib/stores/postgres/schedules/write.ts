@@ -82,7 +82,8 @@ locked as materialized (
 updated as (
   update ${schema}.schedule s
      set ${COLUMNS.map((column) => `${column} = l.${column}`).join(', ')},
-         next_at = case when l.keeps_next then s.next_at else l.next_at end, revision = ${nextRevision(schema)},
+         next_at = case when l.keeps_next then s.next_at else l.next_at end,
+         dormant_next_at = case when l.keeps_next then s.dormant_next_at end, revision = ${nextRevision(schema)},
          updated_at = l.now, fault = null, orphaned_at = null, removed_at = null
     from locked l where s.id = any (array[l.id])
   returning s.id

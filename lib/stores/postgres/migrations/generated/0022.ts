@@ -15,7 +15,8 @@ declare
   changes text[] := array[
     'drop trigger if exists reserved_job_failed on dead_letter',
     'drop trigger if exists due_time_out_of_range on schedule; alter table schedule add column if not exists key_orders jsonb, '
-      'add column if not exists dormant_at timestamptz, add column if not exists dormant_next_at timestamptz',
+      'add column if not exists dormant_at timestamptz, add column if not exists dormant_next_at timestamptz, '
+      'add column if not exists woke_at timestamptz',
     'drop trigger if exists occurrence_enqueued on occurrence; drop trigger if exists occurrence_unchecked on occurrence; '
       'alter table occurrence add column if not exists key_orders jsonb',
     'drop trigger if exists retention_checked on lease',
@@ -1472,6 +1473,16 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.hold_redriven_run() returns trigger language plpgsql
+set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
+begin
+  if not exists (select from job j where j.id = old.id) then return null; end if;
+  update job j set metadata = j.metadata - 'ratchet:hold' where j.id = old.id and j.metadata ->> 'ratchet:hold' is not null;
+  perform hold_schedule_jobs(array[s.id]) from schedule s where s.id = old.metadata ->> 'ratchet:schedule' and s.dormant_at is not null;
+  return null;
+end
+$ratchet$;
+
 create or replace function $schema$.hold_schedule_jobs(schedule_ids text[]) returns void language plpgsql
 set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 begin
@@ -1515,12 +1526,12 @@ begin
   perform pg_advisory_xact_lock(hashtext('nestjs-ratchet dormancy'), 'schedule'::regclass::oid::integer);
   with live as (
     select n.schedules, n.grace_ms from node n
-     where n.state = 'running' and (coalesce(n.grace_ms, 0) = 0
+     where n.state = 'running' and n.profile ->> 'hasUnsavedSchedules' is null and (coalesce(n.grace_ms, 0) = 0
            or n.heartbeat_at >= (select max(o.started_at) from node o) - n.grace_ms * interval '1 millisecond')
   )
   select array(select unnest(schedules) from live intersect select unnest(decorated)), exists (select from live where grace_ms > 0)
     into declared, has_worker;
-  update schedule set dormant_at = null where id = any (array(
+  update schedule set dormant_at = null, woke_at = date_trunc('milliseconds', marked_at) where id = any (array(
     select s.id from schedule s where s.id = any (declared) and s.dormant_at is not null for update skip locked));
   update job j
      set status = case j.status when 2 then 0 else j.status end, pause_requested = false, metadata = j.metadata - 'ratchet:hold'
@@ -1548,7 +1559,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
@@ -1586,6 +1597,8 @@ create or replace trigger dormant_changed before update on $schema$.schedule
   for each row when (new.dormant_at is not null or old.dormant_at is not null) execute function $schema$.keep_dormant();
 create or replace trigger dormant_fired after update of job_seq on $schema$.schedule
   for each row when (new.dormant_at is not null) execute function $schema$.hold_new_jobs();
+create or replace trigger redriven_run after delete on $schema$.dead_letter
+  for each row when (old.metadata ->> 'ratchet:schedule' is not null) execute function $schema$.hold_redriven_run();
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_22($schema$.job) returns boolean language sql immutable return true;

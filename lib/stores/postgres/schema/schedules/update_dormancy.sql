@@ -15,12 +15,12 @@ begin
   perform pg_advisory_xact_lock(hashtext('nestjs-ratchet dormancy'), 'schedule'::regclass::oid::integer);
   with live as (
     select n.schedules, n.grace_ms from node n
-     where n.state = 'running' and (coalesce(n.grace_ms, 0) = 0
+     where n.state = 'running' and n.profile ->> 'hasUnsavedSchedules' is null and (coalesce(n.grace_ms, 0) = 0
            or n.heartbeat_at >= (select max(o.started_at) from node o) - n.grace_ms * interval '1 millisecond')
   )
   select array(select unnest(schedules) from live intersect select unnest(decorated)), exists (select from live where grace_ms > 0)
     into declared, has_worker;
-  update schedule set dormant_at = null where id = any (array(
+  update schedule set dormant_at = null, woke_at = date_trunc('milliseconds', marked_at) where id = any (array(
     select s.id from schedule s where s.id = any (declared) and s.dormant_at is not null for update skip locked));
   update job j
      set status = case j.status when 2 then 0 else j.status end, pause_requested = false, metadata = j.metadata - 'ratchet:hold'

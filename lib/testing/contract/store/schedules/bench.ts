@@ -26,6 +26,8 @@ export const HOLDER: NodeRef = { id: 'contract', epoch: '1' };
 const MAX_DUE = 1_000;
 
 /** The fields of a schedule that a test wants to set. The other fields get defaults. */
+const SUCCESS = { outcome: 'succeeded', result: 'null' } as const;
+
 type PartialSpec = Partial<Omit<ScheduleSpec, 'template'>> & { readonly template?: Partial<JobTemplate> };
 
 /** Registers cases that each get a node with a bucket. */
@@ -172,6 +174,10 @@ export class ScheduleCase {
     await this.#exchange(0, jobs);
   }
 
+  async fail(jobs: readonly ClaimedJob[]): Promise<void> {
+    await this.#exchange(0, jobs, { outcome: 'failed', error: 'no' });
+  }
+
   /** Moves the store's clock forward by `ms` while `work` runs, and then resets the clock. */
   async later<T>(ms: number, work: () => Promise<T>): Promise<T> {
     this.jobs.travel(ms);
@@ -182,10 +188,14 @@ export class ScheduleCase {
     }
   }
 
-  #exchange(want: number, ended: readonly ClaimedJob[]): ReturnType<StoreConnection['queue']['exchange']> {
+  #exchange(
+    want: number,
+    ended: readonly ClaimedJob[],
+    end: typeof SUCCESS | { outcome: 'failed'; error: string } = SUCCESS,
+  ): ReturnType<StoreConnection['queue']['exchange']> {
     return this.connection.queue.exchange({
       bucket: this.bucket,
-      settle: ended.map(({ id, claimSeq }) => ({ id, claimSeq, outcome: 'succeeded', result: 'null' })),
+      settle: ended.map(({ id, claimSeq }) => ({ id, claimSeq, ...end })),
       progress: [],
       want,
       handlers: [{ name: 'contract.job', version: 1 }],

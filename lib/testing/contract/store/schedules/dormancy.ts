@@ -1,13 +1,17 @@
 /** Cases for schedules: a `@Recurring` schedule is dormant while no live node declares it, and its jobs wait. */
 import { uuidv7 } from 'uuidv7';
-import type { NodeRef } from '../../../../store/nodes/membership.js';
+import type { NodeRef, NodeRegistration } from '../../../../store/nodes/membership.js';
 import type { ScheduleBench, ScheduleCase } from './bench.js';
 
 const GRACE_MS = 60_000;
 
-function worker(each: ScheduleCase, schedules: readonly string[]): Promise<NodeRef> {
+function registrationOf(schedules: readonly string[]): NodeRegistration {
   const node = { id: `node-${uuidv7()}`, host: 'contract', pid: 1, version: '1', lanes: [], handlers: [] };
-  return each.nodes.registerNode({ ...node, schedules, graceMs: GRACE_MS });
+  return { ...node, schedules, graceMs: GRACE_MS };
+}
+
+function worker(each: ScheduleCase, schedules: readonly string[]): Promise<NodeRef> {
+  return each.nodes.registerNode(registrationOf(schedules));
 }
 
 /** Creates a due schedule that one worker declares, beside a worker that does not. */
@@ -79,6 +83,68 @@ export function describeDormancy(bench: ScheduleBench): void {
     await worker(each, [id]);
     each.expect([await statusOf(each, jobId), (await each.row(id)).waiting]).toEqual(['pending', 1]);
   });
+
+  bench.it('a schedule wakes only when its node has saved it, and reports when it woke', async (each) => {
+    const { id, own } = await declared(each);
+    await each.nodes.removeNode(own);
+    const [node, profile] = [registrationOf([id]), { versions: [], slots: 1, lanes: [], priorityBoostMs: 0 }];
+    const ref = await each.nodes.registerNode({
+      ...node,
+      profile: { ...profile, hasUnsavedSchedules: true },
+    });
+    await each.store.updateDormancy();
+    each.expect(await each.due(id)).toBe(undefined);
+    await each.nodes.updateNode(ref, { ...node, profile });
+    await each.later(GRACE_MS / 2, async () => {
+      await each.store.updateDormancy();
+      each.expect(Number((await each.due(id))?.wokeAt) >= Number(each.at(GRACE_MS / 2))).toBe(true);
+    });
+  });
+
+  bench.it('a write without a due time clears that of a dormant schedule', async (each) => {
+    const { id, own } = await declared(each);
+    await each.nodes.removeNode(own);
+    const row = await each.row(id);
+    await each.store.write([{ spec: row, revision: row.revision, anchor: row.anchor, nextAt: undefined }]);
+    await worker(each, [id]);
+    each.expect((await each.row(id)).nextAt).toBe(undefined);
+  });
+
+  bench.it('delete can keep a schedule that a live node declares, with its jobs', async (each) => {
+    const { id, own } = await declared(each);
+    const { jobId } = await each.createLiveJob(id);
+    each
+      .expect([await each.store.delete([id], [], true), await statusOf(each, jobId)])
+      .toEqual([[], 'pending']);
+    await each.nodes.removeNode(own);
+    each.expect(await each.store.delete([id], [], true)).toEqual([{ id, canceled: [jobId] }]);
+  });
+
+  bench.it('a redriven job of a dormant schedule waits until the schedule wakes', async (each) => {
+    const { id, own } = await declared(each);
+    const { jobId } = await each.createLiveJob(id);
+    await each.fail(await each.claim());
+    await each.nodes.removeNode(own);
+    await each.jobs.redrive(jobId);
+    each.expect([await statusOf(each, jobId), await each.claim()]).toEqual(['paused', []]);
+    await worker(each, [id]);
+    each.expect((await each.claim()).map((job) => job.id)).toEqual([jobId]);
+  });
+
+  for (const end of ['dormant', 'deleted'] as const)
+    bench.it(`a redrive ends the hold with which the job of a ${end} schedule had failed`, async (each) => {
+      const { id, own } = await declared(each);
+      const { jobId } = await each.createLiveJob(id);
+      const claimed = await each.claim();
+      await (end === 'dormant' ? each.nodes.removeNode(own) : each.store.delete([id]));
+      await each.fail(claimed);
+      await worker(each, [id]);
+      await each.jobs.redrive(jobId);
+      each.expect(await statusOf(each, jobId)).toBe('pending');
+      await each.jobs.control({ kind: 'pause' }, { ids: [jobId] });
+      await each.store.sweep(GRACE_MS);
+      each.expect(await statusOf(each, jobId)).toBe('paused');
+    });
 
   bench.it('sweep cancels a job that a deleted schedule has left', async (each) => {
     const { id, other } = await declared(each);
