@@ -256,9 +256,8 @@ export function withTwinGroups(group: string): string[] {
 function twinQueuesOf(debounceKey: string, tenant: string): string[] {
   const prefix = debounceKey.slice(0, debounceKey.indexOf('\t') + 1);
   const key = debounceKey.slice(prefix.length);
-  return [key ? twinKeyOf(key, tenant) : tenant, ...(key === tenant ? [''] : [])].map(
-    (twin) => prefix + twin,
-  );
+  const twin = prefix + (twinKeyOf(key || undefined, tenant) ?? tenant);
+  return key === tenant ? [twin, prefix] : [twin];
 }
 
 /**

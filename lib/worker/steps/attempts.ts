@@ -209,8 +209,9 @@ export class Attempts {
         write = { ...write, advances: false };
         void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       };
-      if (step.surroundingTransaction === undefined)
-        scope.useTransaction = (handle) => (scope.isOver ? undefined : (entering ??= enterLate(handle)));
+      const useTransaction = (handle: unknown): Promise<void> | undefined =>
+        scope.isOver ? undefined : (entering ??= enterLate(handle));
+      if (step.surroundingTransaction === undefined) scope.useTransaction = useTransaction;
       const calling = this.#call(step, scope, key, record);
       if (entered) void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       const result = await calling;

@@ -88,7 +88,7 @@ describeWithTransactions('a key that an open transaction has taken', () => {
     });
     const rival = call().then(
       () => 'answered',
-      ({ code }: { code: string }) => code,
+      (error: unknown) => (error as { code: string }).code,
     );
     // The boot of an app takes more round trips than the call needs to reach the key.
     await (await bootClient()).scheduler.count();

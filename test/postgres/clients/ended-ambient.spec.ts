@@ -40,9 +40,7 @@ describe.each(['Knex', 'Sequelize'])('an enqueue that finds an ended transaction
     await expect(mail(await ended(undefined, undo), 'lost')).rejects.toMatchObject(NOT_ACTIVE);
     const transaction = await ended();
     await mail(transaction, 'kept');
-    await expect(scheduler.enqueue(Mail, 'passed', { transaction } as never)).rejects.toMatchObject(
-      NOT_ACTIVE,
-    );
+    await expect(scheduler.enqueue(Mail, 'passed', { transaction })).rejects.toMatchObject(NOT_ACTIVE);
     expect(await mails()).toEqual(['kept']);
   });
 
@@ -91,7 +89,7 @@ it("joins the outer transaction from the afterCommit hook of Sequelize's savepoi
   clients.push(sequelize);
   const work = (transaction: Transaction, text: string) =>
     sequelize.transaction({ transaction }, async (savepoint) =>
-      savepoint.afterCommit(async () => void (await mail(savepoint, text))),
+      savepoint.afterCommit(() => mail(savepoint, text).then(() => undefined)),
     );
   await expect(sequelize.transaction((tx) => work(tx, 'lost').then(undo))).rejects.toThrow('undone');
   await sequelize.transaction((tx) => work(tx, 'kept'));

@@ -55,7 +55,7 @@ describe.each(['TypeORM 1.x', 'TypeORM 0.3'])('with %s', (client) => {
       source,
       byHand,
       run: async (given: typeof body) => (await start(given)).result(),
-      async fail(given: typeof body) {
+      fail: async (given: typeof body) => {
         const failure = await failureOf(scheduler, await start(given));
         await closed();
         return failure;

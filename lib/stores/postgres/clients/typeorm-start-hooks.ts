@@ -19,7 +19,10 @@ export async function startWithoutHooks(
   const runner = given as Runner;
   const all = dataSourceOf(runner)?.subscribers ?? [];
   const ofApp = all.filter((each) => !each.isOfRatchet && HOOKS.some((hook) => each[hook]));
-  if (ofApp.length === 0) return void (await start());
+  if (ofApp.length === 0) {
+    await start();
+    return undefined;
+  }
   const { broadcaster } = runner;
   const broadcast = broadcaster.broadcast.bind(broadcaster);
   broadcaster.broadcast = (event, ...rest) =>
