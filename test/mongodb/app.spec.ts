@@ -129,8 +129,8 @@ describe('operating an app on MongoDB', () => {
     }
   });
 
-  it('cuts a long error in lists at a word boundary, so that no part of a secret is shown', async () => {
-    const fail = () => Promise.reject(new Error(`cannot reach password=${'s'.repeat(1_200)}`));
+  it('cuts a long error in lists at a word boundary, so that no part of an unrecognized secret is shown', async () => {
+    const fail = () => Promise.reject(new Error(`cannot reach ${'s'.repeat(1_200)}`));
     const { app, scheduler } = await apps.boot({ fail });
     await scheduler.enqueueNamed('fail', {}, { maxRetries: 0 });
     await until(async () => (await scheduler.count({ status: 'failed' })) === 1);
