@@ -39,7 +39,7 @@ it('ends the requests to a frozen primary after the election, and blames no hand
       await elected.promise;
     }
   }
-  const module = RatchetModule.forRoot({ store: mongoStore({ client }) });
+  const module = RatchetModule.forRoot({ store: mongoStore({ client, database: 'test' }) });
   const scheduler = (await apps.boot({ imports: [module], providers: [Orders] })).get(JobScheduler);
   const link = { client, isApps: true, databaseName: undefined, url: undefined };
   const database = new Database(link, standaloneContext());

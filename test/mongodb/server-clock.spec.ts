@@ -14,7 +14,7 @@ afterEach(() => client.close());
 
 it("the store's time is not behind when the process stalls during its first reading of the server's clock", async () => {
   const context = standaloneContext();
-  const database = new Database(await linkClient({ client }, context), context);
+  const database = new Database(await linkClient({ client, database: 'test' }, context), context);
   const hello = () => client.db().command({ hello: 1 });
   jest.spyOn(database.db, 'command').mockImplementationOnce(() => hello().finally(() => sleep(STALL_MS)));
 

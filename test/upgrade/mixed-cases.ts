@@ -237,7 +237,10 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
       for (const [no, lane] of [first, second].entries())
         ids.push(await (await caller.enqueue(mixed.jobs.Debouncer, { no }, { lane })).result());
       const lanes = [second, first];
-      for (const [no, id] of (ids as string[]).entries()) {
+      // The new node merges its call into the old node's job. The old node does not know the tenant's own queue.
+      const isMerged = first === 'old';
+      expect(ids[0] === ids[1]).toBe(isMerged);
+      for (const [no, id] of [...(ids as string[]).entries()].slice(isMerged ? 1 : 0)) {
         await scheduler.move(id, { lane: lanes[no] });
         await until(async () => {
           await scheduler.reschedule(id, { delay: 0 });
