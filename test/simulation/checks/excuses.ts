@@ -99,15 +99,7 @@ function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
       .reduce((sum, other) => sum + countPermits(facts, other, stay), 0);
     if (running >= Math.min(...concurrenciesOf(facts, limit, key, fromMs, toMs))) return true;
   }
-  if (rate) {
-    const sinceMs =
-      fromMs - rate.durationMs - (facts.isCalm(fromMs - rate.durationMs, toMs) ? 0 : UNCONFIRMED_MS);
-    const ofKey = jobs.filter((other) => rateKeyOf(other, limit) === rateKeyOf(job, limit));
-    // The starts that follow a claim count as long as that claim, also if its handler is called late.
-    const firstMs = Math.min(sinceMs, ...ofKey.flatMap((other) => lateClaimsOf(other, sinceMs, toMs)));
-    const starts = ofKey.reduce((sum, other) => sum + countClaims(facts, other, firstMs, toMs), 0);
-    if (starts >= rate.max) return true;
-  }
+  if (rate && countStarts(facts, limit, rate.durationMs, stay) >= rate.max) return true;
   if (!breaker) return false;
   const sinceMs = fromMs - Math.max(breaker.holdMs, UNCONFIRMED_MS) - 1_000;
   const since = {
@@ -119,6 +111,29 @@ function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
     breakersOf(facts).some((each) => each.name === limit.name && each.mayBeOpen(fromMs, toMs)) &&
     jobs.some((other) => wasActive(other, since) || countClaims(facts, other, sinceMs, toMs) > 0)
   );
+}
+
+/** The jobs of a long backlog all ask for the same counts, and counting again would take hours. */
+const startCounts = new WeakMap<Facts, Map<string, number>>();
+
+/** Returns how many starts may have counted against the rate of the job's key during the stay. */
+function countStarts(
+  facts: Facts,
+  limit: LimitPlan,
+  durationMs: number,
+  { job, fromMs, toMs }: Stay,
+): number {
+  const key = rateKeyOf(job, limit);
+  const counts = startCounts.getOrInsertComputed(facts, () => new Map());
+  return counts.getOrInsertComputed(JSON.stringify([limit.name, key, fromMs, toMs]), () => {
+    const sinceMs = fromMs - durationMs - (facts.isCalm(fromMs - durationMs, toMs) ? 0 : UNCONFIRMED_MS);
+    const ofKey = facts.jobs.filter(
+      (other) => other.limits.includes(limit) && rateKeyOf(other, limit) === key,
+    );
+    // The starts that follow a claim count as long as that claim, also if its handler is called late.
+    const firstMs = Math.min(sinceMs, ...ofKey.flatMap((other) => lateClaimsOf(other, sinceMs, toMs)));
+    return ofKey.reduce((sum, other) => sum + countClaims(facts, other, firstMs, toMs), 0);
+  });
 }
 
 /** Returns the earliest claim time of each call in the given time that may first have waited for an aborted handler, as an undo does. */
