@@ -236,7 +236,15 @@ function hasFreeSlot(
     const slots = calls.filter((call) => (lane ?? call.lane) === call.lane).map(({ slot }) => slot);
     return new Set(slots).size + others.filter((other) => other !== job && isInLane(other)).length;
   };
-  return slotsIn() < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
+  const digestSlots = isBusyWithDigests(facts, fromMs, toMs) ? 1 : 0;
+  return slotsIn() + digestSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
+}
+
+/** A job of the decorated schedule takes no time, but a backlog of them uses a slot from one round trip to the next. */
+function isBusyWithDigests({ history, workload }: Facts, fromMs: number, toMs: number): boolean {
+  const startsMs = history.digest.startsMs.filter((atMs) => atMs >= fromMs && atMs <= toMs);
+  const gapsMs = [...startsMs, toMs].map((atMs, index) => atMs - (startsMs[index - 1] ?? fromMs));
+  return startsMs.length > 0 && gapsMs.every((gapMs) => gapMs <= 5 * workload.settings.latencyMs);
 }
 
 /** Lists the times in which the job took a slot of the node although no handler was called: to expire, or for an undo. */
@@ -245,7 +253,8 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
     .filter((ending) => isExpiry(ending) && ending.executions.at(-1)?.node?.split('.')[0] === node)
     .map(({ atMs }) => ({ fromMs: atMs, toMs: atMs }));
   const undoWaits = job.calls.flatMap((call, index) => {
-    const earlier = job.calls.slice(0, index).findLast(({ process }) => process === call.process);
+    const inProcess = job.calls.slice(0, index).filter(({ process }) => process === call.process);
+    const earlier = inProcess.at(-1);
     if (call.node !== node || !earlier?.abort) return [];
     const isUndo =
       facts.executionOf(call)?.outcome === 'undone' ||
@@ -255,7 +264,9 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
         return seen?.claimSeq === call.claimSeq && seen.isUndoing;
       });
     const fromMs = Math.max(earlier.abort.atMs, call.fromMs - UNDO_WAIT_MS);
-    const toMs = Math.min(call.fromMs, Math.max(earlier.toMs, ...earlier.works.map((work) => work.toMs)));
+    // The step that still runs may belong to any earlier call.
+    const endsMs = inProcess.flatMap((each) => [each, ...each.works].map((span) => span.toMs));
+    const toMs = Math.min(call.fromMs, Math.max(...endsMs));
     return isUndo && fromMs < toMs ? { fromMs, toMs } : [];
   });
   // An undo with nothing to compensate calls no handler. Its claim and its load each take a round trip.

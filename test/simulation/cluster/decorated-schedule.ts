@@ -12,7 +12,7 @@ import { type History } from '../history.js';
 import { type DecoratorPlan, DIGEST } from '../workload/workload.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
-/** The handler takes no time, so it holds no slot that the rules about other jobs count on. Each job needs one retry. */
+/** The handler takes no time, so only a backlog of its jobs holds a slot. Each job needs one retry. */
 export function digestProvider(plan: DecoratorPlan, history: History, process: SimulatedProcess): Type {
   const { everyMs, untilMs, backoffMs, misfire, declaredBy } = plan;
   class Digests {
