@@ -1097,6 +1097,7 @@ create unlogged table "ratchet".key_lock (
   created_at timestamptz not null default clock_timestamp(),
   constraint key_lock_area exclude using gist (area with &&)
 );
+alter table "ratchet".key_lock replica identity full;
 
 -- Says for each debounced or ordered job name where its jobs wait, as a node last declared it. A job with an orderKey
 -- joins that queue at once.

@@ -88,6 +88,8 @@ create unlogged table if not exists "ratchet".key_lock (
   created_at timestamptz not null default clock_timestamp(),
   constraint key_lock_area exclude using gist (area with &&)
 );
+-- A tool may make the table logged, and a publication of all tables would then refuse each delete.
+alter table "ratchet".key_lock replica identity full;
 
 -- <changed functions and views>
 

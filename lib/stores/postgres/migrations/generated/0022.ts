@@ -84,6 +84,8 @@ create unlogged table if not exists $schema$.key_lock (
   created_at timestamptz not null default clock_timestamp(),
   constraint key_lock_area exclude using gist (area with &&)
 );
+-- A tool may make the table logged, and a publication of all tables would then refuse each delete.
+alter table $schema$.key_lock replica identity full;
 
 -- A function may call a function that comes later, and may rely on its caller's search path.
 set local check_function_bodies = off;
