@@ -149,6 +149,7 @@ export {
   type Work,
 } from './operations/reason-store.js';
 export {
+  type LeftJob,
   type BrokenSchedule,
   type DeletedSchedule,
   type DueAnswer,
