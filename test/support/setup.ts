@@ -3,7 +3,6 @@ import 'reflect-metadata';
 import { afterAll, expect, jest } from '@jest/globals';
 import { ConsoleLogger, Logger } from '@nestjs/common';
 import * as fc from 'fast-check';
-import { takeMissingChoices } from '../../lib/jobs/rules/tenant-choices.js';
 import { leaveOutHeartbeatThread } from './heartbeat-thread.js';
 import { needsOf } from './jest/suites.mjs';
 import { keepConnection } from './kept-connection.js';
@@ -32,7 +31,9 @@ Logger.detachBuffer();
 Logger.overrideLogger(new ConsoleLogger());
 
 // The library stays loaded too. A file before may have made definitions without booting an app, and those are not this file's.
-takeMissingChoices();
+// The specs of the clock must mock Node's timers before the library loads.
+if (!specPath.includes('/test/unit/timing/'))
+  (await import('../../lib/jobs/rules/tenant-choices.js')).takeMissingChoices();
 
 // Each run tries the same cases, unless it is asked for others.
 fc.configureGlobal({ seed: Number(process.env['RATCHET_PROPERTY_SEED'] ?? 1) });
