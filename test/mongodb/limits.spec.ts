@@ -305,6 +305,47 @@ describe('a waiting job still starts', () => {
   });
 });
 
+describe('a job that joins a queue without an order', () => {
+  const countFlags = () =>
+    database.db.collection('ratchet.job').countDocuments({ changedQueue: { $exists: true } });
+
+  it('costs no write of a hint if it is behind a backlog, until many such jobs have joined', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { concurrency: 2 });
+    await limited.insert(5);
+    await refresh(limited);
+    await limited.insert(1, '', { delayMs: HOUR_MS });
+    const spy = jest.spyOn(Collection.prototype, 'bulkWrite');
+    expect((await limited.admit()).claimed).toHaveLength(2);
+    expect(spy.mock.contexts.map((one) => (one as Collection).collectionName)).toEqual(['ratchet.job']);
+
+    await limited.insert(64, '', { delayMs: HOUR_MS });
+    await refresh(limited);
+    expect(await countFlags()).toBe(0);
+  });
+
+  it('starts at its time after the backlog in front of it has ended', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { concurrency: 5 });
+    const backlog = await limited.insert(2);
+    await refresh(limited);
+    const later = await limited.insert(1, '', { delayMs: HOUR_MS });
+    expect(await limited.admitIds()).toEqual(backlog.toSorted());
+    expect((await limited.admit()).nextDueInMs).toBeGreaterThan(HOUR_MS - 60_000);
+    scene.travel(HOUR_MS + 1_000);
+    expect(await limited.admitIds()).toEqual(later);
+  });
+
+  it('starts at once if the other jobs of its queue are delayed', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    await limited.insert(1, '', { delayMs: HOUR_MS });
+    await refresh(limited);
+    const ids = await limited.insert(1);
+    expect(idsOf((await limited.admit()).claimed)).toEqual(ids);
+  });
+});
+
 describe('a slow refresh of the hints', () => {
   it('clears the flags behind the job at which its write has stopped', async () => {
     const { scene } = await begin();

@@ -30,6 +30,7 @@ import { CandidateSearch } from './candidate-search.js';
 import { claimWithSeats, groupClaims, type SeatedJob } from './claim-with-seats.js';
 import { isOrdered, isResumed, type LimitKey, limitKeyId, type Seat } from './job-fields.js';
 import {
+  canFlagsWait,
   FIRST_HINTS,
   type Flag,
   flagsAfter,
@@ -249,7 +250,8 @@ export class Admitter {
     const isBehind = [flags, stale, outdated].some(({ length }) => length === REFRESH_BATCH);
     this.#flagCursor = lastQueue ?? '';
     if (hasSkippedFlags) search.nextMs = states.now.getTime();
-    if (flags.length + stale.length + outdated.length === 0) return { firstHints, isBehind };
+    if (stale.length + outdated.length === 0 && canFlagsWait(flags, firstHints))
+      return { firstHints, isBehind };
     await refreshHints(
       database,
       states,

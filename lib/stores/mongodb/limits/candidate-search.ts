@@ -24,12 +24,13 @@ import { LimitSearch, POLL_MS, RECHECK_MS, servesWork } from '../../../store/rul
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import { onlyFilter, prioritiesOf, runnableBy } from '../queue/heads.js';
-import { isOrdered, isResumed, limitKeyId } from './job-fields.js';
+import { isOrdered, isResumed } from './job-fields.js';
 import {
   compareHints,
   firstJobsOf,
   groupOf,
   IN_HINT_ORDER,
+  isOrderedQueue,
   type Move,
   type QueuedJob,
   readFirstJobs,
@@ -190,10 +191,10 @@ export class CandidateSearch extends LimitSearch {
 
   async #readJobs(hints: readonly QueueHint[]): Promise<QueuedCandidate[][]> {
     const { database, states } = this;
-    const isStrict = ({ _id, turns: [first] }: QueueHint): boolean =>
-      first !== undefined &&
-      _id === limitKeyId(first) &&
-      states.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
+    const isStrict = (hint: QueueHint): boolean => {
+      const first = isOrderedQueue(hint) && hint.turns[0];
+      return !!first && states.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
+    };
     const idsOf = (some: readonly QueueHint[]): string[] => some.map(({ _id }) => _id);
     const { heads, busy } = await readFirstJobs(database, idsOf(hints), idsOf(hints.filter(isStrict)));
     const deep: Document[][] = [];

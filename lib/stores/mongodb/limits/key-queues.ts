@@ -12,12 +12,14 @@ import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { CODE } from '../faults.js';
 import { newRevision } from '../jobs/job-document.js';
-import { isOrdered, isResumed } from './job-fields.js';
+import { isOrdered, isResumed, limitKeyId } from './job-fields.js';
 import { type Gate, hintsOf, type QueueHint } from './limit-documents.js';
 import type { LimitStates } from './limit-states.js';
 
 /** The number of flags, and of stale hints, that one refresh takes. */
 export const REFRESH_BATCH = 1_000;
+/** Every admission reads the flags that wait, so more than this many are worth a refresh. */
+const MAX_WAITING_FLAGS = 64;
 /** A refresh waits only this long for a flagged job that an open transaction holds. The flag then stays. */
 const CLEAR_WAIT_MS = 50;
 /** A refresh stops clearing flags after this long, so that its admission still has time to claim. */
@@ -40,6 +42,8 @@ export interface Flag {
   readonly _id: string;
   readonly changedQueue: string;
   readonly changeId: string;
+  /** Undefined if the job has left the queue. */
+  readonly keyQueueMs?: number | undefined;
 }
 export type StaleHint = Pick<QueueHint, '_id' | 'revision' | 'served' | 'changedQueue'>;
 type Listing = Omit<QueueHint, keyof StaleHint | 'isStale'>;
@@ -63,8 +67,26 @@ export function flagsAfter(queueId: string): Document[] {
     { $match: { changedQueue: { $gt: queueId } } },
     { $sort: { changedQueue: 1 } },
     { $limit: REFRESH_BATCH },
-    { $project: { changedQueue: 1, changeId: 1 } },
+    { $project: { changedQueue: 1, changeId: 1, keyQueueMs: 1 } },
   ];
+}
+
+/**
+ * True if a later admission may deal with these flags. That is so if they are few, and if the hint of each flag's queue
+ * is already early enough for the flagged job, as for a retry that joins the end of a backlog. A change of an ordered
+ * queue cannot wait, because it may bring a job of another kind to the front.
+ */
+export function canFlagsWait(flags: readonly Flag[], hints: readonly QueueHint[]): boolean {
+  if (flags.length > MAX_WAITING_FLAGS) return false;
+  const byId = new Map(hints.map((hint) => [hint._id, hint]));
+  return flags.every(({ changedQueue, keyQueueMs = -Infinity }) => {
+    const hint = byId.get(changedQueue);
+    return hint && !hint.gate && !isOrderedQueue(hint) && hint.atMs <= keyQueueMs;
+  });
+}
+
+export function isOrderedQueue({ _id, turns: [first] }: QueueHint): boolean {
+  return first !== undefined && _id === limitKeyId(first);
 }
 
 /**
