@@ -26,6 +26,7 @@ import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { DifferingNumbers } from './differing-numbers.js';
 import { FreedPermits } from './freed-permits.js';
+import { HeldBacklog } from './held-backlog.js';
 import { IgnoredLimits } from './ignored-limits.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
@@ -66,6 +67,7 @@ export class NodeLimits {
   isActive = false;
   readonly reserved: ReservedJobs;
   readonly ignored: IgnoredLimits;
+  readonly held: HeldBacklog;
   /** Undefined until a limit has a circuit breaker. */
   breakers: Breakers | undefined;
   /** Undefined without the module option `context.tenant`. */
@@ -103,6 +105,7 @@ export class NodeLimits {
     const field = parts.settings.context?.tenant;
     if (field !== undefined) this.twins = new TwinQueues(store, this.#limited, field);
     this.ignored = new IgnoredLimits(parts);
+    this.held = new HeldBacklog(clock, this.#limited);
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
     const differing = overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
@@ -206,7 +209,7 @@ export class NodeLimits {
     const { source, logger } = this.parts;
     const { limits: store } = source;
     const admission = { ...request, wantAhead: request.wantAhead ?? 0, limits: this.#declared, ...options };
-    const answer = await this.#freed.reuseIn(() => store.admit(admission));
+    const answer = await this.#freed.reuseIn(() => this.held.admit(admission, (one) => store.admit(one)));
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) logger.warn('LIMIT_LOCK_BUSY');
     if (this.twins) await this.twins.check(answer.claimed);

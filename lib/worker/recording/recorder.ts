@@ -244,6 +244,7 @@ export class Recorder extends Loop {
     const { settlement, late } = outcome;
     bucket.outbox.remove(outcome);
     if (outcome.mayKeepPermits) this.#releaseKept(outcome);
+    if (outcome.job.permits && settlement.isHeld) this.parts.limits.held.add(outcome.job.name);
     if (outcome.job.permits) this.parts.limits.freed(outcome.job.permits);
     // The job was only released to wait for its limits and has not run, so there is nothing to count or emit.
     if (settlement.limits) return;

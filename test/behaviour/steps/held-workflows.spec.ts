@@ -4,10 +4,12 @@ import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import {
   defineJob,
+  defineLimit,
   type JobContext,
   type JobHandle,
   type JobPolicy,
   OnJobFailure,
+  RatchetLimits,
   RatchetMonitor,
 } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
@@ -226,6 +228,30 @@ describe('a held workflow', () => {
     await job.result();
     expect(done).toEqual(['scan', 'false', 'publish']);
   });
+});
+
+it('a job passes the workflows of its limit that have yet to be held, and those are all held too', async () => {
+  const limits = [defineLimit('shared', { concurrency: 2 })];
+  const [Flow, Other] = [defineJob('flow', { limits }), defineJob<undefined, number>('other', { limits })];
+  let [handler, replays] = [GOOD, 0];
+  const { app, scheduler } = await apps.boot({
+    flow: [Flow, (_, ctx: JobContext) => ((replays += 1), handler(ctx, String))],
+    other: [Other, () => replays],
+  });
+  const jobs = await scheduler.enqueueMany(
+    Flow,
+    Array.from({ length: 20 }, () => ({ payload: undefined })),
+  );
+  for (const job of jobs) await hasLeft(scheduler, job);
+  const limitsOfApp = app.get(RatchetLimits);
+  await limitsOfApp.pause('shared');
+  [handler, replays] = [OTHER_KIND, 0];
+  for (const { id } of jobs) await scheduler.signal(Answered, { by: 'ada' }, { key: id });
+  const other = await scheduler.enqueue(Other);
+  await limitsOfApp.resume('shared');
+
+  expect(await other.result()).toBeLessThan(jobs.length / 2);
+  await until(() => replays === jobs.length);
 });
 
 describe('in the test kit', () => {
