@@ -4,6 +4,7 @@
  */
 import type { Observable, Observer } from 'rxjs';
 import { ratchetError } from '../../errors/catalogue.js';
+import { redactErrorText } from '../../errors/secret-text.js';
 import type { Duration } from '../../support/input/values.js';
 import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -151,8 +152,9 @@ export class Watcher implements Awaiter {
     }: Omit<JobState, 'ended'> & Pick<JobWithResult, 'resultGaps'>,
     ended: boolean,
   ): void {
-    const headline =
-      status === 'succeeded' ? undefined : error?.slice(0, ERROR_HEAD_LENGTH).split('\n', 1)[0];
+    const line = status === 'succeeded' ? undefined : error?.slice(0, ERROR_HEAD_LENGTH).split('\n', 1)[0];
+    // Apps send these updates to browsers, and 0.4.0 stored errors with their secrets.
+    const headline = line && redactErrorText(line);
     const text = JSON.stringify({
       id,
       name,

@@ -11,6 +11,7 @@ import {
   redactSecrets,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { lastValueFrom } from 'rxjs';
 import { Operator } from '../../../lib/admin/operator/operator.js';
 import { cli } from '../../support/terminal.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../../behaviour/steps/support.js';
@@ -158,7 +159,7 @@ describe('an error with secrets', () => {
 describe('an error that 0.4.0 has stored with its secrets', () => {
   const OLD = 'Error: GET https://maps.test/?key=hunter2 with Bearer hunter2 failed';
 
-  it('is redacted in explanations, on the dashboard and on the command line', async () => {
+  it('is redacted in explanations, in watch(), on the dashboard and on the command line', async () => {
     const { app, scheduler } = await apps.boot({ run: [Payroll, refuseSalary] });
     const job = await scheduler.enqueue(Payroll, { salary: '1' });
     await failureOf(scheduler, job);
@@ -167,6 +168,7 @@ describe('an error that 0.4.0 has stored with its secrets', () => {
     const operator = app.get(Operator);
     const shown = [
       (await scheduler.explain(job.id)).sentence,
+      await lastValueFrom(scheduler.watch(job.id)),
       await operator.job(job.id),
       await operator.deadLetter(),
       await cli(apps.database.url, `explain ${job.id}`),
