@@ -70,8 +70,9 @@ export const TIME_RULES: Rules = {
         timedOutAfterMs < timeoutMs - restoreMs - pinMs - facts.toleranceMs
       )
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
-      // The time in which Ratchet waits for a recorded step does not count.
-      const limitMs = timeoutMs + REACTION_MS + (call.misfit ? STEP_WAIT_MS : 0);
+      // The time in which Ratchet waits for a recorded step does not count. A replay may wait twice: before and after it
+      // gives up the recorded order of results.
+      const limitMs = timeoutMs + REACTION_MS + (call.misfit ? 2 * STEP_WAIT_MS : 0);
       if (ranMs > limitMs && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
         yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);
     }
@@ -140,9 +141,20 @@ function holdMs(facts: Facts, job: Job, last: RecordedExecution | undefined): nu
   return first && last?.isHeld ? FIRST_HOLD_MS + last.endedMs - first.endedMs + gapsMs(facts, last) : 0;
 }
 
-/** A node puts each replay 20 ms after that of a job which it has just held. */
+/**
+ * A node puts each replay 20 ms after that of a job which it has just held. A hold that follows another outage begins with
+ * a plain snooze, which takes such a gap too.
+ */
 function gapsMs(facts: Facts, { endedMs }: RecordedExecution): number {
-  const holds = facts.jobs.flatMap((job) => facts.executionsOf(job).filter(({ isHeld }) => isHeld));
+  const holds = facts.jobs.flatMap((job) =>
+    facts
+      .executionsOf(job)
+      .filter(
+        ({ isHeld, outcome, claimSeq }) =>
+          isHeld ||
+          (outcome === 'snoozed' && job.calls.some((call) => call.claimSeq === claimSeq && call.misfit)),
+      ),
+  );
   return 20 * (holds.filter((other) => Math.abs(other.endedMs - endedMs) < STEP_WAIT_MS).length - 1);
 }
 
