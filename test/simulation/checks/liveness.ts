@@ -168,6 +168,7 @@ function staysBeforeStartsOf(facts: Facts): Stay[] {
       !sample ||
       seen?.claimSeq !== call.claimSeq - 1 ||
       (mayNeedPoll && job.limits.length > 0) ||
+      mayKeepSlotEmpty(facts, job, sample) ||
       job.definition.debounce ||
       // An undo is claimed earlier than its call shows, if it first waits for a step that still runs.
       slotUsesWithoutHandler(facts, job, call.node).some((span) => overlaps(span, fromMs, toMs))
@@ -186,6 +187,21 @@ function staysBeforeStartsOf(facts: Facts): Stay[] {
       samples: facts.history.samples.filter((each) => overlaps(each, sample.fromMs, toMs)),
     };
   });
+}
+
+/**
+ * True if a limit has waiting jobs both in the job's lane and in another lane. A node that was too busy for a permit which
+ * the other lane had left to it then keeps its next free slot empty for a second.
+ */
+function mayKeepSlotEmpty(facts: Facts, job: Job, { jobs, fromMs, toMs }: Stay['samples'][number]): boolean {
+  const lanesOf = (one: Job) => facts.lanesOf(one, fromMs, toMs);
+  const waiting = facts.jobs.filter(({ id }) => jobs.get(id)?.status === 'waiting');
+  const [beside, elsewhere] = [true, false].map((isBeside) =>
+    waiting
+      .filter((other) => lanesOf(other).some((lane) => lanesOf(job).includes(lane) === isBeside))
+      .flatMap(({ limits }) => limits),
+  );
+  return beside!.some((limit) => elsewhere!.includes(limit));
 }
 
 /** True if the job was due, or what the job was waiting for had happened. */
