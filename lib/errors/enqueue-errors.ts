@@ -2,6 +2,9 @@
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 
+export const CONTINUE_INSTEAD =
+  'To hand the key to a successor, end the handler with return ctx.continue(payload).';
+
 /**
  * A live job (`error.holder`) already has this business key, or two items of one `enqueueMany` call (`error.items`)
  * share the key. See docs/enqueueing.md#keys.
@@ -30,7 +33,8 @@ export class BusinessKeyHeldError extends RatchetError {
     isIrreplaceable = running,
     /** The name of the job that has the key, if an enqueue has found a job of another name. */
     readonly holderName?: string,
-    needsAllTenants = false,
+    /** What the advice must know about the holder. */
+    holderIs?: 'without tenant' | 'caller',
   ) {
     super(
       `BUSINESS_KEY_HELD: businessKey ${showValue(businessKey, 200)} is ` +
@@ -38,7 +42,7 @@ export class BusinessKeyHeldError extends RatchetError {
           ? describeDuplicateItems(items)
           : heldBy(holder) +
             (holderName === undefined
-              ? describeFix(holder, isIrreplaceable, redriven, needsAllTenants)
+              ? describeFix(holder, isIrreplaceable, redriven, holderIs)
               : describeOtherName(holderName))),
     );
   }
@@ -52,10 +56,11 @@ function describeFix(
   holder: string | undefined,
   running: boolean,
   redriven: string | undefined,
-  needsAllTenants: boolean,
+  holderIs: 'without tenant' | 'caller' | undefined,
 ): string {
+  if (holderIs === 'caller') return `, which is the job that makes this call. ${CONTINUE_INSTEAD}`;
   if (redriven !== undefined) {
-    const call = needsAllTenants ? 'The holder has no tenant, so call forAllTenants().cancel' : 'Call cancel';
+    const call = holderIs ? 'The holder has no tenant, so call forAllTenants().cancel' : 'Call cancel';
     const stop = holder === undefined ? 'Cancel the job that holds the key' : `${call}('${holder}')`;
     return (
       `, so job ${redriven} stays in the dead letter. ${stop} or wait until that job has ended, ` +

@@ -231,7 +231,8 @@ export class JobControl {
     if (holder && (await this.reach?.areOfOtherTenants(id, holder)))
       return keyConflictError('redrive', 'businessKey', key);
     const needsAllTenants = !!holder && (await this.reach?.isOutOfReach(holder));
-    return new BusinessKeyHeldError(key, holder, false, undefined, id, false, undefined, needsAllTenants);
+    const holderIs = needsAllTenants ? 'without tenant' : undefined;
+    return new BusinessKeyHeldError(key, holder, false, undefined, id, false, undefined, holderIs);
   }
 
   /** Applies the action to all jobs that match the filter. With `preview: true`, only counts those jobs. */

@@ -13,6 +13,7 @@ import type { CallRecorder, KeepNote } from '../../jobs/replayable-call.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import { handleOf, replayedHandle } from './job-handle.js';
+import { submitJob } from './own-key.js';
 import { identityOfJobs, type SavedJob, savedJob } from './recorded-jobs.js';
 import { type CallFacts, type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
 import { andThen } from '../../support/timing/maybe-promise.js';
@@ -58,7 +59,7 @@ export class SchedulerChildIntake extends ChildIntake {
       this.intake.choose({ name: 'ctx.enqueue', isChild: true }, given, async (transaction) => {
         const validating = andThen(made, (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
         const inserted = await submitOneTraced(this.events, validating, (job) =>
-          this.intake.submit(job, transaction),
+          submitJob(this.intake, job, transaction, parentId),
         );
         const job = await validating;
         const handle = handleOf(this.results, job, inserted);

@@ -23,6 +23,7 @@ import {
   submitTraced,
   transactionOf,
 } from './job-maker.js';
+import { submitJob, submitJobs } from './own-key.js';
 import type { JobSchedulerParts } from '../job-scheduler-parts.js';
 import { recorderOfCaller } from '../../jobs/current-job.js';
 import type { KeepNote } from '../../jobs/replayable-call.js';
@@ -68,7 +69,9 @@ export function enqueueOne(
         keep?.(handle.saved.then(async () => savedJob(handle, await validating)));
         return handle;
       }
-      const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
+      const inserted = await submitOneTraced(events, validating, (job) =>
+        submitJob(intake, job, transaction),
+      );
       const job = await validating;
       const handle = inserted.isSpooled
         ? spooledHandle(parts.spooledResults, job)
@@ -101,7 +104,7 @@ export async function enqueueMany(
         keep?.(handles[0]?.saved.then(async () => savedJobs(handles, await validating)));
         return handles;
       }
-      const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
+      const inserted = await submitTraced(events, validating, (all) => submitJobs(intake, all, transaction));
       const jobs = await validating;
       const handles = inserted[0]?.isSpooled
         ? jobs.map((job) => spooledHandle(parts.spooledResults, job))

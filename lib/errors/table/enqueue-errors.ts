@@ -2,7 +2,7 @@
  * The errors about the options, keys, tenant, transaction and payload of a new job, and about the spool. row.ts
  * explains the format.
  */
-import { BusinessKeyHeldError } from '../enqueue-errors.js';
+import { BusinessKeyHeldError, CONTINUE_INSTEAD } from '../enqueue-errors.js';
 import { asSentence, counted, listFirst, showValue, withFullStop, wrongValue } from '../wording.js';
 import { type ErrorTable, INVALID, type WithCause } from './row.js';
 
@@ -65,6 +65,19 @@ export const ENQUEUE_ERRORS = {
     },
   },
   BUSINESS_KEY_HELD: { class: BusinessKeyHeldError, http: [409, 'Such a job is already queued or running.'] },
+  /**
+   * A running job has enqueued a job with its own name and business key, and with `onConflict: 'return'` or `'interrupt'`.
+   * Use `ctx.continue` instead. This error fails the job without retries.
+   */
+  OWN_BUSINESS_KEY: {
+    name: 'OwnBusinessKeyError',
+    describe: (jobName: string, businessKey: string, onConflict: 'return' | 'interrupt') => ({
+      text:
+        `Job "${jobName}": businessKey ${showValue(businessKey, 200)} is held by the job that makes this call, so ` +
+        `onConflict: '${onConflict}' would ${onConflict === 'return' ? 'return' : 'cancel'} that same job. ${CONTINUE_INSTEAD}`,
+      fields: { businessKey },
+    }),
+  },
   /**
    * The enqueue conflicted with another transaction, for example in a deadlock. Repeat your whole transaction.
    *

@@ -37,7 +37,7 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly timeoutMs?: number;
   readonly businessKey?: string;
   /** Decides what happens if a live job already holds the business key. The default is `reject`. */
-  readonly onConflict?: 'reject' | 'return' | 'replace';
+  readonly onConflict?: 'reject' | 'return' | 'replace' | 'interrupt';
   /** A store must give the job's handler `handlerKeyOf(key)`, and must save that value with the job. */
   readonly idempotencyKey?: {
     readonly key: string;

@@ -9,6 +9,8 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
 import type { BatchResult } from '../../jobs/definition/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
+import { ownKeyError } from '../../client/enqueue/own-key.js';
+import { bareKey } from '../../jobs/rules/job-rules.js';
 import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import { JobContext, type JobDefinition } from '../../jobs/definition/job-definition.js';
@@ -356,10 +358,13 @@ class DirectContext extends JobContext implements TestJobContext {
       id,
       name,
       payload: text,
+      ...job
     } = await this.#maker.make(newId(), definition, payload, options, ['transaction', 'durability'], {
       tenant: this.tenant,
       context: this.#saved,
     });
+    if (name === this.name && this.businessKey !== undefined && bareKey(job.businessKey) === this.businessKey)
+      throw ownKeyError({ ...job, name }, this.jobId);
     const stored: unknown = payload === undefined ? undefined : JSON.parse(text);
     this.recorded.children.push({ id, name, payload: stored, options: options as object });
     if (transaction !== false) step?.childIds.add(id);

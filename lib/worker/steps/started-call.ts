@@ -4,6 +4,7 @@
  */
 import { isRatchetError } from '../../errors/catalogue.js';
 import { BusinessKeyHeldError } from '../../errors/enqueue-errors.js';
+import { currentJob } from '../../jobs/current-job.js';
 import type {
   CallersTenant,
   CallIdentity,
@@ -81,7 +82,17 @@ export async function recordedAnswer<Answer>(
 ): Promise<Answer> {
   if (!note.held) return await call.answerOf(note);
   const { businessKey, holder, running, items, redriven, holderName } = note.held;
-  throw new BusinessKeyHeldError(businessKey, holder, running, items, redriven, running, holderName);
+  const holderIs = holder && holder === currentJob()?.jobId ? 'caller' : undefined;
+  throw new BusinessKeyHeldError(
+    businessKey,
+    holder,
+    running,
+    items,
+    redriven,
+    running,
+    holderName,
+    holderIs,
+  );
 }
 
 /** Limits the calls that are recorded for one job. */
