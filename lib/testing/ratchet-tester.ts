@@ -63,8 +63,8 @@ export interface DrainJobsOptions {
    */
   readonly limit?: number;
   /**
-   * How far `drain` may move the clock. The clock jumps from one due time to the next, so retries, sleeps, delayed jobs
-   * and jobs that wait for a rate limit or a hold also run.
+   * How far `drain` moves the clock, even if no job is left. The clock stops at each due time on the way, so retries,
+   * sleeps, delayed jobs and jobs that wait for a rate limit or a hold also run.
    *
    * @defaultValue `0`, so the clock is not moved
    */
@@ -227,9 +227,10 @@ export class RatchetTester {
         ran.push(...(await this.#executions.startChunk(chunk)));
         continue;
       }
-      if (waitMs > leftMs) return ran;
-      leftMs -= waitMs;
-      await this.#advance(waitMs);
+      if (waitMs > leftMs && leftMs === 0) return ran;
+      const moveMs = Math.min(waitMs, leftMs);
+      leftMs -= moveMs;
+      await this.#advance(moveMs);
     }
   }
 

@@ -158,6 +158,8 @@ describe('a chunk with limits in the test kit', () => {
     await scheduler.enqueueMany(Save, rows(5));
     await tester.drain({ within: '1d' });
     expect(sizesOf(calls)).toEqual([2, 2, 1]);
-    expect(Math.round(((await tester.now()).getTime() - began.getTime()) / 3_600_000)).toBe(1);
+    const { jobs } = await scheduler.find({ status: 'succeeded' });
+    const lastEndMs = Math.max(...jobs.map(({ endedAt }) => Number(endedAt)));
+    expect(Math.round((lastEndMs - began.getTime()) / 3_600_000)).toBe(1);
   });
 });

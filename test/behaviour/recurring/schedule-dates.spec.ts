@@ -74,7 +74,7 @@ describe.each([new ListKit(), new StoreKit()])('schedules in $name', (kit) => {
     const at = await clock();
     const made = await recurring.create({ id: 'a', every: '1h', job: Ping, from: at(2.5), until: at(4.5) });
     expect(made).toMatchObject({ from: at(2.5), until: at(4.5), nextOccurrence: at(2.5), ended: false });
-    await world.tester.drain({ within: '15d' });
+    await world.tester.drain({ within: '6h' });
     expect(ranAt()).toEqual([at(2.5), at(3.5), at(4.5)]);
     expect(await recurring.get('a')).toMatchObject({
       ended: true,

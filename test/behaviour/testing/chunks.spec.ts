@@ -75,11 +75,12 @@ describe('a chunk with split', () => {
 describe('the wait of a chunk in drain', () => {
   it('passes on virtual time, takes in jobs that become due meanwhile, and does not use up the timeout', async () => {
     const { tester, scheduler, calls } = await boot({ size: 10, wait: '1m' });
-    const began = await tester.now();
     for (const [no, delay] of [0, 59_000, 61_000].entries()) await scheduler.enqueue(Save, { no }, { delay });
+    const began = await tester.now();
     expect(outcomesOf(await tester.drain({ within: '1h' }))).toEqual(['succeeded', 'succeeded', 'succeeded']);
     expect(calls).toEqual([[0, 1], [2]]);
-    expect((await tester.now()).getTime() - began.getTime()).toBe(121_000);
+    const { jobs } = await scheduler.find({ status: 'succeeded' });
+    expect(Math.max(...jobs.map(({ endedAt }) => Number(endedAt))) - began.getTime()).toBe(121_000);
   });
 
   it('leaves no job claimed when drain reaches its limit', async () => {

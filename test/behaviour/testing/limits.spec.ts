@@ -197,7 +197,7 @@ describe.each([new ListKit(), new MemoryKit(), new StoreKit()])('limits with $na
     expect(await drain('1m')).toBe('a4');
   });
 
-  it('drain advances through rate windows, but does not advance for a paused limit', async () => {
+  it('drain stops at each rate window, and passes a paused limit', async () => {
     const { tester, stage, enqueue, drain, limits } = await boot(kit);
     const from = Number(await tester.now());
     const hours: number[] = [];
@@ -207,7 +207,7 @@ describe.each([new ListKit(), new MemoryKit(), new StoreKit()])('limits with $na
     await enqueue(Hourly, 'a0 a1 a2 b0');
     expect(await drain('1d')).toBe('a0 b0 a1 a2');
     expect(hours).toEqual([0, 0, 1, 2]);
-    expect(Number(await tester.now()) - from).toBeLessThan(3 * 3_600_000);
+    expect(Math.floor((Number(await tester.now()) - from) / 3_600_000)).toBe(24);
   });
 
   it('holds a limit from within a handler, and snoozes on retryAfter', async () => {
