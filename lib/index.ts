@@ -108,6 +108,7 @@ export {
   type SignalWaitOptions,
   type SleepTime,
   type StepContext,
+  type RenameOptions,
   type StepInfo,
   type StepKind,
   type StepOptions,
@@ -130,6 +131,7 @@ export type {
   BatchPayloads,
   BatchProgress,
   BatchResult,
+  CallOptions,
   EnqueueBatchOptions,
 } from './jobs/definition/batches.js';
 export type { Duration } from './support/input/values.js';

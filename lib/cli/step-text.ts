@@ -22,10 +22,11 @@ export function timelineLines({ steps: entries, earlierSteps }: Timeline): strin
 }
 
 function detailOf(entry: TimelineEntry): string | undefined {
-  const { kind, state, waits = [], batch: of, value, error } = entry;
+  const { kind, state, waits = [], batch: of, child, value, error } = entry;
   const parts = [
     remarkOn(entry),
     waits.length > 0 && `waits for ${waitsText(waits)}`,
+    child && `job ${showValue(child.name)} ${child.id}`,
     of && `${of.id}${of.counts ? `: ${countsText(of.counts)}` : ''}`,
     kind !== 'changed' && headline(jsonCell(value)),
     (state !== 'succeeded' || kind === 'undo') && headline(error),

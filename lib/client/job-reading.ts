@@ -2,7 +2,9 @@
 import type { StepInfo } from '../jobs/definition/steps.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
-import { ENQUEUED, NOTES, SENT } from '../store/steps/step-store.js';
+import { childId } from '../jobs/definition/batches.js';
+import { type CallValue, resultNameOf } from '../store/steps/call-records.js';
+import { CALL_RESULT, ENQUEUED, FORMERLY, NOTES, SENT } from '../store/steps/step-store.js';
 import { defined } from '../support/collections/defined.js';
 import { type JobInfo, jobInfo } from './job-info.js';
 
@@ -34,12 +36,34 @@ export async function* iteratePages(
   }
 }
 
-/** Sets `undone` on the steps whose compensation has succeeded. Each compensation is stored as a separate record. */
-export function markUndone(records: readonly StepInfo[]): StepInfo[] {
+/**
+ * Returns the steps that users see. A compensation and the result of a `ctx.call` are stored as separate records, from which
+ * their steps get `undone` and `value`.
+ */
+export function shownSteps(records: readonly StepInfo[]): StepInfo[] {
   const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
   // The hashes of the children's payloads are only for replays, and would bypass the `redact` hook.
-  const shown = records.filter(({ name }) => !name.startsWith(ENQUEUED) && !name.startsWith(SENT));
+  const hidden = [ENQUEUED, SENT, FORMERLY, CALL_RESULT];
+  const results = new Map(
+    records.flatMap((record) => (record.name.startsWith(CALL_RESULT) ? [[record.name, record]] : [])),
+  );
+  const shown = records
+    .filter(({ name }) => !hidden.some((prefix) => name.startsWith(prefix)))
+    .map((record) => withChild(record, results));
   return shown.map((record) =>
     succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
   );
+}
+
+/** Gives the record of a `ctx.call` its child, and the child's result as its value. */
+function withChild(record: StepInfo, results: ReadonlyMap<string, StepInfo>): StepInfo {
+  const { batchId, jobName } = (record.kind === 'batch' ? (record.value ?? {}) : {}) as Partial<CallValue>;
+  if (batchId === undefined || jobName === undefined) return record;
+  const { value, unreadable } = results.get(resultNameOf(batchId)) ?? {};
+  return {
+    ...record,
+    child: { id: childId(batchId, 0), name: jobName },
+    value,
+    ...(unreadable && { unreadable }),
+  };
 }

@@ -55,7 +55,7 @@ import {
   readWhen,
 } from './job-arguments.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
-import { iterateJobs, markUndone } from './job-reading.js';
+import { iterateJobs, shownSteps } from './job-reading.js';
 import { recordActions } from './replayable-actions.js';
 import { sendSignal } from './workflows/signals.js';
 import type { JobSchedulerParts } from './job-scheduler-parts.js';
@@ -272,7 +272,7 @@ export class JobScheduler {
       input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
     );
     if (!isUuid(id)) return [];
-    return markUndone(await this.#caller.readers().steps.store.steps(id, results));
+    return shownSteps(await this.#caller.readers().steps.store.steps(id, results));
   }
 
   /**

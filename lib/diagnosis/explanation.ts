@@ -117,6 +117,8 @@ export interface ReasonData extends ObstacleData {
   /** The job waits for a batch of jobs. All counts except `total` are capped at 1000. */
   batch: AtStep & {
     batchId: string;
+    /** The job of a `ctx.call`, or the only job of the batch, while that job has not ended. */
+    childId?: string | undefined;
     counts?: { total: number; live: number; failed: number; canceled: number } | undefined;
     /** Set if the batch can never finish because of a deadlock. Lists the jobs that are waiting for each other. */
     cycle?: WaitCycle | undefined;

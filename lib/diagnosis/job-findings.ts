@@ -100,7 +100,7 @@ function* heldFindings({ heldJobs = [] }: JobsFacts): Iterable<FindingDraft> {
       sentence:
         `At least ${counted(jobs.length, 'job')} named ${quoted(name)} ${jobs.length === 1 ? 'is' : 'are'} held, because the last replay did not reach the recorded step ${quoted(step)}. ` +
         `One such job is ${exampleId}. A job fails after it has been held for 24 hours.`,
-      fix: repairHeld(exampleId, undoing),
+      fix: repairHeld(exampleId, step, undoing),
       data: { name, step, count: jobs.length, exampleId },
     };
   }

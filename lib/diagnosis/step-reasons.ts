@@ -82,6 +82,14 @@ function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
   const waited = `${hasWaited(since, facts.now)} at step ${quoted(step)} for batch ${batchId}`;
   if (!facts.steps?.batch) return { ...held, sentence: `${waited}.` };
   const { name, total, live, failed, canceled, exampleId } = facts.steps.batch;
+  if (total === 1 && exampleId)
+    return {
+      ...held,
+      sentence: `${hasWaited(since, facts.now)} at step ${quoted(step)} for its child job ${quoted(name)} (${exampleId}).`,
+      fix: `Wait, or run ${command('explain', exampleId)} to check that job.`,
+      counts: { total, live, failed, canceled },
+      childId: exampleId,
+    };
   const some = (count: number): string =>
     `${count >= MAX_COUNTED && count < total ? 'at least ' : ''}${count}`;
   return {
@@ -164,16 +172,17 @@ export function changedSteps(
       `The job is held, because the handler of job ${quoted(name)} does not fit its recorded step ${quoted(step)}. ` +
       `This uses no retry, but the job fails ${left} unless the code fits by then. The job ${due}`,
     ...delay,
-    fix: delay.fix ?? repairHeld(id, undoing),
+    fix: delay.fix ?? repairHeld(id, step, undoing),
     step,
     error,
     since,
   };
 }
 
-export function repairHeld(id: string, isUndoing = false): string {
+export function repairHeld(id: string, step: string, isUndoing = false): string {
   return (
-    'Deploy code that has this step, usually by rolling the last deploy back, and guard new steps with `ctx.changed`. The job then continues by itself, ' +
+    `If the step was renamed, deploy its new name with the option { formerly: ${step ? JSON.stringify(step) : "'old name'"} }. ` +
+    'Otherwise deploy code that has this step, usually by rolling the last deploy back, and guard new steps with `ctx.changed`. The job then continues by itself, ' +
     `or at once with ${command('run-now', id)}. ` +
     (isUndoing
       ? ''

@@ -26,7 +26,7 @@ export interface JobFailureFacts {
 /**
  * The job failed permanently, and is in the dead letter. The property `error` describes the failure.
  *
- * `handle.result()` rejects with this error, and an `@OnJobFailure` method receives it.
+ * `handle.result()` and `ctx.call` reject with this error, and an `@OnJobFailure` method receives it.
  */
 export class JobFailedError extends RatchetError {
   override readonly code = 'JOB_FAILED';
@@ -40,15 +40,20 @@ export class JobFailedError extends RatchetError {
   readonly failures: number;
   /** The number of executions during which the process died. */
   readonly crashes: number;
+  /** The name that was passed to `ctx.call`, if the job is the child of such a call. */
+  declare readonly step?: string;
 
-  constructor(facts: JobFailureFacts) {
+  constructor(facts: JobFailureFacts, step?: string) {
     const { jobId, jobName, error, executions, failures, crashes } = facts;
     const [line = ''] = error.split('\n', 1);
     super(
       `JOB_FAILED: ${jobName}: job ${jobId} failed permanently after ${counted(executions, 'execution')} ` +
         `(${counted(failures, 'failure')}, ${counted(crashes, 'crash', 'crashes')}): ` +
         `${failedStepPrefix(error)}${showValue(line, 500)}. ` +
-        'The job is in the dead letter. Call redrive(id) to run it again.',
+        'The job is in the dead letter. ' +
+        (step === undefined
+          ? 'Call redrive(id) to run it again.'
+          : `To run it again, redrive the job that has made ctx.call(${showValue(step)}).`),
       { cause: error },
     );
     this.jobId = jobId;
@@ -57,22 +62,27 @@ export class JobFailedError extends RatchetError {
     this.executions = executions;
     this.failures = failures;
     this.crashes = crashes;
+    if (step !== undefined) this.step = step;
   }
 }
 
 /** The awaited job was canceled. */
 export class JobCanceledError extends RatchetError {
   override readonly code = 'JOB_CANCELED';
+  /** The name that was passed to `ctx.call`, if the job is the child of such a call. */
+  declare readonly step?: string;
 
   constructor(
     readonly jobId: string,
     readonly jobName: string,
     /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `undefined` if the job was canceled from outside. */
     readonly reason?: string | undefined,
+    step?: string,
   ) {
     super(
       `JOB_CANCELED: ${jobName}: job ${jobId} was canceled, so it has no result.` +
         (reason === undefined ? '' : ` The reason: ${showValue(reason, 500)}`),
     );
+    if (step !== undefined) this.step = step;
   }
 }

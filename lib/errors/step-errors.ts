@@ -120,8 +120,10 @@ export function describeChange(
 ): string {
   return (
     `${owner} ${how} the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. ` +
+    `If ${newCall ? `${newCall} is the same step under another name` : 'the step was renamed'}, ` +
+    `give it the option { formerly: ${showValue(step, MAX_SHOWN_STEP_LENGTH)} }. ` +
     (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
-    ` inside if (await ctx.changed('…')). If the recorded step was renamed or removed, restore it. ${nextSentence}` +
+    ` inside if (await ctx.changed('…')). If the recorded step was removed, restore it. ${nextSentence}` +
     (waitedMs ? ` ${slowBranchAdvice(waitedMs)}.` : '')
   );
 }

@@ -12,6 +12,8 @@ import type { AnnotatedSchedule } from './definition/recurrence.js';
 import type { TransactionSettings } from './definition/transactional.js';
 import type { CallRecorder } from './replayable-call.js';
 import type { Permit } from './rules/permits.js';
+import type { JobWithResult } from './values/result-codec.js';
+import type { TerminalJobStatus } from './job-status.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 
 /** A decorated method, or a function from `RatchetHandlers`, that is ready to be called. */
@@ -185,19 +187,33 @@ export interface SentNotes {
   forgetFrom(index: number): Promise<void>;
 }
 
-/** Creates and tracks the batches of `ctx.all`. */
+/**
+ * Enqueues the jobs of the batch `id`, and skips those that the batch already has. Resolves to false if it stopped
+ * early, because the parent job lost its claim or `isOver` returned true.
+ */
+export type SendBatch = (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
+
+/** The child of a `ctx.call` that has ended. */
+export interface EndedChild extends JobWithResult {
+  readonly status: TerminalJobStatus;
+  readonly error: string | undefined;
+  readonly executions: number;
+  readonly failures: number;
+  readonly crashes: number;
+}
+
+/** Creates and tracks the batches of `ctx.all` and `ctx.call`. */
 export interface ChildBatches {
+  /** Validates the arguments of `ctx.all`, and returns the function that enqueues the child jobs. */
+  prepare(call: string, definition: JobDefinition, payloads: unknown, options: unknown): SendBatch;
+  /** Works like `prepare` for the single child of a `ctx.call`. */
+  prepareCall(call: string, definition: JobDefinition, payload: unknown, options: unknown): SendBatch;
   /**
-   * Validates the arguments of `ctx.all`, and returns a function that enqueues the child jobs. That function skips the
-   * payloads that the batch `id` already has. It resolves to false if it stopped early, because the parent job lost its
-   * claim or `isOver` returned true.
+   * Resolves to the end of the job in a call's batch, or says why the store has none.
+   *
+   * @throws if the job's result or error cannot be decrypted.
    */
-  prepare(
-    call: string,
-    definition: JobDefinition,
-    payloads: unknown,
-    options: unknown,
-  ): (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
+  childOf(id: string): Promise<EndedChild | 'live' | 'deleted'>;
   exists(id: string): Promise<boolean>;
   /** Requests the cancellation of the batch's live jobs. Resolves to false if the batch was never created. */
   stop(id: string): Promise<boolean>;

@@ -59,7 +59,7 @@ function Head(entry: Entry) {
 }
 
 function Body(entry: Entry) {
-  const { kind, waits = [], batch, value, error } = entry;
+  const { kind, waits = [], batch, child, value, error } = entry;
   const remark = remarkOn(entry);
   return (
     <>
@@ -87,6 +87,13 @@ function Body(entry: Entry) {
           )}
         </p>
       ))}
+      {child && (
+        <p class="row">
+          <a class="link" href={linkTo('job', { id: child.id })}>
+            <Name text={child.name} />
+          </a>
+        </p>
+      )}
       {batch && (
         <p class="row">
           {batch.counts && <BatchBar {...batch.counts} />}

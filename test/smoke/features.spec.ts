@@ -227,6 +227,18 @@ describe('on PostgreSQL, a job with steps', () => {
     expect([await job.result(), ran]).toEqual(['Ana', ['charge', 'label']]);
   });
 
+  it('gets the result of a call, and continues a step that was renamed meanwhile', async () => {
+    const Label = defineJob<string, string>('label', { history: 'drop' });
+    const ran: string[] = [];
+    const fulfil = async (_: unknown, ctx: JobContext): Promise<string> => {
+      if (ctx.execution === 1) await ctx.step('pay', () => ran.push('pay'));
+      else await ctx.step('charge', () => ran.push('charge'), { formerly: 'pay' });
+      return ctx.call('label', Label, 'Ana', { delay: 100 });
+    };
+    const { scheduler } = await apps.boot({ fulfil, label: [Label, (name: string) => `For ${name}`] });
+    expect([await (await scheduler.enqueueNamed('fulfil')).result(), ran]).toEqual(['For Ana', ['pay']]);
+  });
+
   it('is undone in reverse order when it fails', async () => {
     const undone: string[] = [];
     const { scheduler } = await apps.boot({

@@ -14,9 +14,9 @@ import { stepOf } from './step-words.js';
 export interface TimelineEntry {
   /**
    * The kind of entry. A `compensation` reverses one step. An `undo` entry spans from the job's failure or cancel to
-   * its last compensation.
+   * its last compensation. A `call` has a `child`.
    */
-  readonly kind: Exclude<StepKind, 'note'> | 'undo' | 'compensation';
+  readonly kind: Exclude<StepKind, 'note'> | 'call' | 'undo' | 'compensation';
   /** The step's name. For a compensation, this is the step that it undoes. Empty for the `undo` entry. */
   readonly step: string;
   /** `unfinished` means that the step started but did not end, because the job ended or began to undo its steps. */
@@ -45,6 +45,8 @@ export interface TimelineEntry {
   readonly waits?: readonly StepWait[];
   /** If the job waited for one of several signals or timers, the key of the one that ended the wait. */
   readonly endedBy?: string;
+  /** The job of a `ctx.call`. */
+  readonly child?: { readonly id: string; readonly name: string };
   /** The batch that the step waits for. `counts` is `undefined` if the counts are unknown. */
   readonly batch?: { readonly id: string; readonly counts: BatchCounts | undefined };
 }
@@ -112,6 +114,15 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
     ...(record.undone && { undone: true }),
     ...redaction.of({ error: record.error }, job.name),
   };
+  if (record.child) {
+    // The values are copies of the child's, so the hook must see them under both names.
+    const { child } = record;
+    const { result, error } = redaction.of(
+      redaction.of({ result: value, error: record.error }, child.name),
+      job.name,
+    );
+    return { ...entry, kind: 'call', child, error, value: truncate(result) };
+  }
   if (kind === 'batch') {
     const { batchId: id, ...counts } = value as BatchCounts & { batchId: string };
     return { ...entry, batch: { id, counts: record.state === 'open' ? undefined : counts } };

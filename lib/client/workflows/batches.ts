@@ -1,11 +1,10 @@
 /**
  * Enqueues the jobs of a batch in chunks, and creates the handles with which an app follows or cancels a batch.
- * `JobScheduler.enqueueBatch` and `ctx.all` call this file.
+ * `JobScheduler.enqueueBatch`, `ctx.all` and `ctx.call` call this file.
  * The payloads of a generator are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
  */
 import { setImmediate } from 'node:timers';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
-import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import { UNREADABLE } from '../../encryption/values.js';
 import { JOB_DELETED } from '../../errors/table/result-errors.js';
 import { BatchFailedError } from '../../errors/step-errors.js';
@@ -13,7 +12,7 @@ import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { resultOutsideCallback } from '../results/callback-result.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 import { rejectTransactions } from '../../support/input/no-transaction.js';
-import { accept, type Input } from '../../support/input/reader.js';
+import { accept } from '../../support/input/reader.js';
 import { isAbortSignal } from '../../support/input/values.js';
 import type { Intake } from '../enqueue/intake/intake.js';
 import {
@@ -22,13 +21,12 @@ import {
   type BatchItem,
   type BatchItems,
   type BatchPage,
-  type BatchPayloads,
   type BatchResult,
   childId,
   MAX_BATCH_JOBS,
   newBatchId,
 } from '../../jobs/definition/batches.js';
-import type { BatchParent, ChildBatches } from '../../jobs/handler-registry.js';
+import type { BatchParent, ChildBatches, SendBatch } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
 import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
@@ -36,18 +34,20 @@ import type { CapturedPayload } from '../../jobs/values/captured-payload.js';
 import { withoutResult, withResult } from '../../jobs/values/result-codec.js';
 import { readStepInput } from '../../jobs/definition/steps.js';
 import type { EngineEvents } from '../../events/engine-events.js';
+import { withMoreExtras } from '../../jobs/values/job-extras.js';
+import type { EndedJob } from '../../store/jobs/job-control.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import type { NewBatch, StepStore } from '../../store/steps/step-store.js';
+import type { StepStore } from '../../store/steps/step-store.js';
 import type { WaitGraph } from '../../store/steps/wait-graph.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import { captureItem, captureList, inputsOf } from './batch-payloads.js';
+import { captureItem, inputsOf } from './batch-payloads.js';
+import { type BatchRequest, readBatchRequest, readCallRequest } from './batch-request.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { printOf, sentPrints } from './payload-prints.js';
 import { ResumedBatch } from './resumed-batch.js';
 import { filterRefusal } from '../job-arguments.js';
-import type { JobOrigin } from '../enqueue/job-origin.js';
-import { type ChunkMaker, type JobMaker, submitTraced } from '../enqueue/job-maker.js';
+import { type JobMaker, submitTraced } from '../enqueue/job-maker.js';
 import type { ResultWaiter } from '../results/result-waiter.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 import type { Waker } from './waker.js';
@@ -61,19 +61,6 @@ const MAX_PAGE_SIZE = 1_000;
 const FIRST_POLL_MS = 10;
 const MAX_POLL_MS = 500;
 
-/** The enqueue options that can be set for a whole batch. Each option applies to every job of the batch. */
-const SHARED_OPTIONS = [
-  'priority',
-  'lane',
-  'tags',
-  ...PLAIN_ATTRIBUTES,
-  'backoff',
-  'timeout',
-  'expiresIn',
-  'metadata',
-  'limitKey',
-];
-
 export interface BatchesParts {
   readonly store: StepStore;
   readonly jobs: JobRecords;
@@ -82,16 +69,6 @@ export interface BatchesParts {
   readonly maker: JobMaker;
   readonly events: EngineEvents;
   readonly results: Pick<ResultWaiter, 'hasEndedWaits'>;
-}
-
-/** The validated arguments of one call to `enqueueBatch` or `ctx.all`. */
-interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
-  readonly call: string;
-  readonly definition: JobDefinition;
-  readonly payloads: BatchPayloads<unknown>;
-  readonly makeJobs: ChunkMaker;
-  readonly origin?: JobOrigin | undefined;
-  readonly transaction: unknown;
 }
 
 export class Batches implements ChildBatches {
@@ -144,15 +121,28 @@ export class Batches implements ChildBatches {
     return await recorder.makeOnce({ identity, run, answerOf: ({ batchId = '' }) => this.handle(batchId) });
   }
 
-  prepare(
-    call: string,
-    definition: JobDefinition,
-    payloads: unknown,
-    options: unknown,
-  ): ReturnType<ChildBatches['prepare']> {
-    const request = readBatchRequest(this.parts.maker, call, definition, payloads, options, []);
+  prepare(call: string, definition: JobDefinition, payloads: unknown, options: unknown): SendBatch {
+    return this.#senderOf(
+      readBatchRequest(this.parts.maker, call, definition, payloads, options, ['formerly']),
+    );
+  }
+
+  prepareCall(call: string, definition: JobDefinition, payload: unknown, options: unknown): SendBatch {
+    return this.#senderOf(readCallRequest(this.parts.maker, call, definition, payload, options));
+  }
+
+  async childOf(id: string): ReturnType<ChildBatches['childOf']> {
+    const ids = [childId(id, 0)];
+    let answer = await this.parts.jobs.ended(ids);
+    if (answer.absent.length > 0) answer = await this.parts.jobs.ended(ids, true);
+    const [job] = answer.ended;
+    requireReadableEnd(job);
+    return job ?? (answer.absent.length > 0 ? 'deleted' : 'live');
+  }
+
+  #senderOf(request: BatchRequest): SendBatch {
     // The context is captured now, because the returned function may be called outside the handler's async context.
-    const captured = this.parts.maker.originOf(definition);
+    const captured = this.parts.maker.originOf(request.definition);
     return (id, parent, isOver) =>
       this.#send(
         id,
@@ -219,6 +209,8 @@ export class Batches implements ChildBatches {
     const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast, tenant };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
     if (status !== 'sending') return true;
+    // The call has its job, even if this execution has passed another payload.
+    if (request.isCall && sent > 0) return this.#close(id, 'sent', transaction).then(() => true);
     this.#requireUnread(request);
     const resumed = parent && (await this.#resume(id, sent, call, parent, isOver));
     if (resumed && isOver()) return false;
@@ -295,10 +287,13 @@ export class Batches implements ChildBatches {
     const jobs = made.map((job, at): NewJob =>
       Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
     );
+    if (request.isCall)
+      for (const job of jobs)
+        Object.assign(job, { metadata: withMoreExtras(job.metadata, { isCalled: true }) });
     let offset = 0;
     for (const part of splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES)) {
       // A job that is deleted after its success cannot tell a later execution which payload it had.
-      if (parent && part[0]?.mayDropHistory) {
+      if (parent && part[0]?.mayDropHistory && !request.isCall) {
         const prints = part.map(({ payload }) => printOf(payload));
         await parent.sentNotes.write(from + offset, prints, part[0].isPlain === true);
       }
@@ -388,9 +383,7 @@ export class Batches implements ChildBatches {
         const byId = new Map(found.jobs.map((job) => [job.id, job]));
         const items = ids.map((jobId, at): BatchItem => {
           const job = byId.get(jobId);
-          // An item has no payload, so a job of which only the payload is unreadable is still listed.
-          if (job?.unreadable && (job.result === UNREADABLE || job.error?.endsWith(UNREADABLE)))
-            throw job.unreadable;
+          requireReadableEnd(job);
           const item = {
             index: from + at,
             id: jobId,
@@ -411,46 +404,7 @@ export class Batches implements ChildBatches {
   }
 }
 
-function readBatchRequest(
-  maker: JobMaker,
-  call: string,
-  definition: JobDefinition,
-  payloads: unknown,
-  given: unknown,
-  also: readonly string[],
-): BatchRequest {
-  const isIterable = (value: unknown): value is BatchPayloads<unknown> =>
-    typeof value === 'object' &&
-    value !== null &&
-    (Symbol.iterator in value || Symbol.asyncIterator in value);
-  const read = (input: Input) => {
-    const rules = {
-      onFailure: accept.oneOf(['fail', 'failFast', 'continue']),
-      maxFailures: accept.integer(0, MAX_BATCH_JOBS),
-    };
-    const { onFailure, maxFailures } = input.orEmpty().fields(rules, { also: [...SHARED_OPTIONS, ...also] });
-    if (onFailure && maxFailures !== undefined)
-      input.at('maxFailures').refuse('cannot be combined with onFailure. Pass only one of them.');
-    return {
-      maxFailures: onFailure === 'continue' ? undefined : (maxFailures ?? 0),
-      failsFast: onFailure === 'failFast' || maxFailures !== undefined,
-    };
-  };
-  const failurePolicy = readStepInput(call, 'options', given, read);
-  if ((definition as Partial<JobDefinition> | undefined)?.debounce) {
-    const allowed =
-      'cannot be debounced, because a batch needs one job for each payload. Use enqueueMany, or ctx.enqueue.';
-    throw ratchetError('INVALID_STEP', call, 'definition', definition.name, allowed);
-  }
-  const all = (given ?? {}) as Record<string, unknown>;
-  const rule = accept.when(isIterable, 'an array, an iterable or an async iterable');
-  const iterable = readStepInput(call, 'payloads', payloads, rule);
-  return {
-    call,
-    definition,
-    makeJobs: maker.forBatch(definition, Object.fromEntries(SHARED_OPTIONS.map((key) => [key, all[key]]))),
-    payloads: captureList(maker, definition, iterable),
-    transaction: all['transaction'],
-    ...failurePolicy,
-  };
+/** Only the result and the error are read, so a job of which only the payload is unreadable passes. */
+function requireReadableEnd(job: Pick<EndedJob, 'result' | 'error' | 'unreadable'> | undefined): void {
+  if (job?.unreadable && (job.result === UNREADABLE || job.error?.endsWith(UNREADABLE))) throw job.unreadable;
 }

@@ -1,5 +1,5 @@
 /**
- * Rejects child jobs of `ctx.all` that could never start. `Batches` calls this before inserting a chunk of children.
+ * Rejects child jobs of `ctx.all` and `ctx.call` that could never start. `Batches` calls this before inserting a chunk of children.
  * With an ordered limit, jobs that have the same key queue up, and a parent keeps its position while it waits for its
  * children. A child in the same queue would wait for its parent, which is a deadlock. Only the first limit of a job is
  * checked, because a waiting job holds no position at its other limits.
@@ -28,11 +28,18 @@ export async function refuseHeldQueues(
   if (queues.length === 0) return;
   const refuse = (held: { readonly limit: string; readonly key: string }, relative: string): void => {
     if (!queues.some(({ limit, key }) => limit === held.limit && key === held.key)) return;
+    const { key } = shownKey(held.key);
+    if (key === undefined) {
+      const problem =
+        `cannot have the limit "${held.limit}", which ${relative} has too. That limit runs its jobs in order, so the two ` +
+        'jobs would wait for each other. Set ordered: false on the limit, as in concurrency: { limit: 1, ordered: false }.';
+      throw ratchetError('INVALID_STEP', call, 'the child', held.limit, problem);
+    }
     const allowed =
       `different from the key of ${relative} at the limit "${held.limit}". ` +
       'The two jobs would wait for each other in the same ordered queue. ' +
       'Change the key, or set ordered: false on the limit.';
-    throw ratchetError('INVALID_STEP', call, 'limit key of a child', shownKey(held.key).key ?? '', allowed);
+    throw ratchetError('INVALID_STEP', call, 'limit key of a child', key, allowed);
   };
   const [own] = parent.permits ?? [];
   if (own) refuse(own, 'its parent');

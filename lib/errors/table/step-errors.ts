@@ -26,8 +26,8 @@ export const STEP_ERRORS = {
     }),
   },
   /**
-   * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step. A held job
-   * then continues by itself, and a failed job needs a redrive. See docs/steps.md#changing-a-handler.
+   * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step, or give a renamed
+   * step the option `formerly`. A held job then continues by itself, and a failed job needs a redrive. See docs/steps.md#changing-a-handler.
    *
    * No new step was run, and no step is undone.
    */
@@ -79,7 +79,7 @@ export const STEP_ERRORS = {
     ) => `${call} ${withFullStop(why)}`,
   },
   /**
-   * The handler called a wait or `ctx.all` inside a transaction of your app. Move the transaction into the steps, and
+   * The handler called a wait, `ctx.call` or `ctx.all` inside a transaction of your app. Move the transaction into the steps, and
    * redrive the job. See docs/steps.md#with-transactional.
    *
    * Such a call suspends the job without returning to the handler, so the transaction would never end.

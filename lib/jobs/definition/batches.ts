@@ -5,7 +5,8 @@
  */
 import type { Duration } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
-import type { EnqueueOverrides } from './enqueue-options.js';
+import type { EnqueueOverrides, EnqueueWhen } from './enqueue-options.js';
+import type { RenameOptions } from './steps.js';
 import type { JobStatus } from '../job-status.js';
 import type { StoredResult } from '../values/recorded.js';
 
@@ -52,6 +53,9 @@ export interface BatchOptions extends EnqueueOverrides {
    */
   maxFailures?: number | undefined;
 }
+
+/** The options of `ctx.call`. A call always creates its own job, so it takes no keys and no transaction. */
+export type CallOptions = EnqueueOverrides & EnqueueWhen & RenameOptions;
 
 /** The options of `enqueueBatch`. */
 export interface EnqueueBatchOptions<Transaction> extends BatchOptions {

@@ -7,16 +7,17 @@ import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { TransactionOption, DeclaredTransaction, EntityManager } from './transaction-types.js';
 import type { Duration } from '../../support/input/values.js';
 import type { Backoff, ResolvedBackoff } from './backoff.js';
-import type { BatchOptions, BatchPayloads, BatchResult } from './batches.js';
+import type { BatchOptions, BatchPayloads, BatchResult, CallOptions } from './batches.js';
 import type { DebounceOptions, DebounceTimes } from './debounce.js';
 import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from './enqueue-options.js';
 import type { JobTags } from './job-tags.js';
 import type { Observed } from '../values/lazy-values.js';
 import type { JobLimit, LimitDefinition, LimitPolicy } from './limits.js';
 import type { JobPriority } from './priority.js';
-import type { Recorded } from '../values/recorded.js';
+import type { Recorded, StoredResult } from '../values/recorded.js';
 import type { Recurrence } from './recurrence.js';
 import type {
+  RenameOptions,
   SignalDefinition,
   SignalWait,
   SleepTime,
@@ -454,7 +455,11 @@ export abstract class JobContext<out P = unknown> {
    * steps return their recorded results. `catch` and `finally` blocks do not run when the handler stops, and async work
    * outside a step is abandoned.
    */
-  abstract sleep(name: string, time: SleepTime | Date | { until: Date | string }): Promise<void>;
+  abstract sleep(
+    name: string,
+    time: SleepTime | Date | { until: Date | string },
+    options?: RenameOptions,
+  ): Promise<void>;
   /**
    * Waits for the next signal with the given key that this job has not received yet. Returns the signal's payload, or
    * null after `timeout`. Every signal since the job was enqueued counts, even if it was sent before the job reached
@@ -479,6 +484,7 @@ export abstract class JobContext<out P = unknown> {
   abstract waitForAny<Waits extends Record<string, Wait>>(
     name: string,
     waits: Waits,
+    options?: RenameOptions,
   ): Promise<WaitAnswer<Waits>>;
   /** Creates a timer to pass to `waitForAny`. The timer is not a promise. To pause the job, use `sleep`. */
   abstract timer(time: SleepTime | Date | { until: Date | string }): TimerWait;
@@ -486,13 +492,13 @@ export abstract class JobContext<out P = unknown> {
    * Marks a point of no return. The steps before this call are never undone, even if the job fails or is canceled
    * later.
    */
-  abstract commit(name: string): Promise<void>;
+  abstract commit(name: string, options?: RenameOptions): Promise<void>;
   /**
    * Lets you add code to a handler while its jobs are in progress. Returns false for a job that had already passed this
    * point when the call was added, and true for every other job. The result is recorded, so replays take the same
    * branch.
    */
-  abstract changed(name: string): Promise<boolean>;
+  abstract changed(name: string, options?: RenameOptions): Promise<boolean>;
   /**
    * Enqueues a child job for each payload, and waits until all of them have ended, without using a slot. After a crash,
    * only the payloads that have no job yet are enqueued, even if the list has changed.
@@ -503,8 +509,24 @@ export abstract class JobContext<out P = unknown> {
     name: string,
     definition: JobDefinition<In, Out, Result>,
     payloads: BatchPayloads<NoInfer<In>>,
-    options?: BatchOptions,
+    options?: BatchOptions & RenameOptions,
   ): Promise<BatchResult<Result>>;
+  /**
+   * Runs one child job, with its own lane, limits and retries, and returns its result. This job uses no slot meanwhile.
+   * If this job is canceled or fails permanently, the child is canceled. Every replay gets the same result or error.
+   *
+   * @throws JobFailedError if the child has failed permanently. Unless you catch it, this job fails without a retry.
+   * @throws JobCanceledError if the child was canceled.
+   * @throws `RESULT_NOT_KEPT` if the child's result is larger than `limits.resultBytes`.
+   *
+   * @example
+   * const text = await ctx.call('parse', ParseDocument, { documentId });
+   */
+  abstract call<In, Out, Result>(
+    name: string,
+    definition: JobDefinition<In, Out, Result>,
+    ...args: EnqueueArgs<NoInfer<In>, CallOptions>
+  ): Promise<StoredResult<Result>>;
   /**
    * Runs `cleanup` when this execution ends for any reason. That includes a job that is suspended for a sleep, a signal
    * or a long retry delay, when `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up

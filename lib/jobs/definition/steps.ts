@@ -71,8 +71,19 @@ export interface TransactionalStepContext<Transaction = DeclaredTransaction> ext
   readonly transaction: Transaction;
 }
 
+/** The option that every step, wait, batch and call has. */
+export interface RenameOptions {
+  /**
+   * The name that this call had before a deploy, or several such names with the oldest first. Jobs that have recorded any of
+   * the names continue, and a step keeps the idempotency key of its oldest name.
+   *
+   * @see docs/steps.md#renaming-a-step
+   */
+  formerly?: string | readonly string[] | undefined;
+}
+
 /** The options of `ctx.step`. */
-export interface StepOptions<Result = unknown, Step = StepContext> {
+export interface StepOptions<Result = unknown, Step = StepContext> extends RenameOptions {
   /** How many times this step is retried after a failure. @defaultValue the job's `maxRetries` */
   maxRetries?: number | undefined;
   /** The delay before a retry of this step. @defaultValue the job's `backoff` */
@@ -155,7 +166,7 @@ export interface SignalWaitOptions {
 }
 
 /** The options of `ctx.waitForSignal`. */
-export interface WaitForSignalOptions extends SignalWaitOptions {
+export interface WaitForSignalOptions extends SignalWaitOptions, RenameOptions {
   /** The key of the signal to wait for. Use it if you pass the signal's definition instead of `Signal.for(key)`. */
   key?: string | number | undefined;
   /** The longest time to wait. After this time, the wait returns null. @defaultValue no limit */
@@ -305,6 +316,8 @@ export interface StepInfo {
    */
   readonly name: string;
   readonly kind: StepKind;
+  /** The job of a `ctx.call`. Such a call has the kind `batch`, and its `value` is the result of that job. */
+  readonly child?: { readonly id: string; readonly name: string };
   /** `open` means that the step has started, is waiting, or will be retried. */
   readonly state: StepState;
   /**

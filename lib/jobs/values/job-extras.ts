@@ -22,6 +22,8 @@ export interface JobExtras {
   readonly cleanupDepth?: number;
   /** The `expiresIn` of the enqueue call. Without it, the job's definition applies. */
   readonly expiresInMs?: number;
+  /** Set for the child of a `ctx.call`. The parent needs its result, so `history: 'drop'` does not delete the job. */
+  readonly isCalled?: true;
   /** The tags that the job passes on to its children. */
   readonly inheritedTags?: readonly string[];
   /** Set if the payload was given without the definition and without a version. It may then be newer than the job's version says. */

@@ -2,6 +2,7 @@
  * Decides from a failed job's step records what a redrive runs again. `Records.takeRedrive` applies the plan, and
  * `store/steps/child-redrives.ts` reads the same plan to redrive the job's children and to explain the redrive.
  */
+import { callValueOf } from '../steps/call-records.js';
 import { NOTES, type StepRecord } from '../steps/step-store.js';
 
 /** The fields of a record that the plan needs. Only batches and the note `NOTES.escaped` need their `value`. */
@@ -38,7 +39,9 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
     ({ state, no, name }) =>
       state === 'failed' && no < restartNo && (no > lastGoodNo || escaped.includes(name)),
   );
-  const reopened = failed.filter(({ kind }) => kind === 'batch');
+  // A call whose child was canceled, or has lost its result, has no job to redrive. It needs a new child.
+  const keepsJobs = (step: Step): boolean => step.kind === 'batch' && callValueOf(step)?.failed !== 0;
+  const reopened = failed.filter(keepsJobs);
   // The undo has stopped the batches that were still open, so those are enqueued again from scratch.
   const isStopped = ({ kind, state }: Step): boolean => isUndone && kind === 'batch' && state === 'open';
   return {
@@ -46,7 +49,7 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
     restartsAt,
     toRunAgain: [
       ...steps.filter((step) => step.no >= restartNo || isStopped(step)),
-      ...failed.filter(({ kind }) => kind !== 'batch'),
+      ...failed.filter((step) => !keepsJobs(step)),
     ],
     reopened,
     // If the job's error names the steps that caused it, the handler has caught the failure of any other batch.

@@ -41,6 +41,12 @@ export const ENQUEUED = '@enqueued ';
 /** The notes that identify the payloads of a `ctx.all` have this prefix, and then an index and the name of that call. */
 export const SENT = '@sent ';
 
+/** The record with the result of a `ctx.call` has this prefix, and then the id of the call's batch. */
+export const CALL_RESULT = '@result ';
+
+/** The note that lists the former names of a renamed step has this prefix, and then the step's new name. */
+export const FORMERLY = '@formerly ';
+
 /** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
 export const BATCH_END = '@batch';
 

@@ -49,19 +49,19 @@ export type TestContextOptions<Payload = unknown> = {
   readonly transaction?: unknown;
   /**
    * Results by step name, as if an earlier execution had recorded them. These steps do not run. This also works for
-   * `ctx.changed`.
+   * `ctx.changed` and `ctx.call`.
    */
   readonly steps?: Readonly<Record<string, unknown>> | undefined;
   /** The signals that have been sent. Each ends one wait. A wait without a matching signal ends by its timeout. */
   readonly signals?: readonly TestSignal[] | undefined;
   /**
-   * For each name of a `ctx.all` call, a function that returns the result of one child job. If the function throws, that
-   * child has failed.
+   * For each name of a `ctx.all` or `ctx.call`, a function that returns the result of one child job. If the function throws,
+   * that child has failed.
    */
   readonly batches?: Readonly<Record<string, BatchStub>> | undefined;
 };
 
-/** Stands in for the handler of the children of `ctx.all`. This is a method type, so that it may declare the payload. */
+/** Stands in for the handler of the children of `ctx.all` or `ctx.call`. This is a method type, so that it may declare the payload. */
 export type BatchStub = { run(payload: unknown, index: number): unknown }['run'];
 
 /** A signal for the option `signals`. Without `key`, the signal matches every key. */

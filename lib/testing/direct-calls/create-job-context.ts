@@ -384,28 +384,28 @@ class DirectContext extends JobContext implements TestJobContext {
     return this.#steps.step(name, run, options) as Promise<never>;
   }
 
-  override sleep(name: string, time: unknown): Promise<void> {
-    return this.#steps.sleep(name, time);
+  override sleep(name: string, time: unknown, options?: unknown): Promise<void> {
+    return this.#steps.sleep(name, time, options);
   }
 
   override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
     return this.#steps.waitForSignal(name, signal, options) as Promise<never>;
   }
 
-  override waitForAny(name: string, waits: unknown): Promise<never> {
-    return this.#steps.waitForAny(name, waits) as Promise<never>;
+  override waitForAny(name: string, waits: unknown, options?: unknown): Promise<never> {
+    return this.#steps.waitForAny(name, waits, options) as Promise<never>;
   }
 
   override timer(time: unknown): TimerWait {
     return timerWait(time);
   }
 
-  override commit(name: string): Promise<void> {
-    return this.#steps.commit(name);
+  override commit(name: string, options?: unknown): Promise<void> {
+    return this.#steps.commit(name, options);
   }
 
-  override changed(name: string): Promise<boolean> {
-    return this.#steps.changed(name);
+  override changed(name: string, options?: unknown): Promise<boolean> {
+    return this.#steps.changed(name, options);
   }
 
   override all<Result>(
@@ -415,6 +415,10 @@ class DirectContext extends JobContext implements TestJobContext {
     options?: unknown,
   ): Promise<BatchResult<Result>> {
     return this.#steps.all(name, definition, payloads, options) as Promise<BatchResult<Result>>;
+  }
+
+  override call(name: string, definition: JobDefinition, ...[payload, options]: unknown[]): Promise<never> {
+    return this.#steps.call(name, definition, payload, options) as Promise<never>;
   }
 
   engineLogger(): EngineLogger {

@@ -4,6 +4,8 @@
  */
 import { types } from 'node:util';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
+import { readCallOptions } from '../../client/workflows/batch-request.js';
+import { JobFailedError } from '../../errors/result-errors.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { BatchFailedError, StepFailedError, usedTwice } from '../../errors/step-errors.js';
 import { showValue } from '../../errors/wording.js';
@@ -17,18 +19,25 @@ import { jobStorage, warningsOf } from '../../jobs/current-job.js';
 import type { JobContext, JobDefinition } from '../../jobs/definition/job-definition.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import { encodeResult, withEncodedResult } from '../../jobs/values/result-codec.js';
-import { readStepInput, readStepName, type StepContext } from '../../jobs/definition/steps.js';
+import {
+  readStepInput,
+  readStepName,
+  type RenameOptions,
+  type StepContext,
+} from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 import { wallClockMs, isolated } from '../../support/timing/clock.js';
 import {
   type Branch,
   readBranches,
+  readFormerly,
   readSignalBranches,
   readStep,
   readTimer,
   requireMeantTimes,
   requireTenantFor,
 } from '../../worker/steps/step-arguments.js';
+import { requireUnused } from '../../worker/steps/step-names.js';
 import { decodeStepValue, encodeForUndo, encodeStepValue } from '../../worker/steps/step-value.js';
 import type { RecordedCalls, TestContextOptions, TestSignal } from './context-types.js';
 
@@ -59,6 +68,8 @@ export class DirectSteps {
   readonly #compensations: (() => Promise<unknown>)[] = [];
   /** The method that has used each name, such as `step`. */
   readonly #methods = new Map<string, string>();
+  /** The oldest name of each renamed step, which gives the step its idempotency key. */
+  readonly #keyNames = new Map<string, string>();
 
   constructor(
     private readonly context: JobContext,
@@ -88,11 +99,11 @@ export class DirectSteps {
   }
 
   async step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
-    const { name, call } = this.#reach('step', givenName);
+    const { name, call, supplied } = this.#reach('step', givenName, options);
     const step = readStep(call, name, run, options, undefined);
     const { compensate, transactional } = step;
     const transactionOf = (): unknown => transactional && this.transactionFor(call);
-    const key = step.compensatesFailure && { stepIdempotencyKey: `${this.context.jobId}:${name}` };
+    const key = step.compensatesFailure && { stepIdempotencyKey: this.#keyOf(name) };
     const owe = (json?: string): void => {
       const undo = (given: StepContext) => compensate?.(decodeStepValue(name, json), { ...given, ...key });
       this.#compensations.push(() => this.#attempt(`@undo ${name}`, transactionOf(), undo, () => undefined));
@@ -103,8 +114,8 @@ export class DirectSteps {
       return encodeStepValue(name, result, resultBytes);
     };
     try {
-      const json = this.#isSupplied(name)
-        ? encode(this.options.steps?.[name])
+      const json = this.#isSupplied(supplied)
+        ? encode(this.options.steps?.[supplied])
         : await this.#attempt(name, transactionOf(), step.run, encode);
       if (compensate) owe(json);
       return decodeStepValue(name, json);
@@ -116,9 +127,9 @@ export class DirectSteps {
     }
   }
 
-  sleep(givenName: unknown, time: unknown): Promise<void> {
+  sleep(givenName: unknown, time: unknown, options: unknown): Promise<void> {
     return answer(() => {
-      const { name, call } = this.#reach('sleep', givenName);
+      const { name, call } = this.#reach('sleep', givenName, options);
       const timer = readTimer(call, time);
       requireMeantTimes(call, [timer]);
       this.recorded.sleptMs = { ...this.recorded.sleptMs, [name]: delayMsOf(timer) };
@@ -127,28 +138,28 @@ export class DirectSteps {
 
   waitForSignal(givenName: unknown, signal: unknown, options: unknown): Promise<unknown> {
     return answer(() => {
-      const { call } = this.#reach('waitForSignal', givenName);
+      const { call } = this.#reach('waitForSignal', givenName, options);
       const { key, value } = this.#firstOf(call, readSignalBranches(call, signal, options));
       return key === 'signal' ? (value ?? undefined) : null;
     });
   }
 
-  waitForAny(givenName: unknown, waits: unknown): Promise<unknown> {
+  waitForAny(givenName: unknown, waits: unknown, options: unknown): Promise<unknown> {
     return answer(() => {
-      const { call } = this.#reach('waitForAny', givenName);
+      const { call } = this.#reach('waitForAny', givenName, options);
       return this.#firstOf(call, readBranches(call, waits));
     });
   }
 
-  commit(givenName: unknown): Promise<void> {
+  commit(givenName: unknown, options: unknown): Promise<void> {
     return answer(() => {
-      this.#reach('commit', givenName);
+      this.#reach('commit', givenName, options);
       this.#compensations.length = 0;
     });
   }
 
-  changed(givenName: unknown): Promise<boolean> {
-    return answer(() => this.options.steps?.[this.#reach('changed', givenName).name] !== false);
+  changed(givenName: unknown, options: unknown): Promise<boolean> {
+    return answer(() => this.options.steps?.[this.#reach('changed', givenName, options).supplied] !== false);
   }
 
   async all(
@@ -157,12 +168,17 @@ export class DirectSteps {
     payloads: unknown,
     options: unknown,
   ): Promise<BatchResult> {
-    const { name, call } = this.#reach('all', givenName);
+    const { name, call } = this.#reach('all', givenName, options);
     const { batches = {} } = this.options;
     const stub = Object.hasOwn(batches, name) ? batches[name] : undefined;
     const fix = `Pass a function, as in createJobContext({ batches: { ${showValue(name)}: (payload) => result } }).`;
     if (!stub) throw ratchetError('TESTING_NOT_SUPPLIED', call, 'the results of its jobs', fix);
-    const { onFailure, maxFailures, ...shared } = (options ?? {}) as BatchOptions;
+    const {
+      onFailure,
+      maxFailures,
+      formerly: _,
+      ...shared
+    } = (options ?? {}) as BatchOptions & RenameOptions;
     const allowed = onFailure === 'continue' ? Infinity : (maxFailures ?? 0);
     const failsFast = onFailure === 'failFast' || maxFailures !== undefined;
     const counts = { total: 0, succeeded: 0, failed: 0, canceled: 0 };
@@ -201,12 +217,42 @@ export class DirectSteps {
     };
   }
 
+  async call(
+    givenName: unknown,
+    definition: JobDefinition,
+    payload: unknown,
+    options: unknown,
+  ): Promise<unknown> {
+    const { name, call, supplied } = this.#reach('call', givenName, options);
+    const { batches = {}, steps } = this.options;
+    const enqueueOptions = readCallOptions(call, definition, options);
+    if (this.#isSupplied(supplied))
+      return decodeStepValue(name, encodeStepValue(name, steps?.[supplied], resultBytes));
+    const stub = Object.hasOwn(batches, name) ? batches[name] : undefined;
+    const fix =
+      `Pass the result, as in createJobContext({ steps: { ${showValue(name)}: result } }), ` +
+      `or a function, as in createJobContext({ batches: { ${showValue(name)}: (payload) => result } }).`;
+    if (!stub) throw ratchetError('TESTING_NOT_SUPPLIED', call, 'the result of its job', fix);
+    const given = afterJson(payload);
+    const { id } = await this.context.enqueue(definition, payload, enqueueOptions);
+    const { text, error } = await endOf(() => stub(given, 0));
+    if (error === undefined) return withEncodedResult({}, { id, name: definition.name }, text).result;
+    throw new JobFailedError(
+      { jobId: id, jobName: definition.name, error, executions: 1, failures: 1, crashes: 0 },
+      name,
+    );
+  }
+
   async undo(): Promise<void> {
     for (const compensate of this.#compensations.splice(0).reverse()) await compensate();
   }
 
-  /** Runs the checks that all steps and waits share, and records the name. */
-  #reach(method: string, givenName: unknown): { readonly name: string; readonly call: string } {
+  /** Runs the checks that all steps and waits share, and records the name. `supplied` is the name to look up in the option `steps`. */
+  #reach(
+    method: string,
+    givenName: unknown,
+    options: unknown,
+  ): Readonly<Record<'name' | 'call' | 'supplied', string>> {
     if (this.isChunkItem)
       throw ratchetError(
         'STEPS_UNSUPPORTED',
@@ -225,9 +271,16 @@ export class DirectSteps {
     const firstMethod = this.#methods.get(name);
     if (firstMethod)
       refuse(`${usedTwice(name, firstMethod, method)} To call the handler again, create a new context.`);
-    this.#methods.set(name, method);
+    const formerly = readFormerly(method, call, name, options);
+    requireUnused(call, formerly, this.#methods);
+    for (const used of [name, ...formerly]) this.#methods.set(used, method);
+    this.#keyNames.set(name, formerly[0] ?? name);
     this.recorded.steps.push(name);
-    return { name, call };
+    return { name, call, supplied: [name, ...formerly].find((one) => this.#isSupplied(one)) ?? name };
+  }
+
+  #keyOf(name: string): string {
+    return `${this.context.jobId}:${this.#keyNames.get(name) ?? name}`;
   }
 
   #isSupplied(name: string): boolean {
@@ -249,7 +302,7 @@ export class DirectSteps {
     const isUndo = name.startsWith('@');
     // A compensation runs in a later execution, whose signal the cancel has not aborted.
     const signal = isUndo ? new AbortController().signal : context.signal;
-    const given = { idempotencyKey: `${context.jobId}:${name}`, attempt: 1, signal };
+    const given = { idempotencyKey: this.#keyOf(name), attempt: 1, signal };
     if (transaction !== undefined) Object.assign(given, { transaction });
     const step: RunningStep = {
       name,

@@ -204,6 +204,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     return Promise.reject(noSteps('all'));
   }
 
+  override call(): Promise<never> {
+    return Promise.reject(noSteps('call'));
+  }
+
   override timer(): never {
     throw noSteps('timer');
   }

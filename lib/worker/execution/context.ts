@@ -356,9 +356,11 @@ export class ExecutionContext
     return this.#withSteps('step', (steps) => steps.step(name, run, options) as Promise<never>);
   }
 
-  override sleep(name: string, time: unknown): Promise<void> {
+  override sleep(name: string, time: unknown, options?: unknown): Promise<void> {
     const branchesOf = (label: string) => [{ branch: 'time', ...readTimer(label, time) }];
-    return this.#withSteps('sleep', (steps) => steps.wait('sleep', name, branchesOf, () => undefined));
+    return this.#withSteps('sleep', (steps) =>
+      steps.wait('sleep', name, options, branchesOf, () => undefined),
+    );
   }
 
   override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
@@ -367,13 +369,15 @@ export class ExecutionContext
     // handler that the wait timed out.
     const result: WaitResult<never> = ({ key, value }) =>
       (key === 'signal' ? (value ?? undefined) : null) as never;
-    return this.#withSteps('waitForSignal', (steps) => steps.wait('waitForSignal', name, branchesOf, result));
+    return this.#withSteps('waitForSignal', (steps) =>
+      steps.wait('waitForSignal', name, options, branchesOf, result),
+    );
   }
 
-  override waitForAny(name: string, waits: unknown): Promise<never> {
+  override waitForAny(name: string, waits: unknown, options?: unknown): Promise<never> {
     const branchesOf = (label: string) => readBranches(label, waits, this.#parts.route);
     return this.#withSteps('waitForAny', (steps) =>
-      steps.wait('waitForAny', name, branchesOf, (ended) => ended as never),
+      steps.wait('waitForAny', name, options, branchesOf, (ended) => ended as never),
     );
   }
 
@@ -381,12 +385,12 @@ export class ExecutionContext
     return timerWait(time);
   }
 
-  override commit(name: string): Promise<void> {
-    return this.#withSteps('commit', (steps) => steps.commit(name));
+  override commit(name: string, options?: unknown): Promise<void> {
+    return this.#withSteps('commit', (steps) => steps.commit(name, options));
   }
 
-  override changed(name: string): Promise<boolean> {
-    return this.#withSteps('changed', (steps) => steps.changed(name));
+  override changed(name: string, options?: unknown): Promise<boolean> {
+    return this.#withSteps('changed', (steps) => steps.changed(name, options));
   }
 
   override all<Result>(
@@ -398,6 +402,13 @@ export class ExecutionContext
     return this.#withSteps(
       'all',
       (steps) => steps.all(name, definition, payloads, options) as Promise<BatchResult<Result>>,
+    );
+  }
+
+  override call(name: string, definition: JobDefinition, ...[payload, options]: unknown[]): Promise<never> {
+    return this.#withSteps(
+      'call',
+      (steps) => steps.call(name, definition, payload, options) as Promise<never>,
     );
   }
 

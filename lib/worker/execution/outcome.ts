@@ -4,9 +4,9 @@
  * `verdictOn` alone decides about retries. The file also has the logger for lines about one execution.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { describeError, errorHeadline, errorText } from '../../errors/describe-error.js';
+import { describeError, errorHeadline, errorText, propertyOf } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
-import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
+import { extrasOf, tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import { failedStepPrefix, HELD_PREFIX, heldText, type StepsChange } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { redactErrorText } from '../../errors/secret-text.js';
@@ -86,6 +86,7 @@ const NEVER_RETRIED_CODES = new Set([
   'RESULT_NOT_KEPT',
   'RESULT_OF_DROPPED_JOB',
 ]);
+const CALL_CODES = ['JOB_FAILED', 'JOB_CANCELED'];
 
 /** The texts of these errors blame the handler, so an outage is described by their causes. */
 const BLAMES_HANDLER: readonly unknown[] = ['TRANSACTION_BROKEN', 'TRANSACTION_CUT_OFF'];
@@ -189,7 +190,7 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   succeeded(value: unknown): Settlement {
-    const drop = this.definition.history === 'drop';
+    const drop = this.definition.history === 'drop' && !extrasOf(this.job.metadata)?.isCalled;
     const result = drop ? undefined : encodeResult(value, this.parts.settings.limits.resultBytes);
     if (result?.replaced !== undefined) this.log.warn('RESULT_NOT_STORED', { error: result.replaced });
     const { id, claimSeq } = this.job;
@@ -530,6 +531,8 @@ export class SettlementMaker implements StepsOutcome {
 
 function plainCauseOf(error: unknown): Cause {
   const { code = '' } = describeError(error);
+  // The error of a `ctx.call` is recorded, unlike the same error from `result()`.
+  if (CALL_CODES.includes(code) && propertyOf(error, 'step') !== undefined) return { kind: 'permanent' };
   return { kind: NEVER_RETRIED_CODES.has(code) ? 'permanent' : code === 'JOB_TIMEOUT' ? 'timeout' : 'error' };
 }
 

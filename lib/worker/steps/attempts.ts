@@ -417,7 +417,7 @@ export class Attempts {
       const stepName = isCompensation ? step.name.slice(undoOf('').length) : step.name;
       this.parts.hooks?.stepFailed(error, {
         willRetry: next.delayMs !== undefined,
-        step: stepName,
+        step: step.calledAs ?? stepName,
         isCompensation,
       });
     }

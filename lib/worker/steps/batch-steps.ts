@@ -1,15 +1,18 @@
 /**
- * Implements `ctx.all` for one execution: enqueues the child jobs of a batch, waits until they have ended, and records
- * the counts. `JobSteps` calls this to run a batch, and `Undo` calls it to stop a batch.
+ * Implements `ctx.all` and `ctx.call` for one execution: enqueues the child jobs of a batch, waits until they have ended,
+ * and records the outcome. `JobSteps` calls this to run a batch, and `Undo` calls it to stop the open ones.
  */
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/definition/batches.js';
-import type { ChildBatches } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { SendBatch } from '../../jobs/handler-registry.js';
 import { extrasOf } from '../../jobs/values/job-extras.js';
+import { callValueOf, resultNameOf } from '../../store/steps/call-records.js';
 import { BATCH_END, type StepRecord } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
+import { answerOfCall, endedCall } from './child-calls.js';
 import type { OpenWaits } from './open-waits.js';
-import { endOf } from './records.js';
+import { BATCH_BRANCH, endOf } from './records.js';
 import { RecordedSentNotes } from './sent-notes.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
 
@@ -18,6 +21,9 @@ import { Halt, type Replay, type WorkKind } from './replay.js';
  * has ended.
  */
 type BatchNote = { readonly batchId: string } & Partial<BatchCounts>;
+
+/** The records to write when a batch has ended. */
+type EndedRecords = readonly [batch: StepRecord, result?: StepRecord];
 
 export class BatchSteps {
   constructor(
@@ -32,13 +38,51 @@ export class BatchSteps {
    *
    * @throws Halt if the execution ends first.
    */
-  async run(name: string, send: ReturnType<ChildBatches['prepare']>): Promise<StepRecord> {
-    const { replay } = this;
-    const open = await replay.busy(() => this.#send(name, send));
-    const { isGood, counts } = await this.#awaitEnd(name, 'new');
-    const value = JSON.stringify({ batchId: this.#idOf(name), ...counts } satisfies BatchNote);
-    const ended: StepRecord = { ...open, state: isGood ? 'succeeded' : 'failed', value };
-    return replay.busy(() => replay.writeAnswer(ended, { forget: [endOf(name)], advances: true }));
+  async run(name: string, send: SendBatch): Promise<StepRecord> {
+    const open = await this.replay.busy(() => this.#send(name, send));
+    const batchId = this.#idOf(name);
+    const [ended] = await this.#recordEnd(name, async () => {
+      const end = await this.parts.node.batches.endOf(batchId);
+      const value = JSON.stringify({ batchId, ...end?.counts } satisfies BatchNote);
+      return end && [{ ...open, state: end.isGood ? 'succeeded' : 'failed', value }];
+    });
+    return ended;
+  }
+
+  /** Works like `run` for a `ctx.call`. The second record has the child's result, if the call has succeeded. */
+  async runCall(name: string, send: SendBatch, definition: JobDefinition): Promise<EndedRecords> {
+    const open = await this.replay.busy(() => this.#send(name, send, definition.name));
+    return this.#recordEnd(name, async () => {
+      const job = await this.parts.node.batches.childOf(this.#idOf(name));
+      if (job === 'live') return undefined;
+      // The child's values stay encrypted in a parent that has `encrypted: false`.
+      return endedCall(
+        { ...open, isSecret: definition.encrypted !== false },
+        job === 'deleted' ? undefined : job,
+      );
+    });
+  }
+
+  /** Returns the record from which an ended call is answered: that of its result, or else its own. */
+  answerRecordOf(call: StepRecord): StepRecord {
+    const result = this.replay.records.get(resultNameOf(this.#idOf(call.name)));
+    return result ? { ...result, answerNo: call.answerNo } : call;
+  }
+
+  /**
+   * Reads the results again whose records are missing. A node of 0.4.0 deletes such records when it applies a redrive.
+   * Retention keeps the children while their parent can continue.
+   */
+  async restoreResults(): Promise<void> {
+    const { records } = this.replay;
+    for (const record of records.succeededBatches()) {
+      const call = callValueOf(record);
+      if (!call || records.get(resultNameOf(call.batchId))) continue;
+      const job = await this.parts.node.batches.childOf(call.batchId);
+      const [ended, result] = endedCall(record, typeof job === 'string' ? undefined : job);
+      if (result) records.put(result);
+      else answerOfCall(record.name, ended);
+    }
   }
 
   /**
@@ -46,25 +90,36 @@ export class BatchSteps {
    *
    * @throws BatchFailedError if the batch has failed.
    */
-  resultOf({ name, state, value = '' }: StepRecord): BatchResult {
+  resultOf(name: string, { state, value = '' }: StepRecord): BatchResult {
     const { batchId, ...counts } = JSON.parse(value) as Required<BatchNote>;
     if (state === 'failed') throw new BatchFailedError(batchId, counts, name);
     return this.parts.node.batches.result(batchId, counts);
   }
 
-  /** Cancels the live child jobs of an open batch, and waits until they have ended. */
-  async stop(name: string): Promise<void> {
-    const exists = await this.replay.busy(() => this.parts.node.batches.stop(this.#idOf(name)), 'own');
-    if (exists) await this.#awaitEnd(name, 'own');
+  /** Cancels the live child jobs of all open batches, and only then waits until they have ended. */
+  async stopAll(): Promise<void> {
+    const { replay } = this;
+    const { batches } = this.parts.node;
+    const stopped: string[] = [];
+    for (const { name } of replay.records.openBatches())
+      if (await replay.busy(() => batches.stop(this.#idOf(name)), 'own')) stopped.push(name);
+    for (const name of stopped) {
+      for (;;) {
+        replay.answers.drop(await this.#awaitEnd(name, 'own'));
+        if (await replay.busy(() => batches.endOf(this.#idOf(name)), 'own')) break;
+        await this.#forgetWait(name, 'own');
+      }
+    }
   }
 
-  async #send(name: string, send: ReturnType<ChildBatches['prepare']>): Promise<StepRecord> {
+  /** @param jobName - The name of the child of a `ctx.call`. */
+  async #send(name: string, send: SendBatch, jobName?: string): Promise<StepRecord> {
     const { replay } = this;
     const { job, context } = this.parts;
     const known = replay.records.get(name);
     const open = known ?? {
       ...replay.records.begin(name, 'batch'),
-      value: JSON.stringify({ batchId: newBatchId() } satisfies BatchNote),
+      value: JSON.stringify({ batchId: newBatchId(), jobName }),
     };
     if (!known) await replay.write({ records: [open], undo: 'owed' });
     if (replay.records.get(endOf(name))) return open;
@@ -82,20 +137,50 @@ export class BatchSteps {
   }
 
   /**
-   * Waits until the batch has ended. This is a loop, because redriving a child job can reopen the batch at any time.
+   * Waits until the batch has ended, and writes the records that `read` returns. This is a loop, because redriving a child
+   * job can reopen the batch at any time. `read` then returns undefined.
    */
-  async #awaitEnd(
-    name: string,
-    kind: WorkKind,
-  ): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts }> {
+  async #recordEnd(name: string, read: () => Promise<EndedRecords | undefined>): Promise<EndedRecords> {
     const { replay } = this;
-    const key = this.#idOf(name);
     for (;;) {
-      await this.waits().wait(endOf(name), [{ branch: 'batch', signal: BATCH_END, key }], kind);
-      const end = await replay.busy(() => this.parts.node.batches.endOf(key), kind);
-      if (end) return end;
-      await replay.busy(() => replay.write({ records: [], forget: [endOf(name)] }), kind);
+      let answerNo = await this.#awaitEnd(name, 'new');
+      const record = async (): Promise<EndedRecords | undefined> => {
+        const ended = await read();
+        if (!ended) return undefined;
+        if (replay.isEnding) throw new Halt();
+        answerNo ??= replay.answers.reserve();
+        const [batch, result] = [{ ...ended[0], answerNo }, ended[1] && { ...ended[1], answerNo }];
+        await replay.write({
+          records: result ? [batch, result] : [batch],
+          forget: [endOf(name)],
+          advances: true,
+        });
+        return [batch, result];
+      };
+      let written: EndedRecords | undefined;
+      try {
+        written = await replay.busy(record);
+      } finally {
+        if (!written) replay.answers.drop(answerNo);
+      }
+      if (written) return written;
+      await this.#forgetWait(name, 'new');
     }
+  }
+
+  /**
+   * Waits until the store reports the end of the batch. Returns the position in the order of results that was reserved
+   * at that moment, so that a batch wins a race against a timer that has expired later. The caller must use or drop it.
+   */
+  async #awaitEnd(name: string, kind: WorkKind): Promise<number | undefined> {
+    const hasEnded = this.replay.records.get(endOf(name))?.state === 'succeeded';
+    const branch = { branch: BATCH_BRANCH, signal: BATCH_END, key: this.#idOf(name) };
+    const { answerNo } = await this.waits().wait(endOf(name), [branch], kind);
+    return hasEnded ? undefined : answerNo;
+  }
+
+  #forgetWait(name: string, kind: WorkKind): Promise<void> {
+    return this.replay.busy(() => this.replay.write({ records: [], forget: [endOf(name)] }), kind);
   }
 
   #idOf(name: string): string {

@@ -1,8 +1,8 @@
 /**
  * Creates the idempotency keys for the steps of one job. `Attempts` calls this. A key must be valid in an HTTP header,
  * must be unique to its step, and must never change between attempts, because a changed key could charge a customer
- * twice. The keys change only when the job restarts, which means that it is redriven after a complete undo. There are
- * two formats:
+ * twice. The keys change only when the job restarts, which means that it is redriven after a complete undo. A renamed
+ * step keeps the key of its former name (see step-names.ts). There are two formats:
  *
  * - A readable key is `<job id>:<step name>`. If an older release has restarted the job, the key ends with
  *   `:<restarts>`.
@@ -28,8 +28,9 @@ export class IdempotencyKeys {
    * Returns the step's idempotency key. The result is a promise only if the store must first record that this job uses
    * hashed keys. Call this inside `Replay.busy`, before the step's first record is written.
    */
-  keyOf(name: string): string | Promise<string> {
+  keyOf(step: string): string | Promise<string> {
     const { records } = this.replay;
+    const name = records.keyNameOf(step);
     const { restarts, hashesAllKeys, keptKeys } = records.round;
     const readable = restarts === 0 ? `${this.jobId}:${name}` : `${this.jobId}:${name}:${restarts}`;
     if (!hashesAllKeys && HEADER_SAFE.test(readable)) return readable;

@@ -1,5 +1,5 @@
 /**
- * Implements `ctx.step`, `ctx.all`, `ctx.commit`, `ctx.changed` and the calls that wait, such as `ctx.sleep`. Each
+ * Implements `ctx.step`, `ctx.call`, `ctx.all`, `ctx.commit`, `ctx.changed` and the waits, such as `ctx.sleep`. Each
  * execution creates one instance, and the job context forwards the handler's calls to it. If an earlier execution has
  * recorded a call's result, the call returns that result. Otherwise the call does its work. docs/steps-reference.md
  * lists the guarantees that must hold.
@@ -7,39 +7,38 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { propertyOf } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
-import { usedTwice } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/definition/batches.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/definition/steps.js';
-import { ENQUEUED, NOTES, SENT, type StepRecord } from '../../store/steps/step-store.js';
+import { callValueOf } from '../../store/steps/call-records.js';
+import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { CallPosition } from './call-position.js';
+import { answerOfCall } from './child-calls.js';
 import { failedStepsIn } from './failed-steps.js';
 import type { AnswerListener, Call, CallKind } from './handler-calls.js';
 import { HandlerReturn } from './handler-return.js';
 import { LostWaits } from './lost-waits.js';
 import { OpenWaits } from './open-waits.js';
-import { whenSettled } from './promise-uses.js';
 import { RecordLoader } from './record-loader.js';
 import { RecordedCalls } from './recorded-calls.js';
 import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
+import { RepeatableCalls } from './repeatable-calls.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
 import {
   type Branch,
+  readFormerly,
   readStep,
   requireMeantTimes,
   requireTenantFor,
   storedBranch,
 } from './step-arguments.js';
+import { type CallNames, StepNames } from './step-names.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
 import { tenantOf } from '../../jobs/values/job-extras.js';
-
-/** A warning is logged when a job has this many step records, because they are all read each time the job resumes. */
-const MANY_RECORDS = 1_000;
-const MAX_RECORDS = 10_000;
 
 export interface JobStepsParts extends AttemptParts, Pick<ReplayParts, 'timeLeftMs' | 'onAdvance' | 'onEnd'> {
   /** Called with the final record of each step or batch. */
@@ -53,19 +52,13 @@ export type WaitResult<T> = (ended: { readonly key: string; readonly value: unkn
 
 /** One call from the handler, such as `ctx.step`, after its name has been validated. */
 interface Request extends CallKind {
-  readonly name: string;
+  readonly names: CallNames;
   readonly label: string;
+  /** The name of the call's record, which can differ from `names.calledAs` after a rename. */
+  readonly name: string;
   readonly record: StepRecord | undefined;
   /** The signals and timers of a wait. */
   readonly branches?: readonly Branch[];
-}
-
-/** The latest call with a name, if the handler made that call in a transaction that the driver may repeat. */
-interface RepeatableCall {
-  readonly wasRolledBack: () => boolean;
-  /** The record of the name before the call. If the record is still the same, the call has run nothing. */
-  readonly before: StepRecord | undefined;
-  isPending: boolean;
 }
 
 type AnswerOf<T> = (record: StepRecord) => T;
@@ -78,9 +71,8 @@ export class JobSteps {
   readonly #attempts: Attempts;
   readonly #batches: BatchSteps;
   readonly #warnings: StepWarnings;
-  /** The method that has used each name in this execution, such as `step`. */
-  readonly #names = new Map<string, string>();
-  #repeatable: Map<string, RepeatableCall> | undefined;
+  readonly #names: StepNames;
+  readonly #repeatable: RepeatableCalls;
   #waits: OpenWaits | undefined;
   #lost: LostWaits | undefined;
   readonly #position = new CallPosition();
@@ -95,8 +87,6 @@ export class JobSteps {
   #lines: RepeatedLines | undefined;
   #isLoading = false;
   #undo: Undo | undefined;
-  /** The job's number of step records: those loaded from the store, plus those that this execution has added. */
-  #recordCount = 0;
   /**
    * The names of the failed steps whose errors the handler did not catch, or that failed while the execution was
    * ending.
@@ -116,6 +106,8 @@ export class JobSteps {
     const waits = (): OpenWaits => this.#openWaits();
     replay.setHandlerAwaited(true);
     this.#replay = replay;
+    this.#names = new StepNames(replay, parts.log);
+    this.#repeatable = new RepeatableCalls(replay, parts.node.surrounding);
     this.#warnings = new StepWarnings(parts.log, replay);
     this.handlerReturn = new HandlerReturn(replay, this.#warnings);
     const onAnswer: AnswerListener = (call, roles, failure) => {
@@ -277,19 +269,23 @@ export class JobSteps {
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
     this.hasCalledStep = true;
-    return this.#call('step', givenName, 'step', (request) => {
+    return this.#call('step', givenName, options, 'step', (request) => {
       const { name, label, record, transaction } = request;
+      const { calledAs } = request.names;
       const replay = this.#replay;
       const step = readStep(label, name, run, options, transaction);
+      if (calledAs !== name) Object.assign(step, { calledAs });
+      const answerOf =
+        calledAs === name ? resultOf : (ended: StepRecord) => resultOf({ ...ended, name: calledAs });
       if (record?.state === 'failed' && step.compensatesFailure) this.#noteOwed(record);
       if (record && step.compensate && !record.compensates) this.#noteCompensation(record);
       this.#undo?.reached(step);
       const answer =
         record && (this.#undo ? replay.records.answerInUndo(record) : !needsRun(record) && record);
-      if (answer) return this.#answerFromRecord(request, answer, resultOf);
+      if (answer) return this.#answerFromRecord(request, answer, answerOf);
       if (record?.isRolledBack && replay.records.hasWaitAfter(record))
         this.parts.log.warn('STEP_RERUN_AFTER_WAIT', { step: name });
-      return this.#startNewWork(request, resultOf, () =>
+      return this.#startNewWork(request, answerOf, () =>
         record?.isRolledBack
           ? replay.rerun(() => this.#attempts.run(step, 'rerun'))
           : this.#attempts.run(step, 'new'),
@@ -300,10 +296,11 @@ export class JobSteps {
   wait<T>(
     method: string,
     givenName: unknown,
+    options: unknown,
     branchesOf: (label: string) => Branch[],
     result: WaitResult<T>,
   ): Promise<T> {
-    return this.#call(method, givenName, 'wait', (given) => {
+    return this.#call(method, givenName, options, 'wait', (given) => {
       const { name, label, record } = given;
       const asked = branchesOf(label);
       const branches = asked.map(storedBranch);
@@ -317,8 +314,8 @@ export class JobSteps {
     });
   }
 
-  commit(givenName: unknown): Promise<void> {
-    return this.#call('commit', givenName, 'commit', (request) => {
+  commit(givenName: unknown, options: unknown): Promise<void> {
+    return this.#call('commit', givenName, options, 'commit', (request) => {
       const replay = this.#replay;
       const nothing = (): void => undefined;
       if (request.record) return this.#answerFromRecord(request, request.record, nothing);
@@ -332,8 +329,8 @@ export class JobSteps {
     });
   }
 
-  changed(givenName: unknown): Promise<boolean> {
-    return this.#call('changed', givenName, 'changed', (request) => {
+  changed(givenName: unknown, options: unknown): Promise<boolean> {
+    return this.#call('changed', givenName, options, 'changed', (request) => {
       const answerOf: AnswerOf<boolean> = ({ value }) => value === 'true';
       if (request.record) return this.#answerFromRecord(request, request.record, answerOf);
       if (this.#undo && this.#replay.records.firstUnreached !== undefined) return Promise.resolve(false);
@@ -349,9 +346,10 @@ export class JobSteps {
     payloads: unknown,
     options: unknown,
   ): Promise<BatchResult> {
-    return this.#call('all', givenName, 'batch', (request) => {
+    return this.#call('all', givenName, options, 'batch', (request) => {
       const { name, label, record } = request;
-      const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
+      const answerOf: AnswerOf<BatchResult> = (ended) =>
+        this.#batches.resultOf(request.names.calledAs, ended);
       if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
       const send = this.parts.node.batches.prepare(label, definition, payloads, options);
       return this.#startNewWork(request, answerOf, async () => {
@@ -362,11 +360,27 @@ export class JobSteps {
     });
   }
 
+  call(givenName: unknown, definition: JobDefinition, payload: unknown, options: unknown): Promise<unknown> {
+    return this.#call('call', givenName, options, 'batch', (request) => {
+      const { name, names, label, record } = request;
+      const answerOf: AnswerOf<unknown> = (ended) => answerOfCall(names.calledAs, ended);
+      if (record && record.state !== 'open')
+        return this.#answerFromRecord(request, this.#batches.answerRecordOf(record), answerOf);
+      const send = this.parts.node.batches.prepareCall(label, definition, payload, options);
+      return this.#startNewWork(request, answerOf, async () => {
+        const [ended, result] = await this.#batches.runCall(name, send, definition);
+        this.#ended(ended);
+        return result ?? ended;
+      });
+    });
+  }
+
   #endBy(end: HandlerEnd, isSnoozed: boolean): void {
     this.#calls?.handlerEnded(isSnoozed || 'error' in end);
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
-      if ('error' in end) this.#noteEscaped([...failedStepsIn(end.error), ...this.#failedBatches]);
+      const failed = 'error' in end && failedStepsIn(end.error).map((name) => this.#names.recordNameOf(name));
+      if (failed) this.#noteEscaped([...failed, ...this.#failedBatches]);
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
   }
@@ -380,13 +394,13 @@ export class JobSteps {
       const redrive = replay.records.takeRedrive();
       if (redrive) await replay.write(redrive);
       if (replay.records.get(`${ENQUEUED}0`)) await this.calls.load();
+      await this.#batches.restoreResults();
     });
     this.#isLoading = false;
     if (replay.isEnding) return loader.close();
     const { answers, lastNo } = replay.records.recordedAnswers();
     replay.answers.expect(answers, lastNo);
-    this.#recordCount =
-      replay.records.size - [ENQUEUED, SENT].flatMap((prefix) => replay.records.namesWith(prefix)).length;
+    this.#names.loaded();
     this.#lines = new RepeatedLines(replay);
     this.#warnings.checkSize();
     const { undoCause: cause, cancelNote } = replay.records;
@@ -409,6 +423,7 @@ export class JobSteps {
   #call<T>(
     method: string,
     givenName: unknown,
+    options: unknown,
     kind: StepKind,
     answer: (request: Request) => Promise<T>,
   ): Promise<T> {
@@ -426,20 +441,21 @@ export class JobSteps {
     // not get such a promise, because the execution waits for that step to end. That call throws further down instead.
     if (replay.calls.isStopped && !outer) {
       this.#warnings.lateCall(method, givenName);
-      replay.noteLateCall(givenName);
+      this.#names.noteLateCall(givenName, options);
       return this.#refuse(callKind);
     }
-    const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
-    const label = `ctx.${method}(${JSON.stringify(name)})`;
+    const calledAs = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
+    const label = `ctx.${method}(${JSON.stringify(calledAs)})`;
     if (outer) {
       const allowed =
         `cannot be used inside the step "${outer.name}", because a step cannot contain other steps or waits. ` +
         'Move this call into the handler itself.';
-      throw ratchetError('INVALID_STEP', label, 'name', name, allowed);
+      throw ratchetError('INVALID_STEP', label, 'name', calledAs, allowed);
     }
-    const earlier = this.#repeatable?.get(name);
-    const isRepeat = earlier?.wasRolledBack() === true;
-    if (isRepeat && earlier.isPending) {
+    const names = { method, label, calledAs, formerly: readFormerly(method, label, calledAs, options) };
+    const name = this.#names.find(calledAs, names.formerly);
+    const earlier = this.#repeatable.rolledBack(name);
+    if (earlier?.isPending) {
       const problem = `${label} was still running when its transaction was rolled back and repeated`;
       const advice =
         'Await every step before the callback of the transaction throws, for example with Promise.allSettled.';
@@ -447,8 +463,8 @@ export class JobSteps {
       replay.end({ error }, error);
       return this.#refuse(callKind);
     }
-    const record = isRepeat ? this.#useNameAgain(name, earlier) : this.#useName(name, method, label);
-    if (record && record.kind !== kind) {
+    const record = earlier ? this.#repeatable.useAgain(name, earlier) : this.#useName(name, names);
+    if (record && (record.kind !== kind || (callValueOf(record) !== undefined) !== (method === 'call'))) {
       replay.changed(name, `calls ctx.${method} in place of`);
       return this.#refuse(callKind);
     }
@@ -461,8 +477,8 @@ export class JobSteps {
       this.#hasGivenFailure = false;
       this.#failedBatches.length = 0;
     }
-    const result = answer({ ...callKind, name, label, record });
-    this.#noteRepeatable(name, transaction, record, result);
+    const result = answer({ ...callKind, names, name, label, record });
+    this.#repeatable.note(name, transaction, record, result);
     return result;
   }
 
@@ -478,28 +494,6 @@ export class JobSteps {
     else if (kind === 'batch') this.#failedBatches.push(name);
   }
 
-  #noteRepeatable(
-    name: string,
-    transaction: unknown,
-    before: StepRecord | undefined,
-    result: Promise<unknown>,
-  ): void {
-    const wasRolledBack = this.parts.node.surrounding.watchRollback(transaction);
-    if (!wasRolledBack) return void this.#repeatable?.delete(name);
-    const call = { wasRolledBack, before, isPending: true };
-    const ended = (): void => void (call.isPending = false);
-    whenSettled(result, ended);
-    (this.#repeatable ??= new Map()).set(name, call);
-  }
-
-  /** Returns the record for a name that comes again after a rollback. A step that ran in that transaction must run again. */
-  #useNameAgain(name: string, earlier: RepeatableCall): StepRecord | undefined {
-    const { records } = this.#replay;
-    const record = records.get(name);
-    if (record?.needsCommit && record !== earlier.before) records.put({ ...record, isRolledBack: true });
-    return records.get(name);
-  }
-
   #refuse<T>(kind: CallKind): Promise<T> {
     const call = this.#replay.calls.open<T>(kind);
     this.#replay.halt(call);
@@ -511,28 +505,14 @@ export class JobSteps {
    *
    * @throws `INVALID_STEP` if the name was already used, or the job has too many steps.
    */
-  #useName(name: string, method: string, label: string): StepRecord | undefined {
-    const firstMethod = this.#names.get(name);
-    if (firstMethod)
-      throw ratchetError('INVALID_STEP', label, 'name', name, usedTwice(name, firstMethod, method));
-    this.#names.set(name, method);
+  #useName(name: string, names: CallNames): StepRecord | undefined {
+    this.#names.use(name, names);
     const isNewCall = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
     if (isNewCall) this.#lines?.flush();
     else this.#lines?.forget();
     const record = this.#replay.markReached(name);
-    if (record || this.#undo) return record;
-    const fix = 'Use ctx.all, or enqueue another job for the remaining work.';
-    if (this.#recordCount >= MAX_RECORDS)
-      throw ratchetError(
-        'INVALID_STEP',
-        label,
-        'name',
-        name,
-        `cannot be added, because a job can have at most ${MAX_RECORDS} steps. ${fix}`,
-      );
-    this.#recordCount += 1;
-    if (this.#names.size === MANY_RECORDS) this.parts.log.warn('STEPS_MANY', { count: MANY_RECORDS, fix });
-    return undefined;
+    if (!record && !this.#undo) this.#names.countNewRecord(names);
+    return record;
   }
 
   /** Gives a call the result that is stored in its record. Results are delivered in the recorded order. */
@@ -572,7 +552,8 @@ export class JobSteps {
       replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error }, error);
       replay.halt(call);
     } else {
-      const start = (): Promise<StepRecord> => (this.#committing ? this.#committing.then(work) : work());
+      const run = request.record ? work : this.#names.afterNote(request.names, request.stepKind, work);
+      const start = (): Promise<StepRecord> => (this.#committing ? this.#committing.then(run) : run());
       (this.#calls ? this.#calls.runVerified(request, start) : start()).then(
         (record) => {
           this.#lines?.onNewAnswer();

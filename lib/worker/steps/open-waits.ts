@@ -22,7 +22,7 @@ import { LOST } from './journal.js';
 import type { LostWaits } from './lost-waits.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
 import type { NodeSteps } from './node-steps.js';
-import { isInternal } from './records.js';
+import { BATCH_BRANCH, isInternal } from './records.js';
 import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js';
 import type { StepsOutcome } from './step.js';
 import type { Branch } from './step-arguments.js';
@@ -323,7 +323,8 @@ export class OpenWaits {
     const endings = matches.map(({ branch: { step, branch }, signal }, index) => {
       if (signal) this.#readAhead?.taken.add(signal.identity);
       const reservedNo = index === 0 ? firstAnswerNo : undefined;
-      const answerNo = reservedNo ?? (isInternal({ name: step }) ? undefined : answers.reserve());
+      const isAnswer = !isInternal({ name: step }) || branch === BATCH_BRANCH;
+      const answerNo = reservedNo ?? (isAnswer ? answers.reserve() : undefined);
       return { step, branch, signalRef: signal?.ref, answerNo };
     });
     const values = await node.journal.endWaits(

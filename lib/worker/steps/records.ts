@@ -6,8 +6,11 @@
 import type { StepKind } from '../../jobs/definition/steps.js';
 import { planRedrive } from '../../store/rules/redrive-plan.js';
 import { noteRecord } from '../../store/rules/workflows.js';
+import { callValueOf, resultNameOf } from '../../store/steps/call-records.js';
 import {
+  CALL_RESULT,
   ENQUEUED,
+  FORMERLY,
   NOTES,
   RETRY_WAIT,
   SENT,
@@ -22,6 +25,10 @@ export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;
 export const retryOf = (step: string, tries: number): string => `${RETRY_WAIT}${tries} ${step}`;
 /** Returns the name of the internal record which stores that the job is waiting for a batch of child jobs to end. */
 export const endOf = (step: string): string => `@end ${step}`;
+/** Returns the name of the internal record that lists the former names of a step (see step-names.ts). */
+export const formerlyOf = (step: string): string => FORMERLY + step;
+/** The name of the branch with which a job waits for the end of a batch. */
+export const BATCH_BRANCH = 'batch';
 
 const owedOf = (step: string): string => `@owed ${step}`;
 
@@ -79,6 +86,7 @@ export class Records {
   #lastAnswerNo = 0;
   #bytes = 0;
   #stoppedAtCall = false;
+  #forgottenByRedrive: ReadonlySet<string> | undefined;
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
@@ -124,6 +132,12 @@ export class Records {
     return this.#all.size;
   }
 
+  /** The number of records that count against the limit of a job's steps. */
+  get limitedCount(): number {
+    const free = [ENQUEUED, SENT, FORMERLY, CALL_RESULT];
+    return this.#names(({ name }) => !free.some((prefix) => name.startsWith(prefix))).length;
+  }
+
   /** The approximate total size of the values and errors in all records. */
   get bytes(): number {
     return this.#bytes;
@@ -161,6 +175,16 @@ export class Records {
   /** Returns the internal record in which to store `round`. */
   roundRecord(round: Round): StepRecord {
     return { ...(this.get(ROUND) ?? this.begin(ROUND, 'note')), value: JSON.stringify(round) };
+  }
+
+  /** Returns the name from which a step's idempotency key is made. A renamed step keeps the key of its first name. */
+  keyNameOf(step: string): string {
+    return (this.valueOf(formerlyOf(step)) as string[] | undefined)?.[0] ?? step;
+  }
+
+  /** True if this execution has deleted the step's record, so that the step runs again after a redrive. */
+  wasForgottenByRedrive(step: string): boolean {
+    return this.#forgottenByRedrive?.has(step) === true;
   }
 
   namesWith(prefix: string): string[] {
@@ -283,6 +307,10 @@ export class Records {
     return hasBatch && !this.isUndoing && this.owed().length + this.openBatches().length === 0;
   }
 
+  succeededBatches(): StepRecord[] {
+    return [...this.#all.values()].filter(({ kind, state }) => kind === 'batch' && state === 'succeeded');
+  }
+
   openBatches(): StepRecord[] {
     return [...this.#all.values()].filter(({ kind, state }) => kind === 'batch' && state === 'open');
   }
@@ -325,9 +353,14 @@ export class Records {
       const isRestart = restartsAt !== undefined;
       gone.push(...toRunAgain.map(({ name }) => name));
       const forgotten = new Set(gone);
-      const owed = new Set(handlerRecords.flatMap(({ name }) => (forgotten.has(name) ? [] : owedOf(name))));
+      this.#forgottenByRedrive = forgotten;
+      const kept = new Set(
+        handlerRecords.flatMap((record) => (forgotten.has(record.name) ? [] : notesOf(record))),
+      );
       const isKept = ({ name }: StepRecord): boolean =>
-        name === ROUND || owed.has(name) || name.startsWith(ENQUEUED) || name.startsWith(SENT);
+        name === ROUND ||
+        kept.has(name) ||
+        [ENQUEUED, SENT, FORMERLY].some((prefix) => name.startsWith(prefix));
       gone.push(...this.#names((record) => isInternal(record) && !isKept(record)));
       this.#stoppedAtCall = !isRestart && (this.#stoppedAtCall || firstGone < Infinity);
       const next: Round = {
@@ -403,6 +436,12 @@ export function needsRun({ state, isRolledBack }: StepRecord): boolean {
  */
 export function owedNote({ name, no }: StepRecord): StepRecord {
   return { ...noteRecord(owedOf(name)), no, compensates: true };
+}
+
+/** Returns the names of the internal records that must stay as long as this record does. */
+function notesOf(record: StepRecord): string[] {
+  const call = callValueOf(record);
+  return [call ? resultNameOf(call.batchId) : owedOf(record.name)];
 }
 
 function bytesOf(record: StepRecord | undefined): number {

@@ -201,7 +201,7 @@ export class Replay {
   }
 
   /** Notes a call that comes after the execution has stopped. The call may show that a branch was only slow. */
-  noteLateCall(name: unknown): void {
+  noteLateCall(name: string): void {
     const mismatch = this.#mismatch;
     if (mismatch && mismatch.step === name) this.parts.node.mismatches.refute(mismatch);
   }

@@ -20,6 +20,7 @@ import { wallClockMs } from '../../support/timing/clock.js';
 import { JOB_LIMITS, JOB_RULES, readStorableDate } from '../../jobs/rules/job-rules.js';
 import {
   readStepInput,
+  readStepName,
   SIGNAL_RULES,
   type SignalDefinition,
   type SignalWait,
@@ -48,6 +49,7 @@ const STEP_RULES = {
   transactional: (input) => (input.value === false ? undefined : readTransactional(input)),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
+  formerly: accept.anything,
 } satisfies RulesFor<TransactionalStepOptions>;
 
 export function readStep(
@@ -74,6 +76,33 @@ export function readStep(
     maxRetries,
     backoff,
   };
+}
+
+const NO_NAMES: readonly string[] = [];
+/** These methods have no other option, so no other code checks their options. */
+const METHODS_WITHOUT_OPTIONS = ['sleep', 'waitForAny', 'commit', 'changed'];
+
+/** Returns the names in the option `formerly` of any step, wait, batch or call. */
+export function readFormerly(
+  method: string,
+  call: string,
+  name: string,
+  options: unknown,
+): readonly string[] {
+  if (options === undefined) return NO_NAMES;
+  if (METHODS_WITHOUT_OPTIONS.includes(method))
+    readStepInput(call, 'options', options, (input) => input.object(['formerly']));
+  const formerly = isPlainObject(options) ? options['formerly'] : undefined;
+  if (formerly === undefined) return NO_NAMES;
+  const readFormer = (input: Input): string =>
+    input.value === name
+      ? input.refuse('cannot be the current name. Pass the name that this call had before.')
+      : readStepName(input);
+  return readStepInput(call, 'options.formerly', formerly, (input) =>
+    Array.isArray(formerly)
+      ? Array.from(formerly, (item) => readFormer(input.with(item)))
+      : [readFormer(input)],
+  );
 }
 
 export function readCleanup(cleanup: unknown): () => unknown {
@@ -185,7 +214,11 @@ export function readSignalBranches(
   options: unknown,
   route?: InstanceRoute,
 ): Branch[] {
-  const rules = { ...SIGNAL_RULES, timeout: readWaitMs } satisfies RulesFor<WaitForSignalOptions>;
+  const rules = {
+    ...SIGNAL_RULES,
+    timeout: readWaitMs,
+    formerly: accept.anything,
+  } satisfies RulesFor<WaitForSignalOptions>;
   const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {
     if (isPlainObject(options) && 'key' in options) SIGNAL_RULES.key(input.at('key'));
     return input.orEmpty().fields(rules);

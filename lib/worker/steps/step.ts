@@ -18,7 +18,10 @@ import type { JobWarnings } from '../../support/logging/engine-logger.js';
 export type Compensate = (result: unknown, step: StepContext) => unknown;
 
 export interface Step {
+  /** The name of the step's record. */
   readonly name: string;
+  /** The name in the handler's code, if the job has recorded the step under another name. */
+  readonly calledAs?: string;
   readonly run: (step: StepContext) => unknown;
   readonly compensate: Compensate | undefined;
   /** True if `compensate` came from the option `compensateAlways`. */

@@ -136,7 +136,7 @@ export class Undo {
     const { records } = replay;
     const endOfWaits = records.endWaitsBesideUndo();
     if (endOfWaits) await this.#write(endOfWaits);
-    for (const { name } of records.openBatches()) await this.batches.stop(name);
+    await this.batches.stopAll();
     await this.#awaitEarlierExecutions();
     if (!this.hasSeenEnough && records.hasUndoableSteps()) await this.#replayHandler(invokeHandler);
     replay.answers.close();

@@ -187,6 +187,30 @@ describe('createJobContext', () => {
     await expect(fast).rejects.toMatchObject({ code: 'BATCH_FAILED', counts: { failed: 1, canceled: 1 } });
   });
 
+  it('answers a call with a supplied result, or with what a function returns or throws', async () => {
+    const broken = () => Promise.reject(new Error('unreadable'));
+    const ctx = createJobContext({
+      steps: { given: 5 },
+      batches: { next: ({ n }: { n: number }) => n + 1, broken },
+    });
+    expect(await ctx.call('given', Child, { n: 1 })).toBe(5);
+    expect(await ctx.call('next', Child, { n: 1 }, { delay: '1h' })).toBe(2);
+    expect(ctx.recorded.children).toMatchObject([{ payload: { n: 1 }, options: { delay: '1h' } }]);
+    await expect(ctx.call('broken', Child, { n: 1 })).rejects.toMatchObject({
+      code: 'JOB_FAILED',
+      step: 'broken',
+    });
+    await expect(ctx.call('missing', Child, { n: 1 })).rejects.toThrow('steps: { "missing"');
+  });
+
+  it('gives a renamed step the key and the supplied result of its former name', async () => {
+    const ctx = createJobContext({ steps: { book: 'booked' } });
+    expect(await ctx.step('reserve', () => 'again', { formerly: 'book' })).toBe('booked');
+    const key = await ctx.step('charge', ({ idempotencyKey }) => idempotencyKey, { formerly: 'pay' });
+    expect(key).toBe(`${ctx.jobId}:pay`);
+    await expect(ctx.sleep('pause', 1, { formerly: 'pay' })).rejects.toThrow('has or had that name');
+  });
+
   it('names the option when the handler needs a signal, a batch or a transaction that is not supplied', async () => {
     const ctx = createJobContext();
     await expect(ctx.waitForSignal('a', Approved.for(7))).rejects.toThrow(
