@@ -103,6 +103,7 @@ export type { TenantId } from './jobs/rules/tenants.js';
 export {
   defineSignal,
   type SignalDefinition,
+  type ForkOptions,
   type SignalOptions,
   type SignalWait,
   type SignalWaitOptions,

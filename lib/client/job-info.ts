@@ -1,7 +1,7 @@
 /** The public types in which `JobScheduler`, the admin services and the test kit return a job or a page of jobs. */
 import { cancelReasonOf } from '../jobs/values/cancel-reason.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
-import { extrasOf, ownMetadata } from '../jobs/values/job-extras.js';
+import { extrasOf, forkedFromOf, ownMetadata } from '../jobs/values/job-extras.js';
 import { shownPayload } from '../jobs/values/stored-payload.js';
 import type { StoredFailure } from '../jobs/definition/job-failure.js';
 import { type JobPriority, priorityOf } from '../jobs/definition/priority.js';
@@ -18,6 +18,8 @@ export interface JobInfo extends Omit<JobView, 'priority' | 'resultGaps'> {
   readonly context?: unknown;
   /** The job's tenant. See the module option `context.tenant`. */
   readonly tenant?: string;
+  /** Set if `JobScheduler.fork` has created the job. Names the original, and the first step that ran again. */
+  readonly forkedFrom?: { readonly id: string; readonly step: string };
   /**
    * The `expiresIn` that was passed to the enqueue call, in milliseconds. Absent if the call had none, even if the job's
    * definition has one.
@@ -52,7 +54,7 @@ export function jobInfo(view: JobView): JobInfo {
   return {
     ...info,
     metadata: ownMetadata(view.metadata),
-    ...defined({ payload, context, tenant, expiresInMs }),
+    ...defined({ payload, context, tenant, expiresInMs, forkedFrom: forkedFromOf(view) }),
   };
 }
 

@@ -49,6 +49,7 @@ export function shownSteps(records: readonly StepInfo[]): StepInfo[] {
   );
   const shown = records
     .filter(({ name }) => !hidden.some((prefix) => name.startsWith(prefix)))
+    .filter(({ name, copied }) => !copied || !name.startsWith('@'))
     .map((record) => withChild(record, results));
   return shown.map((record) =>
     succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,

@@ -4,7 +4,6 @@
  * the actions.
  */
 import type { TransactionOption } from '../jobs/definition/transaction-types.js';
-import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import type {
@@ -19,12 +18,12 @@ import type {
 } from '../jobs/definition/enqueue-options.js';
 import type { BatchHandle, BatchPayloads, EnqueueBatchOptions } from '../jobs/definition/batches.js';
 import {
+  type ForkOptions,
   readStepInput,
   type SignalDefinition,
   type SignalOptions,
   type StepInfo,
 } from '../jobs/definition/steps.js';
-import { accept } from '../support/input/reader.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
 import type {
   BulkOptions,
@@ -38,33 +37,23 @@ import type {
   PreviewOptions,
   RescheduleTime,
 } from '../jobs/job-filter.js';
-import { diagnose, explain } from '../diagnosis/examiner.js';
+import { diagnose } from '../diagnosis/examiner.js';
 import type { Explanation, Finding } from '../diagnosis/explanation.js';
 import type { ExecutionView } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
-import {
-  cursorAfter,
-  readHandleTarget,
-  filterRefusal,
-  isSingleJob,
-  readBatchId,
-  readJobId,
-  readLast,
-  readMove,
-  readPage,
-  readWhen,
-} from './job-arguments.js';
+import { filterRefusal, isSingleJob, readBatchId, readJobId, readMove, readWhen } from './job-arguments.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
-import { iterateJobs, shownSteps } from './job-reading.js';
+import { explainJob, findJobs, handleOfStored, readExecutions, readSteps } from './job-lookups.js';
+import { iterateJobs } from './job-reading.js';
 import { recordActions } from './replayable-actions.js';
+import { forkJob } from './workflows/forks.js';
 import { sendSignal } from './workflows/signals.js';
 import type { JobSchedulerParts } from './job-scheduler-parts.js';
-import { AwaitableHandle, enqueueMany, enqueueOne } from './enqueue/job-handle.js';
+import { enqueueMany, enqueueOne } from './enqueue/job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/rules/tenants.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenants/tenant-remover.js';
-import { explainUnseen } from './tenants/tenant-scope.js';
 import { CallersJobs, partsWithMaker, tenantMethodsOf } from './tenants/callers-jobs.js';
 
 export type { JobSchedulerParts };
@@ -268,11 +257,7 @@ export class JobScheduler {
    * @param options - `results`: loads the results of only the last N steps. By default, all results are loaded.
    */
   async steps(id: string, options?: { readonly results?: number | undefined }): Promise<readonly StepInfo[]> {
-    const { results } = readStepInput('steps', 'options', options, (input) =>
-      input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
-    );
-    if (!isUuid(id)) return [];
-    return shownSteps(await this.#caller.readers().steps.store.steps(id, results));
+    return await readSteps(this.#caller, id, options);
   }
 
   /**
@@ -291,11 +276,7 @@ export class JobScheduler {
   ): JobHandle<Result>;
   handle<Result = unknown>(...args: [id: string]): JobHandle<Result>;
   handle(...args: readonly unknown[]): JobHandle {
-    const { id, about } = readHandleTarget(args, this.#parts.maker.route);
-    const { results } = this.#parts;
-    const { scope } = this.#caller.readers();
-    const result: typeof results.result = (job, options) => results.result({ ...job, scope }, options);
-    return new AwaitableHandle({ result }, { id, created: false }, about);
+    return handleOfStored(this.#parts, this.#caller, args);
   }
 
   /**
@@ -347,9 +328,7 @@ export class JobScheduler {
     id: string,
     options?: { readonly last?: number | undefined },
   ): Promise<readonly ExecutionView[]> {
-    const last = readLast('executions', options);
-    const executions = await this.#caller.readers().store.executions(readJobId('executions', id), last);
-    return last === undefined ? executions : executions.slice(-last);
+    return await readExecutions(this.#caller, id, options);
   }
 
   /**
@@ -363,10 +342,7 @@ export class JobScheduler {
    * if (why.reason === 'no_handler') console.log(why.sentence, why.lastNode);
    */
   async explain(id: string): Promise<Explanation> {
-    const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
-    const { reasons, spoolReasons, store, scope } = this.#caller.readers();
-    const why = await explain(reasons, text, spoolReasons, store);
-    return scope && why.reason === 'not_found' ? await explainUnseen(scope, why) : why;
+    return await explainJob(this.#caller, id);
   }
 
   /**
@@ -409,10 +385,7 @@ export class JobScheduler {
    * const next = cursor && (await scheduler.find({ name: SendInvoice, status: 'failed' }, { limit: 20, cursor }));
    */
   async find(filter?: JobFilter, options?: FindOptions): Promise<JobPage> {
-    const query = this.#caller.query('find', filter);
-    const { jobs, more } = await this.#caller.readers().store.find(query, defined(readPage('find', options)));
-    const last = jobs.at(-1);
-    return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorAfter(last.id) : undefined };
+    return await findJobs(this.#caller, filter, options);
   }
 
   /**
@@ -573,6 +546,24 @@ export class JobScheduler {
     return isSingleJob('redrive', target, options)
       ? await this.#caller.control().redrive(readJobId('redrive', target))
       : await this.#caller.control().bulk('redrive', { kind: 'redrive' }, target, options);
+  }
+
+  /**
+   * Creates a new job with a copy of the recorded steps before `from`. The other steps run again, with new idempotency keys.
+   * The original may be live or ended, is not changed, and keeps its keys and children. The fork never undoes a copied step.
+   *
+   * @throws `JOB_NOT_FOUND`, or `STEP_NOT_FOUND` with a list of the recorded steps.
+   * @throws `FORK_REFUSED` if an earlier step was undone, or if the original can still undo that step.
+   * @throws The same errors as {@link JobScheduler.enqueue}.
+   *
+   * @example
+   * const second = await scheduler.fork(id, { from: 'draft' });
+   */
+  async fork<Result = unknown>(
+    id: string,
+    options: ForkOptions<TransactionOption>,
+  ): Promise<JobHandle<Result>> {
+    return await forkJob(this.#parts, this.#caller, id, options);
   }
 
   /**

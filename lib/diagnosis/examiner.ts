@@ -2,6 +2,7 @@
  * Implements `JobScheduler.explain` and `JobScheduler.diagnose`. Reads the state of jobs and nodes from the store, and
  * applies the rules in this folder to that state.
  */
+import { showValue } from '../errors/wording.js';
 import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { counted } from '../errors/wording.js';
@@ -64,7 +65,17 @@ export async function explain(
     withCancelReason(withSpoolEntry(reasonFor(facts, redrive), facts), facts),
     facts,
   );
-  return defined({ id: facts.job.id, status: facts.job.status, tenant: facts.tenant, ...because });
+  const { job, tenant, forkedFrom } = facts;
+  const origin =
+    forkedFrom && ` The job is a fork of job ${forkedFrom.id}, from the step ${showValue(forkedFrom.step)}.`;
+  return defined({
+    id: job.id,
+    status: job.status,
+    tenant,
+    forkedFrom,
+    ...because,
+    sentence: because.sentence + (origin ?? ''),
+  });
 }
 
 /**

@@ -201,6 +201,8 @@ export type Explanation = Because & {
   readonly tenant?: string;
   /** For a job with `expiresIn` that waits to start, the time after which it fails instead. */
   readonly expiresAt?: Date;
+  /** For a fork, the original and the first step that ran again. */
+  readonly forkedFrom?: { readonly id: string; readonly step: string };
 };
 
 export {

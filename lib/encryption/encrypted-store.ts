@@ -25,6 +25,7 @@ import {
   readJobView,
   readLiveJob,
   readPayload,
+  readRecord,
   readStepInfo,
   storedJob,
   withFault,
@@ -126,6 +127,15 @@ function readableSteps(steps: StepStore, cipher: Cipher): Readers['steps'] {
       const listed = await steps.steps(...request);
       return cipher.read((reader) => listed.map((step) => readStepInfo(reader, step)));
     },
+    async forkSource(id) {
+      const source = await steps.forkSource(id);
+      if (!source) return undefined;
+      const [records, fault] = await cipher.read(
+        (reader) => [source.records.map((record) => readRecord(reader, record)), reader.takeFault()] as const,
+      );
+      if (fault) throw fault;
+      return { ...source, records };
+    },
   };
 }
 
@@ -184,7 +194,9 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
           return sendWithOwners(cipher, stored, (all) => jobs.insert(all, transaction));
         };
         // Jobs that opt out do not wait for a slow KMS.
-        return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send, transaction);
+        return given.every(({ isPlain, fork }) => isPlain && !fork)
+          ? send(PLAIN_WRITER)
+          : cipher.write(send, transaction);
       },
       restore: (given) =>
         cipher.write((writer) =>

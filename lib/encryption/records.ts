@@ -26,6 +26,10 @@ export function storedJob(forAll: ValueWriter, job: NewJob): NewJob {
   if (job.metadata !== undefined)
     stored.metadata = writer.metadata(job.metadata, !!job.tenantField && !tenantInText(job.metadata));
   if (job.trace !== undefined) stored.trace = withBaggage(job.trace, (text) => writer.text('baggage', text));
+  if (job.fork) {
+    const added = job.fork.added.map((record) => storedRecord(record.isSecret ? forAll : writer, record));
+    stored.fork = { ...job.fork, added };
+  }
   return stored;
 }
 

@@ -167,6 +167,7 @@ export const STORE_TREATMENTS = {
     checkWaits: 'has no values',
     endWaits: 'worker uses',
     steps: 'client reads',
+    forkSource: 'client reads',
     signal: 'client writes',
     wake: 'has no values',
     isAwaited: 'has no values',

@@ -108,13 +108,14 @@ export class ValueWriter {
   }
 
   #extrasFor(metadata: string): string {
-    const { tenant, cleanupDepth, expiresInMs, inheritedTags } =
+    const { tenant, cleanupDepth, expiresInMs, inheritedTags, fork } =
       (metadata.includes(EXTRAS_KEY) ? extrasOf(JSON.parse(metadata)) : undefined) ?? {};
     return JSON.stringify({
       tenant,
       cleanupDepth,
       expiresInMs,
       inheritedTags,
+      fork,
       encrypted: this.#key().encrypt('metadata', metadata),
     });
   }

@@ -3,7 +3,7 @@
  * `nest/handlers/` and `client/` implement these types, so the worker does not import those folders.
  */
 import type { TransactionOption } from './definition/transaction-types.js';
-import type { BatchCounts, BatchResult } from './definition/batches.js';
+import type { BatchCounts, BatchPage, BatchResult } from './definition/batches.js';
 import type { ChunkSettings } from './definition/chunks.js';
 import type { ChildEnqueueOptions, JobHandle } from './definition/enqueue-options.js';
 import type { JobContext, JobDefinition } from './definition/job-definition.js';
@@ -202,6 +202,9 @@ export interface EndedChild extends JobWithResult {
   readonly crashes: number;
 }
 
+/** Returns up to `limit` items of a batch, starting at the index `from`. */
+export type PageReader = (from: number, limit: number) => Promise<BatchPage>;
+
 /** Creates and tracks the batches of `ctx.all` and `ctx.call`. */
 export interface ChildBatches {
   /** Validates the arguments of `ctx.all`, and returns the function that enqueues the child jobs. */
@@ -219,7 +222,7 @@ export interface ChildBatches {
   stop(id: string): Promise<boolean>;
   /** Resolves to the outcome and the counts of the batch, or to undefined if the batch has not ended. */
   endOf(id: string): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts } | undefined>;
-  result(id: string, counts: BatchCounts): BatchResult;
+  result(id: string, counts: BatchCounts, pages?: PageReader): BatchResult;
 }
 
 /** Returns the names of the jobs whose definitions have `encrypted: false`. */

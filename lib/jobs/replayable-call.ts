@@ -49,3 +49,11 @@ export interface CallRecorder {
   /** Runs the call in the same tick, unless an earlier execution has made that call. */
   makeOnce<Answer, Note extends CallNote>(call: ReplayableCall<Answer, Note>): Promise<Answer>;
 }
+
+/**
+ * Removes the keys from the group of a recorded call. A fork matches the calls that it has copied without their keys, because
+ * a key that is built from `ctx.jobId` or `ctx.idempotencyKey` differs from that of the original.
+ */
+export function keylessGroup(group: string): string {
+  return JSON.stringify((JSON.parse(group) as unknown[]).with(2, ''));
+}

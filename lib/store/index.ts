@@ -197,6 +197,8 @@ export {
   type Moment,
   type NewBatch,
   type NewSignal,
+  type CopiedSteps,
+  type ForkSource,
   type OpenBranch,
   type OpenWaitsState,
   type RecordPage,

@@ -164,6 +164,7 @@ function privateSteps(store: StepStore): StepStore {
     checkWaits: 'takes no transaction',
     endWaits: 'takes no transaction',
     steps: 'takes no transaction',
+    forkSource: 'takes no transaction',
     wake: 'takes no transaction',
     isAwaited: 'takes no transaction',
     isAwaitedPerTenant: 'takes no transaction',

@@ -135,6 +135,7 @@ export class Traces {
       requireStorable: 'only reads',
       isWritable: 'only reads',
       steps: 'only reads',
+      forkSource: 'only reads',
       isAwaited: 'only reads',
       isAwaitedPerTenant: 'only reads',
       removeTenant: 'only deletes',

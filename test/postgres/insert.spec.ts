@@ -60,6 +60,7 @@ describe('PostgresJobStore.insert', () => {
           | 'debounce'
           | 'followsTenant'
           | 'isPlain'
+          | 'fork'
           | 'onConflict'
           | 'idempotencyKey'
           | 'receipt'

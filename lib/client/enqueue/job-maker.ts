@@ -302,6 +302,13 @@ export class JobMaker {
       );
   }
 
+  /** Returns the definition of a stored job, if this process has or had its handler. */
+  knownDefinition(name: string): JobDefinition | undefined {
+    const { handlers } = this.options;
+    const handler = handlers?.find(name) ?? handlers?.findRemoved?.(name);
+    return handler?.definition;
+  }
+
   /**
    * Returns the definition with this name and version if this process has or had its handler. Otherwise returns a
    * placeholder definition with default settings.

@@ -52,7 +52,7 @@ export function partsWithMaker(parts: JobSchedulerParts, maker: JobMaker): JobSc
 const METHODS = [
   'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
   'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
-  'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard',
+  'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard', 'fork',
 ] as const;
 
 type Method = (typeof METHODS)[number];

@@ -26,7 +26,7 @@ import {
   MAX_BATCH_JOBS,
   newBatchId,
 } from '../../jobs/definition/batches.js';
-import type { BatchParent, ChildBatches, SendBatch } from '../../jobs/handler-registry.js';
+import type { BatchParent, ChildBatches, PageReader, SendBatch } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { recorderOfCaller, withoutRecording } from '../../jobs/current-job.js';
 import type { CallNote, KeepNote } from '../../jobs/replayable-call.js';
@@ -175,8 +175,8 @@ export class Batches implements ChildBatches {
     return batch.counts && { isGood: batch.status === 'succeeded', counts: batch.counts };
   }
 
-  result(id: string, counts: BatchCounts): BatchResult {
-    return { ...counts, ...this.#items(id) };
+  result(id: string, counts: BatchCounts, pages?: PageReader): BatchResult {
+    return { ...counts, ...this.#items(id, pages) };
   }
 
   handle(id: string): BatchHandle {
@@ -351,8 +351,18 @@ export class Batches implements ChildBatches {
     }
   }
 
-  #items(id: string): BatchItems {
-    const page: BatchItems['page'] = (options) => this.#page(id, options);
+  /** @param read - Reads the items. By default, they come from the jobs of the batch. */
+  #items(id: string, read: PageReader = (from, limit) => this.#page(id, from, limit)): BatchItems {
+    const page: BatchItems['page'] = async (options) => {
+      const rules = { from: accept.integer(0, MAX_BATCH_JOBS), limit: accept.integer(1, MAX_PAGE_SIZE) };
+      const { from = 0, limit = DEFAULT_PAGE_SIZE } = readStepInput(
+        'batch.page',
+        'options',
+        options,
+        (input) => input.orEmpty().fields(rules),
+      );
+      return await read(from, limit);
+    };
     return {
       id,
       page,
@@ -366,12 +376,8 @@ export class Batches implements ChildBatches {
     };
   }
 
-  async #page(id: string, options: unknown): Promise<BatchPage> {
+  async #page(id: string, from: number, limit: number): Promise<BatchPage> {
     const { store, jobs } = this.parts;
-    const rules = { from: accept.integer(0, MAX_BATCH_JOBS), limit: accept.integer(1, MAX_PAGE_SIZE) };
-    const { from = 0, limit = DEFAULT_PAGE_SIZE } = readStepInput('batch.page', 'options', options, (input) =>
-      input.orEmpty().fields(rules),
-    );
     const batch = await store.batch(id);
     if (!batch) throw ratchetError('BATCH_NOT_FOUND', id);
     let ids = Array.from({ length: Math.max(0, Math.min(limit, batch.sent - from)) }, (_, at) =>

@@ -3,6 +3,15 @@ import { BatchFailedError, describeChange, StepFailedError } from '../step-error
 import { showValue, withFullStop } from '../wording.js';
 import { type ErrorTable, invalidArgument } from './row.js';
 
+/** A message lists the first and the last names of a job with more steps. */
+const MAX_LISTED_STEPS = 40;
+
+function listSteps(steps: readonly string[]): string {
+  const shown = steps.map((name) => showValue(name, 200));
+  const surplus = shown.length - MAX_LISTED_STEPS;
+  return (surplus > 1 ? shown.toSpliced(MAX_LISTED_STEPS / 2, surplus, `${surplus} more`) : shown).join(', ');
+}
+
 export const STEP_ERRORS = {
   /**
    * An argument or result of a step, wait, signal or batch is invalid. In a handler, this error fails the job without
@@ -23,6 +32,39 @@ export const STEP_ERRORS = {
         `There is no batch with the id ${showValue(batchId)}. ` +
         'The batch was never committed, or was deleted after its retention period.',
       fields: { batchId },
+    }),
+  },
+  /** `fork` was given a step that the job has not recorded. The field `steps` lists the recorded names. */
+  STEP_NOT_FOUND: {
+    name: 'StepNotFoundError',
+    http: [404, 'The job has not recorded this step.'],
+    describe: (jobId: string, step: string, steps: readonly string[]) => ({
+      text:
+        `Job ${jobId} has not recorded a step named ${showValue(step, 200)}. ` +
+        (steps.length > 0
+          ? `Fork the job from one of these steps: ${listSteps(steps)}.`
+          : 'The job has no recorded steps, so enqueue it again instead of forking it.'),
+      fields: { jobId, step, steps },
+    }),
+  },
+  /**
+   * A fork cannot take over an earlier step, for example because the original has undone that step or can still undo it. Fork
+   * from the step in the field `step`. See docs/steps.md#running-again-from-a-step.
+   */
+  FORK_REFUSED: {
+    name: 'ForkRefusedError',
+    http: [409, 'The job cannot run again from this step.'],
+    describe: (
+      jobId: string,
+      from: string,
+      /** The earliest step that the fork cannot take over. */
+      step: string,
+      problem: string,
+    ) => ({
+      text:
+        `Job ${jobId} cannot be forked from ${showValue(from, 200)}, because ${problem}. ` +
+        `Fork the job from ${showValue(step, 200)}, so that this step runs again too.`,
+      fields: { jobId, step },
     }),
   },
   /**

@@ -356,7 +356,7 @@ export abstract class JobContext<out P = unknown> {
   /**
    * The idempotency key that the job was enqueued with, even if the key has expired. Pass it to APIs that accept such a
    * key. For a key that belongs to a tenant, this is a UUID that is derived from the tenant and the key. The value is the
-   * same in every execution.
+   * same in every execution. A fork has its own id here.
    */
   abstract readonly idempotencyKey: string | undefined;
   /** The job's tenant, always as a string. See the module option `context.tenant`. */

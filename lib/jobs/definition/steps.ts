@@ -173,6 +173,18 @@ export interface WaitForSignalOptions extends SignalWaitOptions, RenameOptions {
   timeout?: Duration | undefined;
 }
 
+/** The options of `JobScheduler.fork`. */
+export interface ForkOptions<Transaction> {
+  /** The name of the first step, wait or batch that runs again. `JobScheduler.steps` lists the names. */
+  from: string;
+  /**
+   * Creates the fork when this transaction commits. With `false`, the fork is created at once, even inside a transaction.
+   *
+   * @defaultValue the surrounding transaction, as for `enqueue`
+   */
+  transaction?: Transaction | undefined;
+}
+
 /** The options for sending a signal. */
 export interface SignalOptions<Transaction> {
   /**
@@ -332,6 +344,8 @@ export interface StepInfo {
   readonly compensates: boolean;
   /** True if the compensation of this step has succeeded. The step's `state` stays `succeeded`. */
   readonly undone?: true;
+  /** True if the job is a fork, and has taken over this step with its times from the original. */
+  readonly copied?: true;
   /** Set if `value` or `error` cannot be decrypted, and is the placeholder `"[encrypted]"`. See `JobInfo.unreadable`. */
   readonly unreadable?: Error;
   readonly beganAt: Date;

@@ -30,11 +30,22 @@ export interface JobExtras {
   readonly hasNoVersion?: true | undefined;
   /** The JSON text of the job's `Pins` (pins.ts). It is a string, so that a store neither reads nor reorders it. */
   readonly pins?: string | undefined;
+  /** Says where a fork came from. Read this field with `forkOf`. */
+  readonly fork?: ForkExtras;
   /**
    * True for a parent that runs in a chunk. The caller's context then belongs to the whole chunk, so a child gets
    * `context` instead. This flag is never stored.
    */
   readonly isInChunk?: boolean;
+}
+
+export interface ForkExtras {
+  /** The fork's own id. The job of a failure handler inherits the extras, but is not a fork. */
+  readonly id: string;
+  readonly originalId: string;
+  readonly step: string;
+  /** The metadata keys that marked the original as a run of a schedule. */
+  readonly run?: object | undefined;
 }
 
 /** The stored metadata of a job from `enqueueNamed` that has no metadata of its own. */
@@ -81,6 +92,18 @@ export function extrasOf(metadata: unknown): JobExtras | undefined {
   if (typeof metadata !== 'object' || metadata === null) return undefined;
   const extras = (metadata as Record<string, unknown>)[EXTRAS_KEY];
   return typeof extras === 'object' && extras !== null ? extras : undefined;
+}
+
+/** Returns undefined unless the job is a fork. */
+export function forkOf(job: { readonly id: string; readonly metadata: unknown }): ForkExtras | undefined {
+  const fork = extrasOf(job.metadata)?.fork;
+  return fork?.id === job.id ? fork : undefined;
+}
+
+/** Works like `forkOf`, but returns what users see. */
+export function forkedFromOf(job: Parameters<typeof forkOf>[0]): { id: string; step: string } | undefined {
+  const fork = forkOf(job);
+  return fork && { id: fork.originalId, step: fork.step };
 }
 
 export type SavedOrigin = Pick<JobExtras, 'tenant' | 'context'>;

@@ -15,6 +15,7 @@ import {
 } from '../../jobs/rules/permits.js';
 import { scopedKey } from '../../jobs/rules/tenants.js';
 import { tenantInText } from '../../jobs/values/job-extras.js';
+import type { CopiedSteps } from '../steps/step-store.js';
 
 /** A validated job that is ready to be inserted. */
 export interface NewJob extends Readonly<PlainAttributes> {
@@ -112,6 +113,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * Only sent to stores with the feature `steps`.
    */
   readonly batch?: { readonly id: string; readonly index: number };
+  /** Set if the job is a fork. Such a job is inserted alone, and has no key, parent or batch. */
+  readonly fork?: CopiedSteps;
   /**
    * The value of `performance.now()` when the enqueue was called. A store with the feature `steps` uses that moment as
    * the job's creation time, so that the job receives all signals that were sent after the call.

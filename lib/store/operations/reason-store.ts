@@ -113,6 +113,8 @@ export interface JobFacts {
   readonly sharesDebounceKey?: boolean | undefined;
   /** The id of the job's schedule, if that schedule has paused the job because it is dormant. */
   readonly dormantSchedule?: string | undefined;
+  /** For a fork, the original and the first step that ran again. */
+  readonly forkedFrom?: { readonly id: string; readonly step: string } | undefined;
   /** True if the job has finished an undo that had compensations to run. */
   readonly isUndone?: boolean | undefined;
   /** True if the job has failed, and has compensations that have not run. */

@@ -1,7 +1,7 @@
 /** Builds the facts about one job for `explain` and `diagnose`. The memory store and the MongoDB store call these functions. */
 import { HELD_PREFIX } from '../../errors/step-errors.js';
 import { reservedFor } from '../../jobs/rules/features.js';
-import { extrasOf, tenantOf } from '../../jobs/values/job-extras.js';
+import { extrasOf, forkedFromOf, tenantOf } from '../../jobs/values/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import { statedKeyOf } from '../../jobs/rules/permits.js';
 import { claimOrder, MAX_BOOSTS } from '../../jobs/definition/priority.js';
@@ -82,6 +82,7 @@ export function ownFactsOf(
     outageAt: state.outageSince,
     firstDueAt: isLive(state) ? state.firstDueAt : undefined,
     tenant: tenantOf(view.metadata),
+    forkedFrom: forkedFromOf(view),
     expiresInMs: extrasOf(view.metadata)?.expiresInMs,
   });
 }

@@ -3,6 +3,7 @@
  * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
  * is still unchanged. PostgreSQL has the same rules in SQL, and `test/postgres/store/rules/` checks that the two agree.
  */
+import { STEPS_MARK } from '../../jobs/definition/steps.js';
 import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { JobPermits } from '../../jobs/rules/permits.js';
@@ -83,7 +84,7 @@ export interface JobChange {
 
 export type Execution = Omit<ExecutionView, 'jobId' | 'lateOutcome' | 'lateError' | 'lateAt'>;
 
-export function newJobState({ lane, priority, runAt, delayMs, limits }: NewJob, now: Date): JobState {
+export function newJobState({ lane, priority, runAt, delayMs, limits, fork }: NewJob, now: Date): JobState {
   return {
     status: 'pending',
     lane,
@@ -95,7 +96,7 @@ export function newJobState({ lane, priority, runAt, delayMs, limits }: NewJob, 
     failures: 0,
     crashes: 0,
     limits,
-    versionMark: 0,
+    versionMark: fork ? STEPS_MARK : 0,
     waits: false,
     woken: false,
   };

@@ -353,7 +353,9 @@ function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: Know
   const twins = twinDebounceKeys(job).flatMap(({ group }) => known.lastDebounced?.(group) ?? []);
   // Without the option `perTenant`, a tenant's job may wait in the global queue. A merge moves that job to the tenant's queue.
   const last = known.lastDebounced?.(key) ?? (job.followsTenant && twins[0]);
-  const hasStarted = !last || last.state.status === 'running' || last.state.executions > 0;
+  // A fork has steps before it starts, and those belong to its payload.
+  const hasStarted =
+    !last || last.state.status === 'running' || last.state.executions + last.state.versionMark > 0;
   // A stated key may be wrong, and a merge would then overwrite the payload of another key.
   const isOpen = !hasStarted && statedKeyOf(last.id, last.state.limits?.turns) === undefined;
   // On MongoDB, a tenant's job that 0.2.0 has changed is stored in the group without a tenant.

@@ -3,6 +3,7 @@
  * `store/steps/child-redrives.ts` reads the same plan to redrive the job's children and to explain the redrive.
  */
 import { callValueOf } from '../steps/call-records.js';
+import { isCopied } from '../steps/copied-steps.js';
 import { NOTES, type StepRecord } from '../steps/step-store.js';
 
 /** The fields of a record that the plan needs. Only batches and the note `NOTES.escaped` need their `value`. */
@@ -39,8 +40,10 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
     ({ state, no, name }) =>
       state === 'failed' && no < restartNo && (no > lastGoodNo || escaped.includes(name)),
   );
-  // A call whose child was canceled, or has lost its result, has no job to redrive. It needs a new child.
-  const keepsJobs = (step: Step): boolean => step.kind === 'batch' && callValueOf(step)?.failed !== 0;
+  // A call whose child was canceled, or has lost its result, has no job to redrive. It needs a new child. So does a
+  // batch or call that a fork has copied, because its jobs belong to the original.
+  const keepsJobs = (step: Step): boolean =>
+    step.kind === 'batch' && !isCopied(step) && callValueOf(step)?.failed !== 0;
   const reopened = failed.filter(keepsJobs);
   // The undo has stopped the batches that were still open, so those are enqueued again from scratch.
   const isStopped = ({ kind, state }: Step): boolean => isUndone && kind === 'batch' && state === 'open';
@@ -56,7 +59,9 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
     toRepair: reopened.filter(({ name }) => escaped.length === 0 || escaped.includes(name)),
     caught: byName.has(NOTES.escaped)
       ? undefined
-      : steps.findLast((step) => step.no <= lastGoodNo && step.no < restartNo && hasFailedJobs(step)),
+      : steps.findLast(
+          (step) => step.no <= lastGoodNo && step.no < restartNo && !isCopied(step) && hasFailedJobs(step),
+        ),
   };
 }
 

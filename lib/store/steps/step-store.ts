@@ -3,6 +3,7 @@
  * waiting for. The code in `worker/steps/` saves the steps, and `client/` sends signals and batches. A worker's write
  * takes effect only while the worker still holds its claim on the job.
  */
+import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
 import type { BatchCounts, BatchProgress } from '../../jobs/definition/batches.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { StepInfo, StepKind, StepState } from '../../jobs/definition/steps.js';
@@ -47,6 +48,9 @@ export const CALL_RESULT = '@result ';
 /** The note that lists the former names of a renamed step has this prefix, and then the step's new name. */
 export const FORMERLY = '@formerly ';
 
+/** The name of the note that stores what a job must remember across redrives. */
+export const ROUND = '@round';
+
 /** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
 export const BATCH_END = '@batch';
 
@@ -58,7 +62,8 @@ export interface StepRecord {
   readonly name: string;
   /**
    * A sequence number that gives the order in which the job's steps and waits began. A step gets a new number when it
-   * fails permanently. Internal entries that the store writes itself have the number 0.
+   * fails permanently. Internal entries that the store writes itself have the number 0. The records that a fork has copied
+   * have negative numbers.
    */
   readonly no: number;
   readonly kind: StepKind;
@@ -111,6 +116,33 @@ export interface RecordPage {
   readonly records: readonly StepRecord[];
   /** The value to pass as `after` for the next page. Undefined on the last page. */
   readonly next: string | undefined;
+}
+
+/** What a fork needs of its original, besides the result of `JobRecords.get`. */
+export interface ForkSource {
+  /** All records of the job. Only those for which `isReadForFork` is true need their value. */
+  readonly records: readonly StepRecord[];
+  /** The options of the job's enqueue that `get` does not return. */
+  readonly backoff?: ResolvedBackoff | undefined;
+  readonly timeoutMs?: number | undefined;
+  readonly limitKey?: string | undefined;
+}
+
+/**
+ * The records with which a fork starts. The store writes them in the commit of the job, and adds `STEPS_MARK` to the job's
+ * version. Every signal that the original has received also counts as received by the fork.
+ */
+export interface CopiedSteps {
+  readonly originalId: string;
+  /**
+   * The ended records to copy. A copy keeps the stored value and the times, and has no compensation. If the original no
+   * longer has one of these records with this number, the insert must fail with `originalChanged`.
+   */
+  readonly records: readonly Pick<StepRecord, 'name' | 'no'>[];
+  /** This is subtracted from the number of each copied record. */
+  readonly noShift: number;
+  /** Further records, which are written as they are. */
+  readonly added: readonly StepRecord[];
 }
 
 /** No tenant can have this name, so a signal of this sender reaches no `perTenant` wait. A store need not index it. */
@@ -377,6 +409,8 @@ export abstract class StepStore<Tx = unknown> {
    * example, only the last 10 steps need to include their result.
    */
   abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
+  /** Reads what a fork needs of a live or ended job. Returns `undefined` if the job does not exist. */
+  abstract forkSource(jobId: string): Promise<ForkSource | undefined>;
 
   /**
    * Inserts a signal without waking any job. The engine calls {@link StepStore.wake} after the commit, or else in a

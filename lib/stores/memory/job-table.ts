@@ -25,6 +25,7 @@ import type { UnservedLane } from '../../store/upkeep/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
 import { newId } from '../../support/randomness.js';
 import { deepCopy } from './copy.js';
+import { JobSteps } from './steps/job-steps.js';
 import { MemoryJob } from './memory-job.js';
 import { findHolder, keyForHandler, type KeyOwner, type KeyRow } from '../../store/rules/keys.js';
 import type { DeclaredScope } from '../../store/jobs/job-records.js';
@@ -153,6 +154,7 @@ export class JobTable {
       deepCopy(given.idempotencyKey ? { ...given, idempotencyKey: keyForHandler(given) } : given),
       now,
     );
+    if (given.fork) job.steps = JobSteps.forked(this.get(given.fork.originalId)?.steps, given.fork, now);
     this.#byId.set(job.id, job);
     this.all.add(job);
     if (job.tenant) this.tenants.add(job.tenant);

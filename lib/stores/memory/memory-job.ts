@@ -62,7 +62,8 @@ export class MemoryJob {
       tags: [...job.tags],
       backoff: job.backoff && { ...job.backoff },
     };
-    this.job = { ...job, ...copies, createdAt: now };
+    const { fork: _, ...enqueued } = job;
+    this.job = { ...enqueued, ...copies, createdAt: now };
     this.state = newJobState(job, now);
   }
 

@@ -508,7 +508,7 @@ export class Claimer extends Loop {
       )
     )
       return undefined;
-    const runsNow = ({ name, version, delayMs, runAt, limits, batch }: NewJob): boolean => {
+    const runsNow = ({ name, version, delayMs, runAt, limits, batch, fork }: NewJob): boolean => {
       const handler = served.claimable.get(name);
       return (
         delayMs === 0 &&
@@ -516,6 +516,7 @@ export class Claimer extends Loop {
         handler !== undefined &&
         !limits &&
         !batch &&
+        !fork &&
         !handler.definition.limits &&
         version <= handler.definition.version
       );

@@ -29,7 +29,7 @@ import {
   type TransactionalJobContext,
 } from '../../jobs/definition/job-definition.js';
 import type { CallRecorder } from '../../jobs/replayable-call.js';
-import { extrasOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
+import { extrasOf, forkOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
 import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/definition/limits.js';
 import { encodeProgress } from '../../jobs/values/result-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/definition/priority.js';
@@ -177,7 +177,7 @@ export class ExecutionContext
     this.#keptLog = kept;
     this.#owner = owner;
     for (const name of CONTEXT_ATTRIBUTES) Object.assign(this, { [name]: job[name] });
-    this.idempotencyKey = job.idempotencyKey && bareKey(job.idempotencyKey);
+    this.idempotencyKey = job.idempotencyKey ? bareKey(job.idempotencyKey) : forkOf(job)?.id;
     this.tenant = job.metadata === undefined ? undefined : tenantOf(job.metadata);
     this.instance = parts.route?.name ?? DEFAULT_INSTANCE;
   }
@@ -226,7 +226,8 @@ export class ExecutionContext
     return this.recurrence?.scheduledFor ?? this.#job.scheduledAt;
   }
   override get recurrence(): Recurrence | undefined {
-    if (this.#recurrence === undefined) this.#recurrence = recurrenceOf(this.#job.metadata) ?? null;
+    if (this.#recurrence === undefined)
+      this.#recurrence = recurrenceOf(forkOf(this.#job)?.run ?? this.#job.metadata) ?? null;
     return this.#recurrence ?? undefined;
   }
   /**

@@ -8,10 +8,13 @@ import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { SendBatch } from '../../jobs/handler-registry.js';
 import { extrasOf } from '../../jobs/values/job-extras.js';
 import { callValueOf, resultNameOf } from '../../store/steps/call-records.js';
+import { isCopied } from '../../store/steps/copied-steps.js';
 import { BATCH_END, type StepRecord } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import { answerOfCall, endedCall } from './child-calls.js';
+import { copiedPages } from './copied-batches.js';
 import type { OpenWaits } from './open-waits.js';
+import type { RecordLoader } from './record-loader.js';
 import { BATCH_BRANCH, endOf } from './records.js';
 import { RecordedSentNotes } from './sent-notes.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
@@ -30,6 +33,7 @@ export class BatchSteps {
     private readonly parts: Pick<AttemptParts, 'job' | 'node' | 'context'>,
     private readonly replay: Replay,
     private readonly waits: () => OpenWaits,
+    private readonly loader: () => RecordLoader,
   ) {}
 
   /**
@@ -90,10 +94,14 @@ export class BatchSteps {
    *
    * @throws BatchFailedError if the batch has failed.
    */
-  resultOf(name: string, { state, value = '' }: StepRecord): BatchResult {
+  resultOf(name: string, record: StepRecord): BatchResult {
+    const { state, value = '' } = record;
     const { batchId, ...counts } = JSON.parse(value) as Required<BatchNote>;
     if (state === 'failed') throw new BatchFailedError(batchId, counts, name);
-    return this.parts.node.batches.result(batchId, counts);
+    const pages = isCopied(record)
+      ? copiedPages(this.replay.records, this.loader, record.name, { batchId, ...counts })
+      : undefined;
+    return this.parts.node.batches.result(batchId, counts, pages);
   }
 
   /** Cancels the live child jobs of all open batches, and only then waits until they have ended. */

@@ -115,7 +115,7 @@ export class JobSteps {
       this.handlerReturn.noteAnswer(call, failure);
     };
     replay.calls.onAnswer = onAnswer;
-    this.#batches = new BatchSteps(parts, replay, waits);
+    this.#batches = new BatchSteps(parts, replay, waits, () => this.#recordLoader());
     this.#attempts = new Attempts(
       parts,
       replay,

@@ -10,7 +10,8 @@
 import { setImmediate } from 'node:timers';
 import { ratchetError } from '../../errors/catalogue.js';
 import type { StepKind } from '../../jobs/definition/steps.js';
-import type { CallRecorder, ReplayableCall } from '../../jobs/replayable-call.js';
+import { type CallRecorder, keylessGroup, type ReplayableCall } from '../../jobs/replayable-call.js';
+import { isCopied } from '../../store/steps/copied-steps.js';
 import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { AttemptParts } from './attempts.js';
@@ -48,6 +49,8 @@ export class RecordedCalls implements CallRecorder {
   #lastCalls: MadeCall[] = [];
   /** The entries of release 0.4.0 that come after the last step or wait. That release does not mark them as spent. */
   #olderLastCalls: Entry[] = [];
+  /** For a fork, the groups of the calls that it has copied, each with its position or as a parallel call. */
+  #copied: Set<string> | undefined;
   #verifying: Promise<void> | undefined;
   #isVerified = true;
   /** True once the handler gets a result that no earlier execution has seen. */
@@ -85,6 +88,8 @@ export class RecordedCalls implements CallRecorder {
     for (const { jobs } of entries) this.#quota.count(jobs?.length ?? 1);
     if (!stoppedAtCall && !isUndoing)
       this.#olderLastCalls = entries.filter(({ group, no }) => group === undefined && no > lastHandlerNo);
+    for (const { group, position } of entries.filter(isCopied))
+      if (position) (this.#copied ??= new Set()).add(`${group}${position.isParallel ? '@' : position.after}`);
     this.#matcher = new CallMatcher(entries, (entry) => this.#noteChange(entry));
     this.#isVerified = entries.length === 0;
     this.#save();
@@ -178,7 +183,7 @@ export class RecordedCalls implements CallRecorder {
     if (!matcher) return undefined;
     if (this.#hasNewAnswer && !isCatchingUp) this.#conclude();
     if (this.#isVerified && !isRepeating) return undefined;
-    const wanted = { hash: call.hash(), tenant: call.tenant, group: call.group, after };
+    const wanted = { hash: call.hash(), tenant: call.tenant, group: this.#groupOf(call, after), after };
     if (!isRepeating && this.#olderLastCalls.length > 0) {
       const stale = new Set(this.#olderLastCalls.splice(0).filter((entry) => !matcher.isTaken(entry)));
       for (const entry of stale) matcher.exclude(entry);
@@ -188,6 +193,12 @@ export class RecordedCalls implements CallRecorder {
     const entry = matcher.match(wanted, !records.isUndoing && !isEnding);
     if (matcher.hasWrongGuess && this.#writeCount === 0) this.#save();
     return entry;
+  }
+
+  #groupOf({ group }: StartedCall, after: string): string {
+    if (!this.#copied) return group;
+    const keyless = keylessGroup(group);
+    return this.#copied.has(keyless + after) || this.#copied.has(`${keyless}@`) ? keyless : group;
   }
 
   #verify(): Promise<void> {

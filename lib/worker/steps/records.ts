@@ -4,15 +4,18 @@
  * instance. This file does no I/O: its methods return the changes, and the caller must save them.
  */
 import type { StepKind } from '../../jobs/definition/steps.js';
+import { ITEMS } from '../../jobs/values/copied-items.js';
 import { planRedrive } from '../../store/rules/redrive-plan.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import { callValueOf, resultNameOf } from '../../store/steps/call-records.js';
+import { isCopied } from '../../store/steps/copied-steps.js';
 import {
   CALL_RESULT,
   ENQUEUED,
   FORMERLY,
   NOTES,
   RETRY_WAIT,
+  ROUND,
   SENT,
   type StepRecord,
   type StepWrite,
@@ -34,8 +37,6 @@ const owedOf = (step: string): string => `@owed ${step}`;
 
 /** The name of the internal record that stores a call of `ctx.cancel`, so that the cancel survives a crash. */
 export const CANCEL = '@cancel';
-/** The name of the internal record that stores what a job must remember across redrives (see `Round`). */
-const ROUND = '@round';
 
 /** The state that a job keeps across redrives. */
 export interface Round {
@@ -134,7 +135,7 @@ export class Records {
 
   /** The number of records that count against the limit of a job's steps. */
   get limitedCount(): number {
-    const free = [ENQUEUED, SENT, FORMERLY, CALL_RESULT];
+    const free = [ENQUEUED, SENT, FORMERLY, CALL_RESULT, ITEMS, '@took '];
     return this.#names(({ name }) => !free.some((prefix) => name.startsWith(prefix))).length;
   }
 
@@ -361,7 +362,7 @@ export class Records {
         name === ROUND ||
         kept.has(name) ||
         [ENQUEUED, SENT, FORMERLY].some((prefix) => name.startsWith(prefix));
-      gone.push(...this.#names((record) => isInternal(record) && !isKept(record)));
+      gone.push(...this.#names((record) => isInternal(record) && !isKept(record) && !isCopied(record)));
       this.#stoppedAtCall = !isRestart && (this.#stoppedAtCall || firstGone < Infinity);
       const next: Round = {
         restarts: round.restarts + (isRestart ? 1 : 0),

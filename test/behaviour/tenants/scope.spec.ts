@@ -83,6 +83,8 @@ const CALLS: Record<string, readonly [Target, ...Call[]]> = {
   find: ['failed', (s, id) => s.find({ id }), (s, id) => s.find({ id, tenant: 'ab' })],
   findAll: ['failed', (s, id) => s.findAll({ id }).next()],
   count: ['failed', (s, id) => s.count({ id })],
+  // The owner's error lists the job's steps. A real fork would run in the background, and is tested in fork-origin.spec.ts.
+  fork: ['failed', (s, id) => s.fork(id, { from: 'unknown' })],
   pause: ['pending', (s, id) => s.pause(id), (s, id) => s.pause({ id })],
   resume: ['paused', (s, id) => s.resume(id), (s, id) => s.resume({ id })],
   reschedule: ['pending', (s, id) => s.reschedule(id, LATER), (s, id) => s.reschedule({ id }, LATER)],

@@ -316,6 +316,7 @@ function whyNotSpoolable(jobs: readonly NewJob[]): string | undefined {
     const { name, parent, batch, businessKey, debounce, limits } = job;
     if (parent) return `the child job "${name}"`;
     if (batch) return `a batch of the job "${name}"`;
+    if (job.fork) return `a fork of the job "${name}"`;
     if (businessKey !== undefined) return `the job "${name}" with a businessKey`;
     if (debounce) return `the debounced job "${name}"`;
     // Without its `orderKey`, such a call would be spooled too, and would keep even less of its order.

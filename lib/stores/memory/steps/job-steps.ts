@@ -5,7 +5,8 @@
  */
 import { compareBranches, replacesRecord } from '../../../store/rules/waits.js';
 import { noteRecord } from '../../../store/rules/workflows.js';
-import type { StepRecord, WaitBranch } from '../../../store/steps/step-store.js';
+import { copyOf, isCopied, recordsToCopy } from '../../../store/steps/copied-steps.js';
+import type { CopiedSteps, StepRecord, WaitBranch } from '../../../store/steps/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 
 export interface StoredRecord {
@@ -37,6 +38,22 @@ export class JobSteps {
    */
   hasWaited = false;
 
+  /**
+   * Returns the steps with which a fork starts.
+   *
+   * @throws The error of `originalChanged`.
+   */
+  static forked(original: JobSteps | undefined = new JobSteps(), given: CopiedSteps, now: Date): JobSteps {
+    const steps = new JobSteps();
+    for (const record of recordsToCopy(given, original.records)) {
+      const stored = original.stored.get(record.name) as StoredRecord;
+      steps.stored.set(record.name, { ...stored, record: copyOf(record, given) });
+    }
+    for (const record of given.added) steps.put(record, now);
+    for (const identity of original.taken) steps.taken.add(identity);
+    return steps;
+  }
+
   get records(): StepRecord[] {
     return [...this.stored.values()].map(({ record }) => record);
   }
@@ -50,7 +67,9 @@ export class JobSteps {
   }
 
   get firstStepAt(): Date | undefined {
-    return earliest([...this.stored.values()].map(({ beganAt }) => beganAt));
+    return earliest(
+      [...this.stored.values()].flatMap(({ record, beganAt }) => (isCopied(record) ? [] : beganAt)),
+    );
   }
 
   put(record: StepRecord, now: Date, tookMs = 0): void {

@@ -9,10 +9,12 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { batchAfterCheck, batchAfterClose, batchStateOf, signalsToTake } from '../../../store/rules/waits.js';
+import { isReadForFork } from '../../../store/steps/copied-steps.js';
 import {
   BATCH_END,
   type BatchState,
   type CheckedBatches,
+  type ForkSource,
   type Moment,
   type NewBatch,
   type NewSignal,
@@ -119,7 +121,7 @@ export class MemorySteps extends StepStore {
       all.sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime());
       let toLeaveOut = all.filter(({ record }) => record.kind === 'step').length - results;
       return all.map(
-        ({ record: { name, kind, state, value, error, failures, compensates }, beganAt, endedAt }) => {
+        ({ record: { name, no, kind, state, value, error, failures, compensates }, beganAt, endedAt }) => {
           const isLeftOut = kind === 'step' && (toLeaveOut -= 1) >= 0;
           const times = { beganAt: new Date(beganAt), endedAt: endedAt && new Date(endedAt) };
           return {
@@ -131,9 +133,22 @@ export class MemorySteps extends StepStore {
             failures,
             compensates,
             ...times,
+            ...(no < 0 && { copied: true }),
           };
         },
       );
+    });
+  }
+
+  override forkSource(jobId: string): Promise<ForkSource | undefined> {
+    return this.session.run(() => {
+      const found = this.#data.jobs.get(jobId);
+      if (!found) return undefined;
+      const { backoff, timeoutMs, limitKey } = found.job;
+      const records = (found.steps?.records ?? []).map((one) =>
+        isReadForFork(one) ? one : { ...one, value: undefined },
+      );
+      return { records, backoff, timeoutMs, limitKey };
     });
   }
 

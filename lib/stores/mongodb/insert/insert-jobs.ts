@@ -19,6 +19,7 @@ import { CODE, codeOf, lacksResources, toStoreError } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
 import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
+import { copySteps } from '../steps/copied-steps.js';
 import { readDisabled } from './disabled.js';
 import { hasTenants } from './job-scopes.js';
 import { requireFittingJobs } from './job-size.js';
@@ -51,7 +52,7 @@ export async function insertJobs(
       : fenced(jobs);
   if (jobs.length === 1 && (await insertAlone(database, first)))
     return [{ outcome: 'created', id: first.id }];
-  const kind = isLarge(jobs) ? 'long' : 'short';
+  const kind = isLarge(jobs) || first.fork ? 'long' : 'short';
   const insert = async (own: ClientSession, isBusy = false): Promise<readonly Inserted[]> => {
     if (!(await areParentsHeld(database, jobs, own))) return fenced(jobs);
     const keys = await readKeys(database, own, jobs);
@@ -105,7 +106,8 @@ function isLarge(jobs: readonly NewJob[]): boolean {
  * and a few such commands stall all writes of the server.
  */
 async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
-  if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled) return false;
+  if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled || job.fork)
+    return false;
   if (job.followsTenant && (await hasTenants(database, [job]))) return false;
   if (job.businessKey !== undefined || (await readDisabled(database, [job]))(job).length > 0) return false;
   await database.jobs.insertOne(documentOf(database, job));
@@ -131,6 +133,7 @@ export async function insertWithin(
     throw new StoreError('bad_row', `The job ${restored.id} was already restored from the spool.`, undefined);
 
   if (!(await reserveBatchPositions(database, jobs, session))) return fenced(jobs);
+  for (const { id, fork } of jobs) if (fork) await copySteps(database, session, id, fork);
   const written = await writeJobs(database, session, jobs, results, { ...keys, taken });
   const statuses = await readStatuses(database, session, idsForStatus(jobs, written));
   return written.map((result, index) => withStatus(jobs[index], result, statuses));

@@ -105,6 +105,7 @@ export function newJobDocument(
     ...derivedFields({ businessKey, scheduleId }, state),
     ...(job.limits && limitFields({ ...state, name, version, createdAt }, state, newRevision())),
     ...(job.limits && debounceFields({ _id: id, name, createdAt, scheduleId, tenant }, state)),
+    ...(job.fork && { movedEntries: 1 }),
     ...(job.mayRunLate && { mayRunLate: true }),
     ...plainAttributesOf(job),
     backoff: job.backoff,

@@ -100,7 +100,18 @@ export async function listSteps(database: Database, jobId: string, results = Inf
     const { name, kind, error, failures, compensates, beganAt, finishedAt: endedAt } = record;
     const state = record.isRolledBack && record.state === 'succeeded' ? 'open' : record.state;
     const value = leftOut.has(name) ? undefined : parsed(record.value);
-    return { name, kind, state, value, error, failures, compensates, beganAt, endedAt };
+    return {
+      name,
+      kind,
+      state,
+      value,
+      error,
+      failures,
+      compensates,
+      beganAt,
+      endedAt,
+      ...(record.no < 0 && { copied: true as const }),
+    };
   });
 }
 
@@ -114,7 +125,7 @@ async function whileHeld<T>(
   return job && (await readHeld(database, [claim], {})).size > 0 ? answer : undefined;
 }
 
-async function withValues(
+export async function withValues(
   database: Database,
   records: readonly StoredRecord[],
   isNeeded: (record: StoredRecord) => boolean,
@@ -129,7 +140,7 @@ async function withValues(
 }
 
 /** Sets `isRolledBack` on the records of the steps that ran inside a transaction of the app. */
-async function withCommits(
+export async function withCommits(
   database: Database,
   job: LoggedJob,
   records: readonly StoredRecord[],
@@ -149,7 +160,7 @@ async function withCommits(
   });
 }
 
-function toStepRecord(record: StoredRecord): StepRecord {
+export function toStepRecord(record: StoredRecord): StepRecord {
   return {
     ...pick(record, STEP_RECORD_FIELDS),
     unloadedBytes: record.state === 'succeeded' ? record.unloadedBytes : undefined,

@@ -10,6 +10,7 @@ import { deleteOfTenant } from '../jobs/delete-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { batchState, checkBatches, closeBatch, openBatch, progressOfBatches } from './batches.js';
 import { fenceCommit, insertMarks } from './commit-marks.js';
+import { forkSource } from './copied-steps.js';
 import { listSteps, loadPage, loadResults, loadSteps } from './load-steps.js';
 import { SignalCursors } from './signal-cursors.js';
 import { isAwaited, isAwaitedPerTenant, isInUse, sendSignal, wake } from './signals.js';
@@ -76,6 +77,7 @@ export function mongoSteps(database: Database): StepStore<MongoTransaction> {
     checkWaits: (checks) => database.request('record', () => checkWaits(database, signalCursors, checks)),
     endWaits: (jobs) => database.request('record', () => endWaits(database, jobs)),
     steps: (jobId, results) => database.request('app', () => listSteps(database, jobId, results)),
+    forkSource: (jobId) => database.request('app', () => forkSource(database, jobId)),
     signal: (signal, transaction) =>
       database.request('app', () => sendSignal(database, signal, transaction?.session)),
     wake: () => database.request('record', () => wake(database)),

@@ -42,7 +42,7 @@ export function canceling(schema: string, { abandon = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
   // If a node claimed the job in advance, the job has no stored start time. Only its recorded steps show that it has
   // started.
-  const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id) end`;
+  const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id and s.no >= 0) end`;
   return `
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (

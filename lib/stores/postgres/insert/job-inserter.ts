@@ -2,8 +2,10 @@
  * Decides which statements an enqueue needs, and sends them in order. `JobRecords.insert` calls `JobInserter`. A call
  * inserts either all of its jobs or none. The SQL function `insert_job` decides about the keys.
  */
+import { STEPS_MARK } from '../../../jobs/definition/steps.js';
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import type { CopiedSteps } from '../../../store/steps/step-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isKeyLocked, isLockTimeout, KeyLockedError } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
@@ -13,6 +15,7 @@ import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql/statements.js';
 import { reserveBatchPositions } from '../steps/batches.js';
+import { copySteps } from '../steps/copied-steps.js';
 import { ClockOrigin } from './clock-origin.js';
 import { insertKeyed, insertOne, MAX_KEY_WAIT_MS } from './insert-one.js';
 import {
@@ -72,6 +75,7 @@ export class JobInserter {
   async #insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     const [first] = jobs;
     if (!first) return [];
+    if (first.fork) return this.#fork(first, first.fork, transaction);
     if (jobs.length === 1 && !first.batch && !first.isBuffered) {
       const inserted = await insertOne(this.session, first, transaction);
       return this.#asOneCall(jobs, [inserted], transaction);
@@ -79,6 +83,15 @@ export class JobInserter {
     if (jobs.some(isKeyed)) return this.#asOneCall(jobs, await this.#keyed(jobs, transaction), transaction);
     if (first.isBuffered) await this.#origin.refresh();
     return this.#plain(jobs, transaction);
+  }
+
+  /** The job is inserted first, because a refused job must leave nothing in the caller's transaction. */
+  #fork(job: NewJob, steps: CopiedSteps, transaction?: StoreTransaction): Promise<readonly Inserted[]> {
+    return this.#within(transaction, async (inside) => {
+      const inserted = await this.#plain([{ ...job, version: job.version + STEPS_MARK }], inside);
+      if (inserted[0]?.outcome === 'created') await copySteps(this.session, job.id, steps, inside);
+      return inserted;
+    });
   }
 
   /** One statement must see all keys of a call. Large payloads that do not fit into that statement follow in chunks. */

@@ -22,6 +22,8 @@ export const ORDER_FIELDS = [
   'progressOrder',
   'resultOrder',
   'resultGaps',
+  // This is not an order, but must not leave the store either. See `withRunOptions`.
+  'runOptions',
 ] as const;
 
 export type OrderField = (typeof ORDER_FIELDS)[number];

@@ -92,6 +92,8 @@ select ${NOW} as now,
        (select j.first_due_at from ${schema}.job j where j.id = v.id) as "firstDueAt",
        case when v.metadata ->> '${HOLD_KEY}' = 'dormant' then v.metadata ->> '${RECURRENCE_KEYS.schedule}' end as "dormantSchedule",
        v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs", ${tenantIn('v')} as tenant,
+       (select json_build_object('id', f -> 'originalId', 'step', f -> 'step') from jsonb_extract_path(v.metadata, '${EXTRAS_KEY}', 'fork') f
+         where f ->> 'id' = v.id::text) as "forkedFrom",
        case when shown.status = 'pending' and v.executions > 0 then ${jsonObject(`
          select e.outcome, e.node from ${schema}.execution e
           where e.job_id = v.id and e.ended_at >= $3::timestamptz and e.claim_seq >= v.claim_seq - 1 and e.number = v.executions

@@ -35,3 +35,20 @@ export function withOutputOrders(metadata: string, orders: string): string {
               then ${withExtrasIn(metadata, `${extrasIn(metadata)} || ${orders}`)}
               else ${metadata} end`;
 }
+
+/** Returns SQL for the options of the job's enqueue that the table `job_history` has no columns for. */
+export const runOptionsOf = (row: string): string =>
+  `jsonb_strip_nulls(jsonb_build_object('id', ${row}.id, 'backoff', ${row}.backoff, 'timeoutMs', ${row}.timeout_ms, 'limitKey', ${row}.limit_key))`;
+
+/** An SQL condition that is true if the job has such options. */
+export const hasRunOptions = (row: string): string =>
+  `(${row}.backoff is not null or ${row}.timeout_ms is not null or ${row}.limit_key is not null)`;
+
+/**
+ * Returns SQL for the metadata of a job that gets its first step. The metadata takes the job's options along to the history,
+ * where a fork needs them.
+ */
+export const withRunOptions = (row: string): string =>
+  `case when ${hasRunOptions(row)} and ${row}.metadata #>> '{${EXTRAS_KEY},runOptions,id}' is distinct from ${row}.id::text
+        then ${withExtrasIn(`${row}.metadata`, `${extrasIn(`${row}.metadata`)} || jsonb_build_object('runOptions', ${runOptionsOf(row)})`)}
+        else ${row}.metadata end`;

@@ -6,6 +6,7 @@ import type { StepStore } from '../../../store/steps/step-store.js';
 import { removeBatches } from '../history/retention.js';
 import type { PostgresSession } from '../session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './batches.js';
+import { forkSource } from './copied-steps.js';
 import { loadPage, loadRecords, loadResults } from './load-records.js';
 import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './records.js';
 import { isAwaited, isAwaitedPerTenant, isInUse, removeSignalsOf, sendSignal, wake } from './signals.js';
@@ -26,6 +27,7 @@ export function postgresStepStore(session: PostgresSession): Required<StepStore<
     checkWaits: (checks) => checkWaits(session, checks),
     endWaits: (jobs) => endWaits(session, jobs),
     steps: (jobId, results) => stepsOf(session, jobId, results),
+    forkSource: (jobId) => forkSource(session, jobId),
 
     signal: (signal, transaction) => sendSignal(session, signal, transaction),
     wake: () => wake(session),

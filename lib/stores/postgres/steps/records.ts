@@ -20,6 +20,7 @@ import {
   type Row,
   storeClock,
 } from '../sql/statements.js';
+import { withRunOptions } from '../sql/stored-extras.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 
 /**
@@ -117,7 +118,7 @@ held as materialized (
 ),
 marked as (
   update ${schema}.job j
-     set version = ${version}, undo = ${undo},
+     set version = ${version}, undo = ${undo}, metadata = ${withRunOptions('j')},
          failures = case when ${advances} then 0 else j.failures end, crashes = case when ${advances} then 0 else j.crashes end,
          waits = case when ${waits} then false else j.waits end, woken = case when ${waits} then null else j.woken end
    where j.id = any (array(select id from held where changes))
@@ -181,7 +182,8 @@ with held as materialized (
 clock as materialized (select ${storeClock('$1')} as now),
 marked as (
   update ${schema}.job j
-     set version = j.version + case when j.version <= ${HASHED_KEYS_MARK} then ${STEPS_MARK} else 0 end, failures = 0, crashes = 0
+     set version = j.version + case when j.version <= ${HASHED_KEYS_MARK} then ${STEPS_MARK} else 0 end, failures = 0, crashes = 0,
+         metadata = ${withRunOptions('j')}
    where j.id = any (array(select id from held where changes))
 ),
 recorded as (
@@ -414,7 +416,8 @@ const selectSteps: MakeStatement = (schema) => ({
   text: `
 select json_build_object('name', name, 'kind', kind, 'state', case when state = 'succeeded' and ${isRolledBack(schema)} then 'open' else state end,
          'value', case when has_value then value end, 'error', error,
-         'failures', failures, 'compensates', compensates, 'beganAt', began_at, 'endedAt', ended_at, 'hasValue', has_value)::text as row
+         'failures', failures, 'compensates', compensates, 'beganAt', began_at, 'endedAt', ended_at, 'hasValue', has_value,
+         'isCopied', no < 0)::text as row
   from (select s.*, value is not null and (kind <> 'step' or $2::int is null
                  or row_number() over (partition by kind order by began_at desc, no desc) <= $2::int) as has_value
           from ${schema}.step s where job_id = $1::uuid) s
@@ -428,8 +431,9 @@ export async function stepsOf(
 ): Promise<StepInfo[]> {
   if (!isUuid(jobId)) return [];
   return mapInSlices(await session.app(selectSteps, [jobId, results ?? null]), ({ row }) => {
-    const { hasValue, beganAt, endedAt, ...step } = JSON.parse(row as string) as StepInfo & {
+    const { hasValue, isCopied, beganAt, endedAt, ...step } = JSON.parse(row as string) as StepInfo & {
       hasValue: boolean;
+      isCopied: boolean;
     };
     return {
       ...step,
@@ -437,6 +441,7 @@ export async function stepsOf(
       error: step.error ?? undefined,
       beganAt: new Date(beganAt),
       endedAt: endedAt ? new Date(endedAt) : undefined,
+      ...(isCopied && { copied: true }),
     };
   });
 }

@@ -50,6 +50,8 @@ begin
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
+      -- A fork has steps before it starts, and those belong to its payload.
+      and not exists (select from step s where s.job_id = j.id)
       -- An orderKey that no node has checked yet may be wrong, and a merge would then overwrite the payload of another key.
       and right(j.rate_turns[1], 36) is distinct from j.id::text
       -- A job from before the option context.tenant has its tenant only in its context.
