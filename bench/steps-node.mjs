@@ -102,6 +102,21 @@ const MEASUREMENTS = {
     process.send(gaps);
   },
 
+  async call(boot, { calls }) {
+    let ended, arrive;
+    const { scheduler } = await boot({
+      parent: (_, ctx) => ctx.call('child', JOBS.step).then(() => arrive(now())),
+      step: () => sleep(REST_MS).then(() => void (ended = now())),
+    });
+    const gaps = [];
+    while (gaps.length < calls) {
+      const arrived = new Promise((resolve) => (arrive = resolve));
+      await scheduler.enqueue(JOBS.parent);
+      gaps.push((await arrived) - ended);
+    }
+    process.send(gaps);
+  },
+
   /** One job takes `count` signals of one key that are all there, and then some more that each wake it. */
   async loop(boot, { count }) {
     let takenAt;

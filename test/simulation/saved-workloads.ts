@@ -81,7 +81,7 @@ export function pathsOf({
     ...executions.map(({ outcome }) => `execution ${outcome}`),
     ...executions.flatMap(({ isHeld }) => (isHeld ? 'hold' : [])),
     ...[...jobs.values()].flatMap(({ endings }) =>
-      endings[0]?.error?.includes('BATCH_FAILED') && endings.at(-1)?.status === 'succeeded'
+      /BATCH_FAILED|JOB_FAILED/.test(endings[0]?.error ?? '') && endings.at(-1)?.status === 'succeeded'
         ? 'repaired parent'
         : [],
     ),

@@ -9,7 +9,7 @@ import { duplicatesIn } from './lists.js';
 
 /** The errors that a handler of the simulation can meet. */
 const EXPECTED_ERRORS =
-  /^(ServiceError|UnrecoverableError|AbortError|StepFailedError|BatchFailedError|EXECUTION_ENDED|CLAIM_LOST|STORE_FAULT|ENQUEUE_IN_DOUBT)$/;
+  /^(ServiceError|UnrecoverableError|AbortError|StepFailedError|BatchFailedError|JobFailedError|JobCanceledError|EXECUTION_ENDED|CLAIM_LOST|STORE_FAULT|ENQUEUE_IN_DOUBT)$/;
 /** A log line with one of these shows a bug, although the engine went on. */
 const BUGS =
   /TypeError|RangeError|ReferenceError|Cannot read prop|is not a function|is not iterable|[Uu]nhandled/;

@@ -1,8 +1,9 @@
 /** Tells why a job has ended. The API shows the cause only in the job's error. */
 import { type Ending, type JobHistory, type RecordedExecution } from '../history.js';
 
+/** The error of a call quotes that of its child, which is not the cause of the parent's end. */
 const failedWith = (cause: RegExp) => (ending: Ending) =>
-  ending.status === 'failed' && cause.test(ending.error ?? '');
+  ending.status === 'failed' && cause.test((ending.error ?? '').replace(/JOB_FAILED[^]*/, ''));
 
 export const isCrashEnding = failedWith(/crash \d+, the budget/);
 export const isCutOff = failedWith(/TRANSACTION_CUT_OFF/);

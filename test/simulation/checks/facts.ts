@@ -220,10 +220,11 @@ export class Facts {
   }
 
   /** True if the job has succeeded and was deleted at once. */
-  wasDropped({ definition, calls, endings }: Job): boolean {
+  wasDropped({ definition, plan, calls, endings }: Job): boolean {
     const lastClaimSeq = endings.at(-1)?.claimSeq ?? 0;
     return (
       definition.dropsHistory === true &&
+      !plan.isCalled &&
       calls.some(({ end, claimSeq }) => end === 'returned' && claimSeq > lastClaimSeq)
     );
   }

@@ -30,7 +30,13 @@ export const FAILURE_RULES: Rules = {
         const call = job.calls.find(({ claimSeq }) => claimSeq === failure?.claimSeq);
         const isFinal = (each: Call | undefined): boolean =>
           !each?.abort &&
-          ['UnrecoverableError', 'StepFailedError', 'BatchFailedError'].includes(each?.error?.name ?? '');
+          [
+            'UnrecoverableError',
+            'StepFailedError',
+            'BatchFailedError',
+            'JobFailedError',
+            'JobCanceledError',
+          ].includes(each?.error?.name ?? '');
         if (!parts && retries.length > maxRetries)
           yield problem(`The job was retried ${retries.length} times.`, job);
         if (retries.some(({ claimSeq }) => isFinal(job.calls.find((each) => each.claimSeq === claimSeq))))

@@ -5,6 +5,7 @@ import { ACTION_RULES } from './actions.js';
 import { BATCH_RULES } from './batches.js';
 import { BREAKER_REPORT_RULES } from './breaker-reports.js';
 import { BREAKER_RULES } from './breakers.js';
+import { CALL_RULES } from './calls.js';
 import { DATA_RULES } from './data.js';
 import { DORMANCY_RULES } from './dormancy.js';
 import { Facts, type Problem, type Rules } from './facts.js';
@@ -48,6 +49,7 @@ const RULES: Rules = {
   ...STEP_RULES,
   ...WAIT_RULES,
   ...BATCH_RULES,
+  ...CALL_RULES,
   ...UNDO_RULES,
   ...REPAIR_RULES,
   ...HABIT_RULES,

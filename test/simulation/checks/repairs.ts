@@ -45,6 +45,13 @@ export const REPAIR_RULES: Rules = {
     }
   },
 
+  *'old and new code both fit a workflow whose steps were renamed with formerly'(facts) {
+    if (facts.workload.events.some(({ kind }) => kind === 'badDeploy')) return;
+    for (const job of workflowsOf(facts))
+      if (job.definition.newCode && facts.executionsOf(job).some(({ isHeld }) => isHeld))
+        yield problem('The job was held.', job);
+  },
+
   *'a rollback repairs every held job'(facts) {
     for (const job of workflowsOf(facts))
       if (

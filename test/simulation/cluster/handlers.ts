@@ -46,6 +46,7 @@ import {
   TOO_MUCH,
   withLostMembers,
 } from './habits.js';
+import { namesOf } from './renames.js';
 import { FAULTS, type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
 import { probeInHandler } from './tenant-probes.js';
@@ -315,13 +316,19 @@ class Handler {
     try {
       mark('passed', await this.#startPart(part, call, ctx));
     } catch (error) {
-      if (['STEP_FAILED', 'BATCH_FAILED'].includes((error as { code: string }).code)) mark('failed');
+      if (
+        ['STEP_FAILED', 'BATCH_FAILED', 'JOB_FAILED', 'JOB_CANCELED'].includes(
+          (error as { code: string }).code,
+        )
+      )
+        mark('failed');
       throw error;
     }
   }
 
   async #startPart(part: Part, call: Call, ctx: JobContext): Promise<unknown> {
     const job = this.world.history.plans.get(call.label)!;
+    const [name, renamed] = namesOf(this.world.history, this.plan, call, part.name);
     switch (part.kind) {
       case 'step': {
         const result = await this.#runStep(part, call, ctx);
@@ -337,13 +344,16 @@ class Handler {
         return order;
       }
       case 'sleep':
-        return ctx.sleep(part.name, part.forMs);
+        return ctx.sleep(name, part.forMs, renamed);
       case 'signal':
         if (part.timeoutMs !== undefined && has(this.plan, 'racesWaits'))
           return raceAgainstSleep(ctx, part.name, this.world.approval.for(job.label), part.timeoutMs);
         return part.timeoutMs === undefined
-          ? ctx.waitForSignal(part.name, this.world.approval.for(job.label))
-          : ctx.waitForSignal(part.name, this.world.approval.for(job.label), { timeout: part.timeoutMs });
+          ? ctx.waitForSignal(name, this.world.approval.for(job.label), renamed)
+          : ctx.waitForSignal(name, this.world.approval.for(job.label), {
+              ...renamed,
+              timeout: part.timeoutMs,
+            });
       case 'enqueue': {
         const { id } = await ctx.enqueue(
           this.world.definitions.get(NOTICE)!,
@@ -356,14 +366,19 @@ class Handler {
         return undefined;
       }
       case 'commit':
-        return ctx.commit(part.name);
+        return ctx.commit(name, renamed);
       case 'batch': {
         const payloads = Array.from({ length: part.size }, (_, index) =>
-          this.#planChild(job, `${job.label}.${part.name}.${index}`, index === 0),
+          this.#planChild(job, `${job.label}.${part.name}.${index}`, index === 0, part.isCall),
         );
         const definition = this.world.definitions.get(part.definition)!;
+        if (part.isCall) {
+          const result = await ctx.call(name, definition, payloads[0]!, { ...renamed, ...retriesOf(job) });
+          return { total: 1, succeeded: 1, failed: 0, canceled: 0, result };
+        }
         const list = has(this.plan, 'changesLists') ? changingList(payloads, call.claimSeq) : payloads;
-        const batch = await ctx.all(part.name, definition, list, {
+        const batch = await ctx.all(name, definition, list, {
+          ...renamed,
           onFailure: part.onFailure,
           ...retriesOf(job),
         });
@@ -411,12 +426,14 @@ class Handler {
       return work(`undo ${name}`, step, result ?? { workId: attempt?.id ?? NO_WORK });
     };
     const undo: StepOptions<Result> = compensatesFailure ? { compensateAlways } : { compensate };
+    const [calledAs, renamed] = namesOf(history, this.plan, call, name);
     const options: StepOptions<Result> = {
+      ...renamed,
       ...retriesOf(part),
       ...(transactional && { transactional }),
       ...(compensates && undo),
     };
-    const run = (): Promise<Result> => ctx.step(name, (step) => work(name, step), options);
+    const run = (): Promise<Result> => ctx.step(calledAs, (step) => work(name, step), options);
     return this.plan.switchesTenants ? switchingTenantAfter(run) : run();
   }
 
@@ -440,10 +457,10 @@ class Handler {
     return this.#planChild({ ...job, workMs: 1 }, `${job.label}.${name}`, false);
   }
 
-  #planChild({ trouble, ...parent }: JobPlan, label: string, isFirst: boolean): Payload {
+  #planChild({ trouble, ...parent }: JobPlan, label: string, isFirst: boolean, isCalled = false): Payload {
     const inherited = isFirst && trouble?.at === 'child' && { trouble: { ...trouble, at: 'handler' } };
-    const returnsTooMuch = isFirst && has(this.plan, 'readsLargeResults');
-    const child = { ...parent, label, ...inherited, returnsTooMuch };
+    const returnsTooMuch = isFirst && !isCalled && has(this.plan, 'readsLargeResults');
+    const child = { ...parent, label, ...inherited, returnsTooMuch, isCalled };
     this.world.history.plans.set(label, child);
     return payloadOf(child);
   }

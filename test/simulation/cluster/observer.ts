@@ -7,6 +7,7 @@ import { type Ending, type History, type JobHistory, type JobSnapshot, type Samp
 import { isSideJob, LEFTOVER, type Workload } from '../workload/workload.js';
 import { noteDigestAtEnd } from './decorated-schedule.js';
 import { type Payload } from './definitions.js';
+import { oldNameOf } from './renames.js';
 import { noteOrderJob } from './orders.js';
 import { otherTenant } from '../workload/tenancy.js';
 import { probeAsStranger, probeAtEnd, probeSchedules } from './tenant-probes.js';
@@ -126,14 +127,18 @@ export class Observer {
       dueMs: this.history.msOf(info.scheduledAt),
       isUndoing: info.undoing === true,
       progress: info.progress as number | undefined,
-      waitsAt: waitingFor?.reason === 'step' ? waitingFor.waits[0]?.step : undefined,
+      waitsAt:
+        waitingFor?.reason === 'step'
+          ? waitingFor.waits[0] && oldNameOf(waitingFor.waits[0].step)
+          : undefined,
     };
   }
 
   /** MongoDB shows the remains of a dropped job for a moment. */
-  #isDropped({ name, status }: JobInfo): boolean {
+  #isDropped({ name, status, payload }: JobInfo): boolean {
     return (
       status === 'succeeded' &&
+      !this.history.plans.get((payload as Payload).label)?.isCalled &&
       this.workload.definitions.some((each) => each.dropsHistory && each.name === name)
     );
   }
@@ -154,7 +159,7 @@ export class Observer {
       isHeld: each.outcome === 'snoozed' && each.error?.startsWith('StepsChangedError') === true,
       endedMs: each.endedAt ? history.msOf(each.endedAt) : Infinity,
     }));
-    const steps = await this.#scheduler.steps(id);
+    const steps = (await this.#scheduler.steps(id)).map((step) => ({ ...step, name: oldNameOf(step.name) }));
     const ending: Ending = {
       status,
       failures,

@@ -344,7 +344,7 @@ export class Operator {
     const { status, steps = [] } = endings.at(-1) ?? {};
     const batch = steps.find(({ kind, state }) => kind === 'batch' && state === 'failed');
     if (status !== 'failed' || !batch || steps.some(({ name }) => name.startsWith('@undo '))) return [];
-    const { batchId } = batch.value as { batchId: string };
+    const batchId = batch.child ? batchIdOf(batch.child.id) : (batch.value as { batchId: string }).batchId;
     return [...this.history.jobs.values()].filter(
       (child) => batchIdOf(child.id) === batchId && child.endings.at(-1)?.status === 'failed',
     );

@@ -140,6 +140,8 @@ export interface DefinitionPlan {
   readonly omitsPerTenant?: boolean;
   readonly hasFailureHandler?: boolean;
   readonly dropsHistory?: boolean;
+  /** In these calls of the handler, the workflow's parts have new names, and the old ones as `formerly`. */
+  readonly newCode?: 'odd calls' | 'even calls';
   /** The handler writes in its own transaction, on a store that has transactions. */
   readonly isTransactional?: boolean;
   /** The transactional handler enqueues a notice with the injected scheduler, before it calls the service. */
@@ -181,6 +183,8 @@ export type Part =
       readonly definition: string;
       readonly size: number;
       readonly onFailure: 'fail' | 'failFast' | 'continue';
+      /** The handler uses `ctx.call`. The size is then 1. */
+      readonly isCall?: boolean;
     };
 
 /** What one job does. The label tells the jobs of a run apart. */
@@ -197,6 +201,8 @@ export interface JobPlan {
   /** The workflow reports the index of each recorded part as its progress, before it starts the part. */
   readonly reportsParts?: boolean;
   readonly returnsTooMuch?: boolean;
+  /** The job is the child of a `ctx.call`, and so keeps its history. */
+  readonly isCalled?: boolean;
   readonly trouble?: Trouble;
   /** The option of the call that creates the job or its schedule. The job passes the same option to its children. */
   readonly maxRetries?: number;
