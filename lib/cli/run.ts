@@ -32,7 +32,7 @@ import { migrate, sql } from './commands/migrations.js';
 import { removeTenant } from './commands/remove-tenant.js';
 import { rotateKey } from './commands/rotate-key.js';
 import { schedules } from './commands/schedules.js';
-import { batch, signal, steps } from './commands/steps.js';
+import { batch, fork, signal, steps } from './commands/steps.js';
 import { stopArchiving } from './commands/stop-archiving.js';
 import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf, incompleteFields } from './failure.js';
@@ -72,6 +72,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     cancel,
     abandon,
     redrive,
+    fork,
     discard,
     'run-now': runNow,
     move,

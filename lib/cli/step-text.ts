@@ -24,6 +24,7 @@ export function timelineLines({ steps: entries, earlierSteps }: Timeline): strin
 function detailOf(entry: TimelineEntry): string | undefined {
   const { kind, state, waits = [], batch: of, child, value, error } = entry;
   const parts = [
+    entry.copied && 'copied',
     remarkOn(entry),
     waits.length > 0 && `waits for ${waitsText(waits)}`,
     child && `job ${showValue(child.name)} ${child.id}`,

@@ -32,6 +32,7 @@ export interface DashboardAction {
     | 'run_now'
     | 'move'
     | 'discard'
+    | 'fork'
     | 'pause_schedule'
     | 'resume_schedule'
     | 'run_schedule'

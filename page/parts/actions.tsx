@@ -44,7 +44,7 @@ export interface Question {
     /** If set, the user picks one of these values, and `hint` is the text for no choice. */
     choices?: readonly string[];
   }[];
-  readonly onDone?: (() => void) | undefined;
+  readonly onDone?: ((outcome: ActionOutcome) => void) | undefined;
 }
 
 const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
@@ -56,6 +56,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   cancel: ['Cancel', 'job'],
   abandon: ['Abandon', 'job'],
   discard: ['Discard', 'job'],
+  fork: ['Fork', 'job'],
   pause_lane: ['Pause', 'lane'],
   resume_lane: ['Resume', 'lane'],
   drain_lane: ['Drain', 'lane'],
@@ -197,7 +198,7 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
       const answer = await post<ActionOutcome>('preview', action).catch((fault: unknown) => ({
         sentence: (fault as Fault).message,
         matched: 0,
-        isRefused: (fault as Fault).status === 403,
+        isRefused: (fault as Fault).status === 403 || action.kind === 'fork',
       }));
       if (!isOutdated) setPreviewed({ of: typed, answer });
     };
@@ -211,8 +212,9 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
   const confirm = async (): Promise<void> => {
     setBusy(true);
     try {
-      outcome.set(await post<ActionOutcome>('actions', { ...action, asOf: preview?.asOf }));
-      onDone?.();
+      const done = await post<ActionOutcome>('actions', { ...action, asOf: preview?.asOf });
+      outcome.set(done);
+      onDone?.(done);
     } catch (fault) {
       const { status, message } = fault as Fault;
       outcome.set({

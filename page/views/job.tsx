@@ -114,7 +114,11 @@ function JobPage(story: Found) {
             </Card>
           )}
           <RunningBatches {...story} />
-          {story.steps.length > 0 && <Timeline {...story} isHeld={isHeld} />}
+          {story.steps.length > 0 && (
+            <RefusedActions.Provider value={refused}>
+              <Timeline {...story} isHeld={isHeld} />
+            </RefusedActions.Provider>
+          )}
           <Progress value={job.progress} />
           <Data title="Payload" value={job.payload} />
           <Data title="Result" value={job.result} />
@@ -213,6 +217,7 @@ function Details({ job, explanation }: Found) {
           'Business key': job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey }),
           Tags: job.tags[0] && <Tags tags={job.tags} link={(tag) => linkTo('jobs', { tag: literal(tag) })} />,
           Parent: job.parentId && <JobLink id={job.parentId} />,
+          'Forked from': job.forkedFrom && <JobLink id={job.forkedFrom.id} />,
           'Child jobs': jobs('Search', { parentId: job.id }),
         }}
       />

@@ -1,6 +1,6 @@
 /**
  * The timeline in the job view. It lists the job's steps in order, and shows what each step returned or is waiting for.
- * If the steps are being undone, it also shows that progress.
+ * If the steps are being undone, it also shows that progress. The job can be forked from each step.
  */
 import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
 import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
@@ -17,7 +17,7 @@ type Entry = JobReport['steps'][number];
 
 const PREVIEW_LENGTH = 200;
 
-export function Timeline({ steps, earlierSteps, isHeld }: JobReport & { isHeld: boolean }) {
+export function Timeline({ job, steps, earlierSteps, isHeld }: JobReport & { isHeld: boolean }) {
   return (
     <Card
       title="Steps"
@@ -26,7 +26,7 @@ export function Timeline({ steps, earlierSteps, isHeld }: JobReport & { isHeld: 
       <ol class="timeline">
         {steps.map((entry) => (
           <li key={`${entry.kind} ${entry.step}`} class={`${entry.kind}-entry ${toneOf(shownState(entry))}`}>
-            <Head {...entry} />
+            <Head {...entry} jobId={job?.id ?? ''} />
             <Body {...entry} />
             {isHeld && entry.kind === 'wait' && !entry.endedAt && (
               <p class="muted">
@@ -40,7 +40,7 @@ export function Timeline({ steps, earlierSteps, isHeld }: JobReport & { isHeld: 
   );
 }
 
-function Head(entry: Entry) {
+function Head({ jobId, ...entry }: Entry & { jobId: string }) {
   const { kind, step, beganAt, endedAt } = entry;
   const isInstant = kind === 'commit' || kind === 'changed';
   return (
@@ -50,10 +50,18 @@ function Head(entry: Entry) {
       </b>
       {kind !== 'step' && kind !== 'undo' && <span class="chip">{kind}</span>}
       {!isInstant && <Badge status={shownState(entry)} />}
+      {entry.copied && <span class="chip">copied</span>}
       <small>
         <Time at={beganAt} />
         {!isInstant && endedAt && ` · took ${between(beganAt, endedAt)}`}
       </small>
+      {kind !== 'undo' && kind !== 'compensation' && (
+        <ActionButton
+          label="Fork from here"
+          action={{ kind: 'fork', id: jobId, from: step }}
+          onDone={(done) => location.assign(linkTo('job', { id: done.jobId }))}
+        />
+      )}
     </header>
   );
 }

@@ -172,3 +172,38 @@ describe('a held workflow', () => {
     });
   });
 });
+
+describe('the timeline of a workflow', () => {
+  it('forks the job from a step, opens the fork, and says why a later step is refused', async () => {
+    const { scheduler, go } = await boot({
+      async answer(_, ctx) {
+        await ctx.step('search', () => ['a.pdf', 'b.pdf']);
+        await ctx.step('draft', () => 'Dear Ann', { compensate: () => undefined });
+        await ctx.sleep('review', '1d');
+      },
+    });
+    const { id } = await scheduler.enqueueNamed('answer');
+    await until(async () => (await scheduler.get(id))?.status === 'waiting');
+    await go(`job?id=${id}`);
+    const row = (step: string) =>
+      page.locator('.timeline li').filter({ has: page.getByText(step, { exact: true }) });
+    const dialog = page.getByRole('dialog');
+    await button('Fork from here', row('review')).click();
+    await dialog.getByText(/"draft" has a compensation/).waitFor();
+    await shoot('fork-refused');
+    expect(await button('Fork job', dialog).isDisabled()).toBe(true);
+    await button('Go back', dialog).click();
+
+    await confirm(
+      button('Fork from here', row('draft')),
+      /copies 1 step, and runs "draft" and "review" again/,
+      'fork',
+    );
+    await explanation().getByText(`is a fork of job ${id}`).waitFor();
+    await row('search').getByText('copied').waitFor();
+    await row('review').waitFor();
+    await shoot('forked');
+    await page.getByRole('link', { name: id }).click();
+    await page.waitForURL(new RegExp(id));
+  });
+});

@@ -239,6 +239,19 @@ describe('on PostgreSQL, a job with steps', () => {
     expect([await (await scheduler.enqueueNamed('fulfil')).result(), ran]).toEqual(['For Ana', ['pay']]);
   });
 
+  it('runs again from a step in a fork', async () => {
+    let calls = 0;
+    const { scheduler } = await apps.boot({
+      answer: async (_, ctx) => [
+        await ctx.step('read', () => ++calls),
+        await ctx.step('draft', () => ++calls),
+      ],
+    });
+    const job = await scheduler.enqueueNamed('answer');
+    expect(await job.result()).toEqual([1, 2]);
+    expect(await (await scheduler.fork(job.id, { from: 'draft' })).result()).toEqual([1, 3]);
+  });
+
   it('is undone in reverse order when it fails', async () => {
     const undone: string[] = [];
     const { scheduler } = await apps.boot({

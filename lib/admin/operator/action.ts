@@ -14,6 +14,7 @@ import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import { readFilterText, readPriority, timeAt } from './filter-text.js';
+import { type ForkAction, parseForkAction } from './fork-action.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, parseLimitAction } from './limit-action.js';
 import { type SignalAction, parseSignalAction } from './signal-action.js';
 
@@ -56,6 +57,7 @@ export interface BulkAction extends Destination {
 
 export type Action =
   | BulkAction
+  | ForkAction
   | LimitAction
   | SignalAction
   | { readonly kind: 'run_schedule'; readonly id: string; readonly overlap: Overlap | undefined }
@@ -82,7 +84,7 @@ export interface ActionOutcome extends WorkflowCounts {
   readonly asOf?: string;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
-  /** The job that a trigger has created. */
+  /** The job that a trigger or a fork has created. */
   readonly jobId?: string;
 }
 
@@ -103,12 +105,13 @@ export function readAction(given: unknown, asOf?: Date): Action {
 }
 
 function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
-  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload'];
+  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', 'from'];
   const given = input.object([...fields, ...MOVE_FIELDS, ...LIMIT_FIELDS]);
-  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal'])(
+  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal', 'fork'])(
     input.at('kind'),
   );
   if (kind === 'signal') return parseSignalAction(input);
+  if (kind === 'fork') return parseForkAction(input);
   if (isOneOf(LIMIT_KINDS, kind)) return parseLimitAction(kind, input);
   const only = (key: string, ...others: string[]): Input => {
     input.object(['kind', key, ...others, ...(kind === 'move' ? MOVE_FIELDS : [])]);

@@ -28,6 +28,7 @@ import { narrowedTo } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { ReasonStore } from '../../store/operations/reason-store.js';
 import type { JobCount } from '../../store/operations/statistics-store.js';
+import type { StepStore } from '../../store/steps/step-store.js';
 import { statedScopes } from '../../client/workflows/signals.js';
 import {
   type Action,
@@ -38,6 +39,7 @@ import {
   jobActionOf,
   type SingleJobAction,
 } from './action.js';
+import { type ForkAction, performFork, previewFork } from './fork-action.js';
 import type { LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
 import { type AwaitedSignals, checkSignalScope } from './signal-action.js';
@@ -49,7 +51,7 @@ export interface Services {
   readonly buckets: RatchetBuckets;
   readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
-  readonly steps: AwaitedSignals;
+  readonly steps: AwaitedSignals & Pick<StepStore, 'forkSource'>;
   readonly store: WorkflowStore & Pick<JobRecords, 'find'>;
   readonly reasons: Pick<ReasonStore, 'job'>;
   /** The name of the instance that the services belong to. Undefined for the default instance. */
@@ -91,6 +93,7 @@ export const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     thing: 'job',
     effect: 'This permanently deletes a job with its payload, result, steps, logs and failure jobs.',
   },
+  fork: { verb: 'fork', past: 'Forked', thing: 'job' },
   pause_schedule: {
     verb: 'pause',
     past: 'Paused',
@@ -201,6 +204,7 @@ export async function previewAction(
   action: Action,
   exact: boolean,
 ): Promise<ActionOutcome> {
+  if (action.kind === 'fork') return previewFork(services, action);
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action)) {
     // The preview of a move throws if the priority is disabled.
@@ -310,6 +314,7 @@ export async function performAction(
   action: Action,
   signal?: AbortSignal,
 ): Promise<ActionOutcome> {
+  if (action.kind === 'fork') return performFork(services, action);
   if ('filter' in action) {
     // The count must come first, because a redrive takes the workflows out of the dead letter.
     const workflows = action.kind === 'redrive' ? await countWorkflows(services, action) : undefined;
@@ -425,7 +430,7 @@ function leftOutNote(
 /** Finds the unexpected effects of an action on a single target. `superseded` makes the dashboard show a warning. */
 async function sideEffectsOf(
   services: Services,
-  action: Exclude<Action, BulkAction>,
+  action: Exclude<Action, BulkAction | ForkAction>,
 ): Promise<{ note: string; superseded?: number }> {
   if (action.kind === 'pause' || action.kind === 'run_now') {
     const move =
@@ -449,7 +454,7 @@ async function sideEffectsOf(
  */
 async function stepsNote(
   { scheduler, steps }: Services,
-  action: Exclude<Action, BulkAction>,
+  action: Exclude<Action, BulkAction | ForkAction>,
 ): Promise<string> {
   switch (action.kind) {
     case 'cancel':
@@ -495,7 +500,7 @@ function actOnFilter(
  */
 async function actOnTarget(
   { scheduler, buckets, recurring, limits, steps, instance }: Services,
-  action: Exclude<Action, BulkAction>,
+  action: Exclude<Action, BulkAction | ForkAction>,
 ): Promise<true | string | ActionOutcome> {
   if ('limit' in action) return actOnLimit(limits.forAllTenants(), action);
   switch (action.kind) {

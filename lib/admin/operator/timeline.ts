@@ -33,6 +33,8 @@ export interface TimelineEntry {
   readonly compensates: boolean;
   /** True if the compensation of this step has succeeded. */
   readonly undone?: true;
+  /** True if the job is a fork, and has taken over this step from its original. */
+  readonly copied?: true;
   /**
    * The result of a step, or the payload of the signal that ended a wait. A long value is replaced by its truncated
    * JSON.
@@ -112,6 +114,7 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
     failures,
     compensates,
     ...(record.undone && { undone: true }),
+    ...(record.copied && { copied: true }),
     ...redaction.of({ error: record.error }, job.name),
   };
   if (record.child) {

@@ -1,8 +1,8 @@
 /**
  * The commands for jobs with steps, which run.ts registers. `steps` shows the steps of a job, `batch` shows the
- * progress of a batch, and `signal` sends a signal to waiting jobs.
+ * progress of a batch, `fork` runs a job again from a step, and `signal` sends a signal to waiting jobs.
  */
-import { readAction } from '../../admin/operator/action.js';
+import { type ActionOutcome, readAction } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { countsText } from '../../admin/operator/step-words.js';
 import type { Command } from '../command.js';
@@ -46,6 +46,28 @@ export const batch: Command = {
       lines: facts({ name, status, jobs: countsText(progress), parent }),
       hints: [`To list the ${failed > 0 ? 'failed ' : ''}jobs of this batch, run: ${list}`],
     };
+  },
+};
+
+export const fork: Command = {
+  summary: 'Run a job again from one of its steps, as a new job',
+  usages: [['ID --from STEP', 'copy the steps before STEP into a new job; the original is not changed']],
+  flags: ['from'],
+  ownFlags: { from: { value: 'STEP', help: 'the first step that runs again' } },
+  maxWords: 1,
+  lookup: (call) => lookupOf('job', readIdArgument(call, 'job')),
+  async run(call) {
+    const { flags, session, throwUsageError: misused } = call;
+    const id = readIdArgument(call, 'job');
+    const from =
+      flags.text('from') ??
+      misused(
+        `Specify the first step to run again with --from. To list the steps, run: ${session.suggest('steps', id)}`,
+      );
+    const action = readAction({ kind: 'fork', id, from });
+    const result = await act(call, await session.app(ACTION_APP_OPTIONS), action);
+    const { jobId = '' } = result.json as ActionOutcome;
+    return { ...result, hints: [`To see the job, run: ${session.suggest('explain', jobId)}`] };
   },
 };
 

@@ -16,11 +16,13 @@ import { extrasOf, forkOf, ownMetadata, withExtras } from '../../jobs/values/job
 import { jsonText } from '../../jobs/values/json-writer.js';
 import { decodePayload } from '../../jobs/values/stored-payload.js';
 import type { JobView } from '../../store/jobs/job-control.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import { plainAttributesOf } from '../../store/rules/claims.js';
 import { type ForkPlan, planFork } from '../../store/rules/fork-plan.js';
 import type { ForkSource, StepStore } from '../../store/steps/step-store.js';
 import { defined } from '../../support/collections/defined.js';
+import { pick } from '../../support/collections/pick.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import { handleOf, replayedHandle } from '../enqueue/job-handle.js';
@@ -35,6 +37,9 @@ import { callNotes, companionsOf, itemRecords, noShiftOf, roundNotes } from './f
 /** The metadata keys with which a store ties a job to its schedule. */
 const SCHEDULE_KEYS: readonly string[] = [...Object.values(RECURRENCE_KEYS), LAST_SUCCEEDED_KEY];
 const HOLD_KEY = 'ratchet:hold';
+/** The other extras say how the original was created, for example by a `ctx.call`. */
+// prettier-ignore
+const KEPT_EXTRAS = ['context', 'tenant', 'isNumericTenant', 'expiresInMs', 'inheritedTags', 'hasNoVersion', 'pins'] as const;
 
 export interface Original {
   readonly job: JobView;
@@ -82,7 +87,7 @@ export async function forkJob(
  * @throws `JOB_NOT_FOUND`, `STEP_NOT_FOUND`, `FORK_REFUSED`, or the error of a value that cannot be decrypted.
  */
 export async function readOriginal(
-  { store, scope }: Pick<JobReaders, 'store' | 'scope'>,
+  { store, scope }: Pick<JobReaders, 'scope'> & { readonly store: Pick<JobRecords, 'get'> },
   steps: Pick<StepStore, 'forkSource'>,
   id: string,
   from: string,
@@ -160,6 +165,6 @@ function metadataOf(job: JobView, forkId: string, step: string): string {
     [own, run] = [ofApp && Object.fromEntries(ofApp), Object.fromEntries(ofSchedule)];
   }
   const fork = { id: forkId, originalId: job.id, step, run };
-  const extras = jsonText({ ...extrasOf(job.metadata), metadata: undefined, cleanupDepth: undefined, fork });
+  const extras = jsonText({ ...pick(extrasOf(job.metadata) ?? {}, KEPT_EXTRAS), fork });
   return withExtras(own === undefined ? undefined : jsonText(own), extras);
 }

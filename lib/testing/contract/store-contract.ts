@@ -31,6 +31,7 @@ import { describeScheduleRuns } from './store/schedules/runs.js';
 import { describeSpool } from './store/spool.js';
 import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
 import { describeBatches } from './store/steps/batches.js';
+import { describeForks } from './store/steps/forks.js';
 import { describeRecords } from './store/steps/records.js';
 import { describeUndo } from './store/steps/undo.js';
 import { describeSignals, describeWaits } from './store/steps/waits.js';
@@ -97,6 +98,7 @@ export function describeStoreContract(
     describeCases(suite, 'steps: signals', describeSignals);
     describeCases(suite, 'steps: batches', describeBatches);
     describeCases(suite, 'steps: undo', describeUndo);
+    describeCases(suite, 'steps: forks', describeForks);
     describeCases(suite, 'steps: retention', describeRetention);
     describeCases(suite, 'steps: wait graph', describeWaitGraph);
     describeCases(suite, 'limits: concurrency', describeConcurrency);
