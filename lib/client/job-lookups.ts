@@ -37,7 +37,9 @@ export async function readExecutions(
 export async function explainJob(caller: CallersJobs, id: string): Promise<Explanation> {
   const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
   const { reasons, spoolReasons, store, scope } = caller.readers();
-  const why = await explain(reasons, text, spoolReasons, store);
+  const why = await explain(reasons, text, spoolReasons, store, () =>
+    readSteps(caller, text, { results: 0 }),
+  );
   return scope && why.reason === 'not_found' ? await explainUnseen(scope, why) : why;
 }
 

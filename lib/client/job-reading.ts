@@ -2,6 +2,7 @@
 import type { StepInfo } from '../jobs/definition/steps.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
+import { withRunningSteps } from '../store/rules/shown-steps.js';
 import { childId } from '../jobs/definition/batches.js';
 import { type CallValue, resultNameOf } from '../store/steps/call-records.js';
 import { CALL_RESULT, ENQUEUED, FORMERLY, NOTES, SENT } from '../store/steps/step-store.js';
@@ -51,7 +52,7 @@ export function shownSteps(records: readonly StepInfo[]): StepInfo[] {
     .filter(({ name }) => !hidden.some((prefix) => name.startsWith(prefix)))
     .filter(({ name, copied }) => !copied || !name.startsWith('@'))
     .map((record) => withChild(record, results));
-  return shown.map((record) =>
+  return withRunningSteps(shown).map((record) =>
     succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
   );
 }

@@ -7,6 +7,7 @@ import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { counted } from '../errors/wording.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
+import type { StepInfo } from '../jobs/definition/steps.js';
 import { isUuid } from '../support/input/values.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { Examination, JobsFacts, ReasonSource } from '../store/operations/reason-store.js';
@@ -21,7 +22,7 @@ import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
 import { forecastRedrive } from './redrive-reasons.js';
 import type { WorkflowStore } from '../store/steps/child-redrives.js';
-import { withCancelReason } from './step-reasons.js';
+import { withCancelReason, withRunningStep } from './step-reasons.js';
 import { findBlockingWaits } from '../store/findings/blocking-waits.js';
 import { runbookOf } from '../store/findings/finding.js';
 import { firstLine } from '../store/findings/words.js';
@@ -47,24 +48,27 @@ interface SpoolSource {
   findings(): Promise<readonly FindingDraft[]>;
 }
 
-/** @param jobs - Without this store, the advice for a failed job does not say what a redrive would do. */
+/**
+ * @param jobs - Without this store, the advice for a failed job does not say what a redrive would do.
+ * @param steps - Reads the job's steps, so that the explanation of a running job names its step.
+ */
 export async function explain(
   store: ReasonSource,
   id: string,
   spool?: SpoolSource | null,
   jobs?: WorkflowStore,
+  steps?: () => Promise<readonly StepInfo[]>,
 ): Promise<Explanation> {
-  if (spool) return await spool.explain(id, () => explain(store, id, undefined, jobs));
+  if (spool) return await spool.explain(id, () => explain(store, id, undefined, jobs, steps));
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
   if (!facts) return { id, ...NOT_FOUND };
   const redrive =
     jobs && facts.job.status === 'failed'
       ? await forecastRedrive(jobs, facts.job.id, facts.owesUndo)
       : undefined;
-  const because = withExpiry(
-    withCancelReason(withSpoolEntry(reasonFor(facts, redrive), facts), facts),
-    facts,
-  );
+  const records = steps && facts.job.status === 'running' ? await steps() : [];
+  const reason = withRunningStep(reasonFor(facts, redrive), records, facts.now);
+  const because = withExpiry(withCancelReason(withSpoolEntry(reason, facts), facts), facts);
   const { job, tenant, forkedFrom } = facts;
   const origin =
     forkedFrom && ` The job is a fork of job ${forkedFrom.id}, from the step ${showValue(forkedFrom.step)}.`;

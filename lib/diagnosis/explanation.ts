@@ -37,6 +37,13 @@ interface AtStep extends Pick<Delay, 'obstacle'> {
   readonly waits: readonly StepWait[];
 }
 
+interface InStep {
+  /** The step that is running, once it has run for about a second. Of several parallel steps, this is the oldest. */
+  readonly step?: string | undefined;
+  /** When the first attempt of `step` began. */
+  readonly stepBeganAt?: Date | undefined;
+}
+
 interface End {
   readonly endedAt: Date;
   readonly node?: string | undefined;
@@ -99,7 +106,12 @@ export interface ReasonData extends ObstacleData {
   node_lost: { node?: string | undefined };
   node_silent: { node: string; silentMs: number };
   /** `runningMs` is absent if the node claimed the job in advance and has not yet reported that the job started. */
-  running: { node: string; runningMs?: number | undefined; execution: number; pauseRequested: boolean };
+  running: InStep & {
+    node: string;
+    runningMs?: number | undefined;
+    execution: number;
+    pauseRequested: boolean;
+  };
   /**
    * The job waits for a signal. `until` is when the wait times out. If `removedBefore` is set, signals that were sent
    * before that time have been deleted, so the job may have missed its signal.
@@ -127,7 +139,7 @@ export interface ReasonData extends ObstacleData {
    * The job is running the compensations of its steps. `error` is the error that failed the job. `meanwhile` says what
    * the compensations are doing now, in the form of another reason, such as `running` or `step_retry`.
    */
-  undoing: {
+  undoing: InStep & {
     after?: 'cancel' | 'failure' | undefined;
     error?: string | undefined;
     since?: Date | undefined;

@@ -1,7 +1,7 @@
 /**
  * Explains why a reserved job waits for a node with certain module options (jobs/rules/features.ts). Called by reasons.ts.
  */
-import { TENANT_OPTION } from '../jobs/rules/features.js';
+import { AT_MOST_ONCE, TENANT_OPTION } from '../jobs/rules/features.js';
 import { nodesNamed, quoted } from '../store/findings/words.js';
 import type { Work } from '../store/operations/reason-store.js';
 import type { Because } from './explanation.js';
@@ -36,6 +36,11 @@ function wordsFor(
   features: readonly string[],
   nodes: string,
 ): { sentence: string; fix: string } {
+  if (features.includes(AT_MOST_ONCE))
+    return {
+      sentence: `No live node can run job ${job}, because the job has \`atMostOnce\`, and nestjs-ratchet is too old for that option on ${nodes}.`,
+      fix: 'Upgrade nestjs-ratchet in the workers.',
+    };
   if (features.includes(TENANT_OPTION))
     return {
       sentence: `No live node can run job ${job}, because the job has a tenant, and the module option \`context.tenant\` is not set on ${nodes}.`,

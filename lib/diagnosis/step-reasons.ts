@@ -1,5 +1,5 @@
 /**
- * Explains the state of a job with steps: what its handler is waiting for, or how far its compensations have got.
+ * Explains the state of a job with steps: which step is running, what its handler is waiting for, or how far its compensations have got.
  * Called by reasons.ts. A job may wait for any length of time, so this file reports no problems to `diagnose`.
  */
 import { HELD_PREFIX, heldStepIn, isFailedUndo } from '../errors/step-errors.js';
@@ -7,10 +7,10 @@ import { counted } from '../errors/wording.js';
 import { cancelReasonOf, supersededReasonOf } from '../jobs/values/cancel-reason.js';
 import { isoText } from '../jobs/values/json-writer.js';
 import { MAX_OUTAGE_MS } from '../jobs/rules/outage.js';
-import { SIGNAL_RETENTION_MS } from '../jobs/definition/steps.js';
+import { SIGNAL_RETENTION_MS, type StepInfo } from '../jobs/definition/steps.js';
 import type { StepWait } from '../store/jobs/job-control.js';
 import { type JobFacts, MAX_COUNTED } from '../store/operations/reason-store.js';
-import { NOTES } from '../store/steps/step-store.js';
+import { NOTES, RETRY_WAIT } from '../store/steps/step-store.js';
 import type { Because } from './explanation.js';
 import { command, commandOn } from '../store/findings/fixes.js';
 import { errorSuffix, msBetween, quoted, roundedDuration } from '../store/findings/words.js';
@@ -56,19 +56,47 @@ function timeOf({ job, now }: JobFacts, timer: Timer): { until: Date; words: str
 const hasWaited = (since: Date | undefined, now: Date): string =>
   since ? `The job has waited ${roundedDuration(msBetween(since, now))}` : 'The job is waiting';
 
+const subjectOf = (step: string): string =>
+  step.startsWith(COMPENSATION_PREFIX)
+    ? `The compensation of step ${quoted(step.slice(COMPENSATION_PREFIX.length))}`
+    : `Step ${quoted(step)}`;
+
+/** Adds the step in which a running job is. Of several parallel steps, the oldest is named, because it may be hanging. */
+export function withRunningStep(because: Because, records: readonly StepInfo[], now: Date): Because {
+  if (because.reason !== 'running' && because.reason !== 'undoing') return because;
+  const open = records.filter(({ state }) => state === 'open');
+  const retries = open.filter(({ name }) => name.startsWith(RETRY_WAIT));
+  const paused = new Set(retries.map(({ name }) => name.replace(/^@retry \d+ /, '')));
+  const steps = open.filter(({ kind, name }) => kind === 'step' && !paused.has(name));
+  // An undo leaves the interrupted steps of the handler open.
+  const compensations = steps.filter(({ name }) => name.startsWith(COMPENSATION_PREFIX));
+  const [first, ...others] =
+    because.reason === 'running'
+      ? steps
+      : compensations.length > 0
+        ? compensations
+        : steps.filter((one) => one.compensates);
+  if (!first) return because;
+  const { name: step, beganAt, failures, error } = first;
+  const clauses = [
+    `${because.sentence} ${subjectOf(step)} began ${roundedDuration(msBetween(beganAt, now))} ago, and is still running`,
+    failures > 0 && `. It has failed ${counted(failures, 'time')}${errorSuffix({ error })}`,
+    others.length > 0 && `. ${counted(others.length, 'other step is', 'other steps are')} running too`,
+  ];
+  return { ...because, sentence: `${clauses.filter(Boolean).join('')}.`, step, stepBeganAt: beganAt };
+}
+
 function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Timer[]): Held | undefined {
   const timer = timers.find((one) => one.retry);
   if (!timer) return undefined;
   const { step } = timer;
   const { beganAt: since, error, failures } = recordOf(facts, timer) ?? {};
   const { until, words } = timeOf(facts, timer);
-  const undone = step.startsWith(COMPENSATION_PREFIX) && step.slice(COMPENSATION_PREFIX.length);
-  const what = undone ? `The compensation of step ${quoted(undone)}` : `Step ${quoted(step)}`;
   const why =
-    facts.job.undoing && !undone
+    facts.job.undoing && !step.startsWith(COMPENSATION_PREFIX)
       ? ' The step may already have had an effect, so it must return a result before its compensation can run.'
       : '';
-  const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorSuffix({ error })} and will be retried ${words}.${why}`;
+  const sentence = `${subjectOf(step)} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorSuffix({ error })} and will be retried ${words}.${why}`;
   const fix = `Wait, or run ${command('run-now', facts.job.id)} to retry immediately.`;
   return { reason: 'step_retry', sentence, fix, step, since, waits, until, error, failures };
 }

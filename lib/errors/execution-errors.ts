@@ -4,7 +4,7 @@ import { showValue } from './wording.js';
 
 /**
  * The reason why `ctx.signal` was aborted.
- * - `timeout`: the execution ran longer than its timeout.
+ * - `timeout`: the execution, or the attempt of a step, ran longer than its timeout.
  * - `canceled`: the job was canceled.
  * - `shutdown`: the node is shutting down, and has released the job.
  * - `lost`: the execution no longer owns the job, and another node may be running it.
@@ -43,10 +43,12 @@ export class RatchetAbort extends RatchetError {
     readonly reason: AbortKind,
     readonly jobName: string,
     readonly jobId: string,
+    /** Names the step if only one attempt of that step was aborted. */
+    step?: string,
   ) {
     super(
-      `JOB_ABORTED: Job ${showValue(jobName)} (${jobId}) was aborted, because ${ABORT_EXPLANATIONS[reason]}. ` +
-        'The outcome of this execution will be ignored.',
+      `JOB_ABORTED: ${step === undefined ? 'Job' : `Step ${showValue(step)} of job`} ${showValue(jobName)} (${jobId}) was aborted, ` +
+        `because ${ABORT_EXPLANATIONS[reason]}. The outcome of this ${step === undefined ? 'execution' : 'attempt'} will be ignored.`,
     );
     // Libraries recognize an abort by the name `AbortError`, which Node.js uses for its own abort errors.
     this.name = 'AbortError';

@@ -53,8 +53,8 @@ export interface ChunkHandler extends ChunkSettings {
 }
 
 /**
- * One job's part in the call for a chunk. The job's execution must call `invoke` synchronously when it starts, or not
- * at all, because the method is called right after all executions of the chunk have started.
+ * One job's part in the call for a chunk. The job's execution must call `invoke` synchronously when it starts, call
+ * `joinLate`, or take no part, because the method is called right after all executions of the chunk have started.
  */
 export interface ChunkMember {
   /** The payload, which was already decoded while the chunk was gathered. */
@@ -63,6 +63,8 @@ export interface ChunkMember {
   readonly isFirst: boolean;
   /** Notes that the job was aborted. Returns true if it was the last job for which the method had to keep running. */
   noteAbort(): boolean;
+  /** Makes the call wait until the job has invoked the handler, or until `calling` has settled without that. */
+  joinLate(calling: Promise<unknown>): void;
   /** Notes that the job has failed permanently. */
   noteFailed?(): void;
 }

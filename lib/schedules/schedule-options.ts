@@ -18,7 +18,7 @@ import type { Backoff } from '../jobs/definition/backoff.js';
 import { readJobName } from '../jobs/definition/define-job.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/definition/job-attributes.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
-import { JOB_RULES } from '../jobs/rules/job-rules.js';
+import { JOB_RULES, NO_RETRIES_AT_MOST_ONCE } from '../jobs/rules/job-rules.js';
 import { readNewLane } from '../jobs/rules/lane-names.js';
 import { type JobPriority, rankOf } from '../jobs/definition/priority.js';
 import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/definition/recurrence.js';
@@ -261,6 +261,12 @@ export function templateOf(definition: JobDefinition, payload: string): JobTempl
     tags: [],
     ...(definition.encrypted === false && { isPlain: true }),
   };
+}
+
+/** @throws `INVALID_RECURRING_OPTION` if the schedule would give retries to a job with `atMostOnce`. */
+export function refuseRetries(owner: string, job: JobDefinition, { maxRetries }: ReadScheduleOptions): void {
+  if (job.atMostOnce && maxRetries)
+    throw scheduleRefusal(owner)('maxRetries', maxRetries, NO_RETRIES_AT_MOST_ONCE);
 }
 
 /**

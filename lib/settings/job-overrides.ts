@@ -14,7 +14,7 @@ import {
 } from '../jobs/definition/backoff.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
-import { JOB_RULES } from '../jobs/rules/job-rules.js';
+import { JOB_RULES, NO_RETRIES_AT_MOST_ONCE } from '../jobs/rules/job-rules.js';
 import { readNewLane } from '../jobs/rules/lane-names.js';
 import {
   LIMIT_RULES,
@@ -106,6 +106,8 @@ export class JobOverrides {
   #merge(definition: JobDefinition): JobDefinition {
     const { name } = definition;
     const job = this.byJob.get(name);
+    if (definition.atMostOnce && job?.maxRetries)
+      refuse(`${pathOf('jobs', name)}.maxRetries`, NO_RETRIES_AT_MOST_ONCE);
     const changes = defined({
       lane: job?.lane,
       priority: job?.priority,

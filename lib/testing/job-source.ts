@@ -258,6 +258,7 @@ export class JobSource {
       await this.store.limits.declare(declared);
       this.#usesLimits = true;
     }
+    this.#usesLimits ||= handlers.some(({ definition }) => definition.atMostOnce);
     await this.store.limits.forgetQueues(unqueuedNames(handlers));
     const field = this.parts.settings.context?.tenant;
     if (field) await this.store.jobs.declareScopes(declaredScopes(handlers, field));

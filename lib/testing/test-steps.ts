@@ -12,9 +12,9 @@ import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
  *
  * `graceMs` is how long a replay waits, in real time, for the handler to reach a recorded step. It is short, because a
  * test of a changed handler waits that long. It must still be long enough for a parallel branch to reach its step on a
- * busy machine.
+ * busy machine. `showAfterMs` is real time too, so a test that holds a step sees that step soon.
  */
-const PACE = { maxPauseMs: -1, graceMs: 1_000 };
+const PACE = { maxPauseMs: -1, graceMs: 1_000, showAfterMs: 50 };
 
 export class TestSteps {
   readonly node: NodeSteps;

@@ -52,7 +52,11 @@ export class ThrownErrors {
     const isRecorded = (error: unknown): boolean =>
       error !== undefined && cleanText(errorText(error), this.errorBytes) === text;
     const found = [undoCause, this.#passedToPolicy, this.#thrownByHandler].find(isRecorded);
-    return found ?? (steps === 'final' ? new Error(text) : this.#passedToPolicy);
+    if (found !== undefined) return found;
+    // No retry policy is asked about a job with `atMostOnce`.
+    if (text?.includes(': OUTCOME_UNKNOWN: Job '))
+      return Object.assign(new Error(text), { code: 'OUTCOME_UNKNOWN' });
+    return steps === 'final' ? new Error(text) : this.#passedToPolicy;
   }
 
   /** Wraps a handler, to capture the error that it throws. */

@@ -75,6 +75,18 @@ export interface Work extends Span {
   /** For a compensation, the id of the work whose result it got. */
   readonly undoes: number | undefined;
   end?: 'done' | 'error' | 'outage' | 'unrecoverable' | 'retryAfter' | 'aborted' | 'killed';
+  /** When the step's own timeout aborted its signal. However the request then ends, its attempt has failed. */
+  timedOutMs?: number;
+}
+
+/** After the timeout of a step, Ratchet waits this long for the function, and then goes on without it. */
+export const STOP_MS = 250;
+
+export const hasTimedOut = ({ timedOutMs }: Work): boolean => timedOutMs !== undefined;
+
+/** Returns when the call or one of its steps was first aborted, or `Infinity`. */
+export function firstAbortMsOf({ abort, works }: Call): number {
+  return Math.min(abort?.atMs ?? Infinity, ...works.map(({ timedOutMs = Infinity }) => timedOutMs));
 }
 
 /** A workflow has reached one of its parts, has passed it with a value, or has seen it fail permanently. */

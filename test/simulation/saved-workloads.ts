@@ -6,7 +6,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { type History } from './history.js';
+import { hasTimedOut, type History } from './history.js';
 import { type DefinitionPlan, type Event, type Settings, type Workload } from './workload/workload.js';
 
 /** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
@@ -88,6 +88,10 @@ export function pathsOf({
     ...[...jobs.values()].flatMap(({ endings }) =>
       endings.at(-1)?.error?.startsWith('superseded') ? 'superseded' : [],
     ),
+    ...[...jobs.values()].flatMap(({ endings }) =>
+      endings.some(({ error }) => error?.includes('OUTCOME_UNKNOWN')) ? 'unknown outcome' : [],
+    ),
+    ...calls.flatMap(({ works }) => (works.some(hasTimedOut) ? 'timeout of a step' : [])),
     ...calls.flatMap(({ abort }) => (abort ? `abort by ${abort.cause}` : [])),
     ...calls.flatMap(({ works }) =>
       works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),

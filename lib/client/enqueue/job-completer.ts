@@ -19,6 +19,7 @@ import {
   permitsOf,
   statedPermits,
 } from '../../jobs/rules/permits.js';
+import { AT_MOST_ONCE, reserveFor } from '../../jobs/rules/features.js';
 import { type NewJob, scopedKeysOf } from '../../store/jobs/new-job.js';
 import { parsed } from '../../store/rules/claims.js';
 import type { JobOrigin, OriginOptions } from './job-origin.js';
@@ -117,10 +118,11 @@ export class JobCompleter {
       inheritedTags: inheritedTags ?? none,
     });
 
-    const limits =
+    const permits =
       isKnown || orderKey === undefined
         ? permitsOf(definition, payload, job.limitKey, { tenant, context })
         : statedPermits(job, orderKey);
+    const limits = definition.atMostOnce ? reserveFor([AT_MOST_ONCE], permits) : permits;
 
     const tenantField = debounce && hooks?.tenant;
     const hasTenantKeys = definition.perTenant !== false && !job.isScopeUnknown;

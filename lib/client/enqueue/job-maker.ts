@@ -20,7 +20,7 @@ import { PLAIN_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { CallersTenant } from '../../jobs/replayable-call.js';
 import type { JobExtras } from '../../jobs/values/job-extras.js';
-import { enqueueRefusal, JOB_RULES } from '../../jobs/rules/job-rules.js';
+import { enqueueRefusal, JOB_RULES, NO_RETRIES_AT_MOST_ONCE } from '../../jobs/rules/job-rules.js';
 import {
   requireLimitsApplied,
   requireSchemaApplied,
@@ -410,6 +410,7 @@ export class JobMaker {
         input.at('runAt').refuse('cannot be combined with delay. Pass only one of them.');
       if (given.onConflict && !given.businessKey) input.at('onConflict').refuse('needs a businessKey.');
       if (definition.debounce) refuseForDebounce(input, given);
+      if (definition.atMostOnce && given.maxRetries) input.at('maxRetries').refuse(NO_RETRIES_AT_MOST_ONCE);
       // `Object.assign` is faster than a spread here, because V8 is slow to add keys to an object that a spread has
       // cloned.
       const settings: Mutable<EnqueueSettings> = Object.assign({}, defaults, sameName);
@@ -465,6 +466,7 @@ function isComplete(definition: JobDefinition, job: DraftJob, origin: JobOrigin 
   return !(
     origin ??
     definition.limits ??
+    definition.atMostOnce ??
     definition.tags ??
     (definition.perTenant || undefined) ??
     definition.expiresInMs ??

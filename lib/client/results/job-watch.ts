@@ -14,6 +14,8 @@ import type { StoredResult } from '../../jobs/values/recorded.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';
+import { currentStep } from '../../store/rules/shown-steps.js';
+import { defined } from '../../support/collections/defined.js';
 import { Waiters, isolated } from '../../support/timing/clock.js';
 import type { Awaiter } from './awaited-jobs.js';
 
@@ -33,6 +35,11 @@ export interface JobState<Result = unknown> {
    * stay until the next call, or until the job ends.
    */
   readonly batch?: WatchedBatch;
+  /**
+   * The name of the step or wait that the job is in. A step appears once it has run for about a second. Of several
+   * parallel ones, this is the latest. A compensation has the name `@undo <step>`.
+   */
+  readonly step?: string;
   /** The first line of the job's last error, without the stack trace. */
   readonly error?: string;
   /**
@@ -107,7 +114,9 @@ export class Watcher implements Awaiter {
   /** @param job - The job's new state, or `undefined` if at most the counts of its batch have changed. */
   update(job: LiveJob | undefined, batch: WatchedBatch | undefined): void {
     this.#last = job ?? this.#last;
-    if (this.#last) this.#emit(batch ? { ...this.#last, batch } : this.#last, false);
+    if (!this.#last) return;
+    const step = currentStep(this.#last.status, this.#last.openRecords ?? []);
+    this.#emit({ ...this.#last, ...defined({ batch, step }) }, false);
   }
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
@@ -146,6 +155,7 @@ export class Watcher implements Awaiter {
       failures,
       progress,
       batch,
+      step,
       error,
       result,
       resultGaps,
@@ -163,6 +173,7 @@ export class Watcher implements Awaiter {
       failures,
       progress,
       batch,
+      step,
       error: headline,
       result,
     });

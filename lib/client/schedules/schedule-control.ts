@@ -24,7 +24,12 @@ import { areOtherTenants, contextAs, scopedKey, unscoped } from '../../jobs/rule
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { notifyScheduleDue } from '../../schedules/recurring-parts.js';
-import { refuseLongJitter, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
+import {
+  refuseLongJitter,
+  refuseRetries,
+  scheduleSpecOf,
+  templateOf,
+} from '../../schedules/schedule-options.js';
 import { whyNotStored } from '../../schedules/schedule-overrides.js';
 import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
@@ -443,6 +448,7 @@ export class ScheduleControl {
     const job = this.#parts.maker.overridden(request.job);
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
+    refuseRetries(label, job, options);
     this.#parts.maker.requireOwn(job);
     const payload = await this.#parts.maker.schedulePayload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;

@@ -4,6 +4,7 @@ import { resolveDates } from '../../schedules/schedule-dates.js';
 import {
   refuseLongJitter,
   scheduleRefusal,
+  refuseRetries,
   templateOf,
   withOptions,
 } from '../../schedules/schedule-options.js';
@@ -36,6 +37,7 @@ export function patchedSpec(
         })
       : undefined;
   if (parsed) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, parsed);
+  if (patch.job) refuseRetries(patch.label, patch.job, options);
   const rule = (isTimed && parsed) || spec;
   const changed = withOptions(
     { ...spec, template: withJob(spec.template, patch, payload, version) },

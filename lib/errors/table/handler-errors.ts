@@ -51,6 +51,24 @@ export const HANDLER_ERRORS = {
       fields: { jobName, timeoutMs },
     }),
   },
+  /**
+   * A job or step with `atMostOnce` was interrupted, so its work may or may not have taken effect. Check that before you
+   * redrive the job. See docs/handlers.md#at-most-once.
+   */
+  OUTCOME_UNKNOWN: {
+    name: 'OutcomeUnknownError',
+    describe: (
+      /** Names the job or the step at the start of the message. */
+      subject: string,
+      /** The cause is the error of the timeout, if there was one. */
+      options: WithCause | undefined,
+    ) => ({
+      text:
+        `${subject} ${options ? 'timed out' : 'was interrupted'}, and does not run again because of atMostOnce. ` +
+        'Its work may or may not have taken effect. If it has not, you can redrive the job.',
+      options,
+    }),
+  },
   JOB_ABORTED: { class: RatchetAbort },
   /**
    * The job was canceled, released or taken over by another node. The handler should stop.

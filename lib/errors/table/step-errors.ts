@@ -22,6 +22,19 @@ export const STEP_ERRORS = {
     describe: invalidArgument,
   },
   STEP_FAILED: { class: StepFailedError },
+  /**
+   * An attempt of a step exceeded the step's `timeout`, or else the job's. The timeout uses a retry of that step. See
+   * docs/steps.md#timeouts.
+   */
+  STEP_TIMEOUT: {
+    name: 'StepTimeoutError',
+    describe: (step: string, timeoutMs: number) => ({
+      text:
+        `Step ${showValue(step)} ran longer than its timeout of ${timeoutMs} ms. ` +
+        "Pass the step's signal to its calls, do less work in one step, or raise the step's option timeout.",
+      fields: { step, timeoutMs },
+    }),
+  },
   BATCH_FAILED: { class: BatchFailedError },
   /** The batch was never committed, or retention has removed it. */
   BATCH_NOT_FOUND: {

@@ -14,7 +14,7 @@ import {
 import { DURATION_FORMS } from '../../support/input/values.js';
 import { debounceLimit, readDebounce } from './debounce.js';
 import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
-import { JOB_LIMITS, JOB_RULES } from '../rules/job-rules.js';
+import { JOB_LIMITS, JOB_RULES, NO_RETRIES_AT_MOST_ONCE } from '../rules/job-rules.js';
 import { readNewLane } from '../rules/lane-names.js';
 import { readJobTags } from './job-tags.js';
 import type { IfJson } from '../values/json-payload.js';
@@ -30,6 +30,7 @@ import {
 } from './limits.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
+import { MAX_STEPS_VERSION } from './steps.js';
 import { sortLimits } from '../rules/permits.js';
 import { missingChoicesOf, noteMissingChoices } from '../rules/tenant-choices.js';
 import { instanceField, readInstanceName } from '../rules/instance-route.js';
@@ -43,6 +44,7 @@ const POLICY_RULES = {
   priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, "'lowest', 'low', 'normal', 'high' or 'critical'")),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
+  atMostOnce: accept.flag,
   timeout: accept.durationIn(1, Infinity, `a positive duration of at most 100 years (${DURATION_FORMS})`),
   expiresIn: JOB_RULES.expiresIn,
   debounce: readDebounce,
@@ -101,8 +103,17 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
   const name = readInput(givenName, 'name', refusal, readJobName);
   return readInput(givenPolicy, 'policy', refusal, (input) => {
     const policy = input.fields(POLICY_RULES, { refuseUndefined: 'unknown keys' });
-    const { maxRetries, backoff } = policy;
+    const { maxRetries, backoff, atMostOnce } = policy;
     const version = policy.version ?? 1;
+    if (atMostOnce && maxRetries) input.at('maxRetries').refuse(NO_RETRIES_AT_MOST_ONCE);
+    if (atMostOnce && policy.history === 'drop')
+      input
+        .at('history')
+        .refuse(
+          'cannot be combined with atMostOnce, because an enqueue whose reply is lost could not tell that the job has already run. Remove history.',
+        );
+    if (atMostOnce && version > MAX_STEPS_VERSION)
+      input.at('version').refuse(`at most ${MAX_STEPS_VERSION} in a definition with atMostOnce`);
     if (policy.upcast && version === 1) {
       input
         .at('upcast')
@@ -125,7 +136,8 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       ...instanceField(policy.instance),
       lane: policy.lane ?? 'default',
       priority: policy.priority ?? 'normal',
-      maxRetries,
+      maxRetries: atMostOnce ? 0 : maxRetries,
+      ...(atMostOnce && { atMostOnce }),
       backoff: backoff && Object.freeze(backoff),
       timeoutMs: policy.timeout,
       ...(policy.expiresIn !== undefined && { expiresInMs: policy.expiresIn }),
@@ -238,6 +250,7 @@ export function differingKey(first: JobDefinition, other: JobDefinition): keyof 
     'instance',
     'lane',
     'priority',
+    'atMostOnce',
     'maxRetries',
     'timeoutMs',
     'expiresInMs',

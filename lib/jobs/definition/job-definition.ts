@@ -109,7 +109,17 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    */
   backoff?: Backoff | undefined;
   /**
-   * How long one execution may run.
+   * `true` keeps the handler from starting a second time, unless you redrive the job.
+   *
+   * After a crash, a timeout or a shutdown, the job fails with the code `OUTCOME_UNKNOWN`. The job has no retries, and
+   * cannot use steps, which have this option themselves.
+   *
+   * @see docs/handlers.md#at-most-once
+   * @defaultValue `false`
+   */
+  atMostOnce?: boolean | undefined;
+  /**
+   * How long the handler may run, or else each attempt of a step, and the code between two steps.
    *
    * @see docs/handlers.md#retries-and-timeouts
    * @defaultValue the module option `timeout`, which is unset by default
@@ -257,6 +267,8 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
+  /** True if the handler never starts a second time by itself. */
+  readonly atMostOnce?: boolean | undefined;
   /** How long after its first due time a job may still start. Undefined if the jobs never expire. */
   readonly expiresInMs?: number | undefined;
   /** Undefined if the jobs are not debounced. */
@@ -374,11 +386,12 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly scheduledFor: Date;
   /** The occurrence of a recurring schedule that this job runs for. `undefined` if no schedule created the job. */
   abstract readonly recurrence: Recurrence | undefined;
-  /** The time at which this execution times out. `undefined` if the job has no timeout. */
+  /** The time at which the calling code times out. Inside a step, this is the end of that attempt. `undefined` without a timeout. */
   abstract readonly deadline: Date | undefined;
   /**
    * Aborted when the execution times out, the job is canceled, the node shuts down, or the node loses its claim on the
-   * job. The abort reason is a `RatchetAbort`, whose `reason` says which of these happened.
+   * job. The abort reason is a `RatchetAbort`, whose `reason` says which of these happened. Inside a step, this is the
+   * step's `signal`, which the timeout of that attempt aborts too.
    */
   abstract readonly signal: AbortSignal;
   /**

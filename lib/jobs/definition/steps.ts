@@ -53,7 +53,7 @@ export interface StepContext {
   readonly idempotencyKey: string;
   /** The number of this attempt, starting at 1. Crashes do not count. */
   readonly attempt: number;
-  /** The job's abort signal. This is the same object as `ctx.signal`. */
+  /** Aborted when this attempt times out, or when the job is aborted. Inside the step, `ctx.signal` is the same object. */
   readonly signal: AbortSignal;
 }
 
@@ -88,6 +88,19 @@ export interface StepOptions<Result = unknown, Step = StepContext> extends Renam
   maxRetries?: number | undefined;
   /** The delay before a retry of this step. @defaultValue the job's `backoff` */
   backoff?: Backoff | undefined;
+  /**
+   * How long each attempt of this step or of its compensation may run. A timeout aborts the step's `signal`, discards a
+   * late result, and counts as a failed attempt with the code `STEP_TIMEOUT`.
+   *
+   * @defaultValue the job's `timeout`
+   */
+  timeout?: Duration | undefined;
+  /**
+   * With `true`, the function never starts a second time, unless you redrive the job. After a crash, a timeout or a
+   * shutdown, `ctx.step` rejects with a `StepFailedError` whose `failure.code` is `OUTCOME_UNKNOWN`. The option cannot
+   * be combined with retries or with `compensate`, so use `compensateAlways`.
+   */
+  atMostOnce?: boolean | undefined;
   /**
    * Undoes the step if the job fails permanently or is canceled. The function uses the step's retry settings, and runs
    * in a transaction if the step is transactional.
@@ -330,7 +343,7 @@ export interface StepInfo {
   readonly kind: StepKind;
   /** The job of a `ctx.call`. Such a call has the kind `batch`, and its `value` is the result of that job. */
   readonly child?: { readonly id: string; readonly name: string };
-  /** `open` means that the step has started, is waiting, or will be retried. */
+  /** `open` means that the step has started, is waiting, or will be retried. A running step appears within about a second. */
   readonly state: StepState;
   /**
    * The recorded result. For a sleep or a signal wait that has not ended, this describes what the job is waiting for.

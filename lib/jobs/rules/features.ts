@@ -20,6 +20,12 @@ export const ENCRYPTION_FEATURE = 'encryption';
 /** A node has this feature only if it sets the option `retention.archive`. The feature is never activated. */
 export const ARCHIVE_OPTION = 'archive-option';
 
+/**
+ * Nodes of 0.4.0 lack this feature, and would run a job again after a crash. Every job with `atMostOnce` is reserved for
+ * it, so the reservation also tells a node with an older definition that the job runs at most once.
+ */
+export const AT_MOST_ONCE = 'at-most-once';
+
 /** Returns the features that a node with these settings registers with. */
 export function featuresOf(settings: {
   readonly context?: { readonly tenant?: string | undefined } | undefined;
@@ -28,6 +34,7 @@ export function featuresOf(settings: {
 }): string[] {
   return [
     ...FEATURES,
+    AT_MOST_ONCE,
     ...(settings.archives ? [ARCHIVE_OPTION] : []),
     ...(settings.context ? [CONTEXT_OPTION] : []),
     ...(settings.context?.tenant ? [TENANT_OPTION] : []),
@@ -53,6 +60,14 @@ export function reserveFor(features: readonly string[], limits: JobPermits | und
 /** Returns the features that a job with these permits is reserved for. */
 export function reservedFor(permits: readonly Permit[] = []): string[] {
   return permits.flatMap(({ limit, key }) => (limit === FEATURE_LIMIT ? key : []));
+}
+
+/** True if the job's handler must never start twice. */
+export function isAtMostOnce(
+  { permits }: { readonly permits?: readonly Permit[] | undefined },
+  { atMostOnce }: { readonly atMostOnce?: boolean | undefined },
+): boolean {
+  return atMostOnce === true || (permits !== undefined && reservedFor(permits).includes(AT_MOST_ONCE));
 }
 
 /** True if a job with these permits has a real limit, and is not only reserved. */

@@ -87,3 +87,7 @@ export function requireMeantDate(input: Input, date: Date): Date {
 export function enqueueRefusal(jobName: string): InputRefusal {
   return (...fault) => ratchetError('INVALID_ENQUEUE_OPTION', jobName, ...fault);
 }
+
+/** Completes the error for a `maxRetries` above 0 on a job or a step with `atMostOnce`. */
+export const NO_RETRIES_AT_MOST_ONCE =
+  'cannot be combined with atMostOnce, because a retry would start the work a second time. Remove one of the two options.';

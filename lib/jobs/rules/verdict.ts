@@ -36,6 +36,8 @@ export interface Facts {
   /** The job's own `maxRetries`. Undefined if another execution would repeat no work, as before the handler is called. */
   readonly handlerRetries: number | undefined;
   readonly maxCrashRedeliveries: number;
+  /** True if the subject has `atMostOnce`, and its function has been called. */
+  readonly hasHadOnlyRun: boolean;
   readonly backoff: ResolvedBackoff;
   /** Returns the `RetryPolicy`'s delay for these counts, or undefined if the policy allows no retry. */
   readonly policy: (failures: number, maxRetries: number) => number | undefined;
@@ -73,6 +75,7 @@ const MAX_LOCKED_TRIES = 240;
 
 export function verdictOn(cause: Cause, facts: Facts): Verdict {
   const isOutage = facts.isBreakerOpen || OUTAGES.includes(cause.kind);
+  if (facts.hasHadOnlyRun) return { delayMs: undefined, usesRetry: true, reason: 'permanent', isOutage };
   if (cause.kind === 'permanent' || cause.kind === 'changedSteps') {
     const delayMs = cause.kind === 'changedSteps' ? holdDelayMs(facts.outageMs) : undefined;
     return { delayMs, usesRetry: delayMs === undefined, reason: cause.kind, isOutage };

@@ -12,7 +12,12 @@ import { encodePayload, payloadText } from '../../jobs/values/payload-codec.js';
 import { decodeTemplate } from '../../jobs/values/stored-payload.js';
 import { permitsOf } from '../../jobs/rules/permits.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/definition/recurrence.js';
-import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
+import {
+  defaultScheduleId,
+  refuseRetries,
+  scheduleSpecOf,
+  templateOf,
+} from '../../schedules/schedule-options.js';
 import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
 import { resolveRule } from '../../schedules/schedule-overrides.js';
 import { pick } from '../../support/collections/pick.js';
@@ -29,7 +34,7 @@ export interface ScheduleDefaults {
 
 const POLICY_KEYS = ['lane', 'priority', 'maxRetries', 'backoff', 'timeoutMs'] as const;
 /** These options hold for all jobs of a handler, so a schedule cannot change them for an existing `@Job`. */
-const HANDLER_KEYS = ['keepLogs', 'encrypted', 'limits', 'transactional'] as const;
+const HANDLER_KEYS = ['keepLogs', 'atMostOnce', 'encrypted', 'limits', 'transactional'] as const;
 
 /** The method on which a declaration was found. */
 interface DeclaredOn {
@@ -98,6 +103,7 @@ export function buildSchedule(
   const withOverrides = (given: JobDefinition): JobDefinition =>
     defaults.overrides?.jobs.apply(given) ?? given;
   const definition = withOverrides(job ?? definitionOf(id, declaration));
+  refuseRetries(owner, definition, options);
   // The decorator's options replace those of the definition, and `overrides.jobs` replaces both.
   const keys = POLICY_KEYS.filter((key) => options[key] !== undefined);
   const policy = pick(withOverrides({ ...definition, ...pick(options, keys) } as JobDefinition), keys);
@@ -146,7 +152,7 @@ export function buildSchedule(
  */
 function definitionOf(
   id: string,
-  { options, keepLogs, encrypted, instance, limits }: RecurringDeclaration,
+  { options, keepLogs, atMostOnce, encrypted, instance, limits }: RecurringDeclaration,
 ): JobDefinition {
   return Object.freeze({
     name: id + RECURRING_SUFFIX,
@@ -154,7 +160,8 @@ function definitionOf(
     ...instanceField(instance),
     lane: options.lane ?? 'default',
     priority: options.priority ?? 'normal',
-    maxRetries: options.maxRetries,
+    maxRetries: atMostOnce ? 0 : options.maxRetries,
+    ...(atMostOnce && { atMostOnce }),
     backoff: options.backoff,
     timeoutMs: options.timeoutMs,
     history: 'keep',

@@ -54,6 +54,7 @@ export interface RecurringDeclaration {
   readonly instance?: string | undefined;
   readonly options: ReadScheduleOptions;
   readonly keepLogs?: boolean | undefined;
+  readonly atMostOnce?: true;
   readonly encrypted?: boolean | undefined;
   readonly limits?: JobDefinition['limits'];
   readonly transactional?: TransactionSettings;

@@ -72,6 +72,13 @@ export interface RecurringOptions extends ScheduleOptions {
    */
   keepLogs?: boolean | undefined;
   /**
+   * With `true`, the method never starts a second time for one occurrence, even after a crash.
+   *
+   * @see docs/handlers.md#at-most-once
+   * @defaultValue `false`
+   */
+  atMostOnce?: boolean | undefined;
+  /**
    * With `false`, the payload and the values of the jobs stay readable in the database although the module option
    * `encryption` is set.
    *
@@ -254,6 +261,7 @@ const RECURRING_RULES = {
   instance: readInstanceName,
   payload: accept.anything,
   keepLogs: accept.flag,
+  atMostOnce: accept.flag,
   encrypted: accept.flag,
   limits: readSharedLimits,
   transactional: readTransactional,
@@ -267,6 +275,7 @@ const JOB_ONLY_OPTIONS = [
   'backoff',
   'misfire',
   'keepLogs',
+  'atMostOnce',
   'limits',
   'transactional',
 ] as const;
@@ -292,6 +301,7 @@ function readRecurring(
       scope = 'cluster',
       payload,
       keepLogs,
+      atMostOnce,
       encrypted,
       instance,
       limits,
@@ -321,6 +331,7 @@ function readRecurring(
       ...(instance !== undefined && { instance }),
       options: scheduleOptionsOf(options),
       keepLogs,
+      ...(atMostOnce && { atMostOnce }),
       ...(encrypted !== undefined && { encrypted }),
       ...(limits?.length && { limits }),
       ...(transactional && { transactional }),

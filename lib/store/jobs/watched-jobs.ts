@@ -3,6 +3,7 @@
  * for stores without a query of their own.
  */
 import type { EndedAnswer, FoundJobs, JobQuery, JobView, PageRequest } from './job-control.js';
+import type { StepRecord } from '../steps/step-store.js';
 
 /** `scheduler.watch()` needs only this many characters from the start of an error. */
 export const ERROR_HEAD_LENGTH = 500;
@@ -16,6 +17,8 @@ export interface LiveJob extends Pick<JobView, 'id' | 'name' | 'status' | 'progr
   readonly mark?: string;
   /** The ids of the job's batches that have not ended, oldest first. The `mark` must change when this list changes. */
   readonly openBatchIds?: readonly string[] | undefined;
+  /** The job's step records with the state `open`, in the order in which they began. The `mark` must change with this list. */
+  readonly openRecords?: readonly Pick<StepRecord, 'name' | 'kind'>[] | undefined;
 }
 
 /**

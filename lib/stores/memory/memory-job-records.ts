@@ -116,8 +116,10 @@ export class MemoryJobRecords implements JobRecords {
   async watched(ids: readonly string[], _everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
     const answer = await withFoundStates(this, await this.ended(ids), marks);
     const live = answer.live.map((job) => {
-      const openBatchIds = this.#jobs.get(job.id)?.steps ? this.session.data.batches.openIdsOf(job.id) : [];
-      return openBatchIds.length > 0 ? { ...job, openBatchIds } : job;
+      const steps = this.#jobs.get(job.id)?.steps;
+      if (!steps) return job;
+      const openBatchIds = this.session.data.batches.openIdsOf(job.id);
+      return { ...job, openRecords: steps.openRecords, ...(openBatchIds.length > 0 && { openBatchIds }) };
     });
     const discarded = answer.absent.filter((id) => this.session.data.discardedAt.has(id));
     return { ...answer, live, ...(discarded.length > 0 && { discarded }) };

@@ -203,7 +203,6 @@ class DirectContext extends JobContext implements TestJobContext {
   override readonly scheduledFor: Date;
   override readonly recurrence: Recurrence | undefined;
   override readonly deadline: Date | undefined;
-  override readonly signal: AbortSignal;
   override readonly logger: LoggerService;
   readonly #engineLogger = new EngineLogger();
   readonly scheduleId: string;
@@ -269,15 +268,18 @@ class DirectContext extends JobContext implements TestJobContext {
         : { scheduleId, scheduledFor, previous, missed, ...(lastSucceeded && { lastSucceeded }) };
     this.deadline =
       options.deadline ?? (timeoutMs === undefined ? undefined : new Date(wallClockMs() + timeoutMs));
-    this.signal = this.#controller.signal;
-    setMaxListeners(Infinity, this.signal);
+    setMaxListeners(Infinity, this.#controller.signal);
     const follow = (): void => this.#controller.abort(signal?.reason);
     if (signal?.aborted) follow();
     else signal?.addEventListener('abort', follow, { once: true });
     this.logger = recordingLogger(this.recorded.logs);
     this.#definition = definition;
     this.#isChunkItem = isChunkItem;
-    this.#steps = new DirectSteps(this, options, this.recorded, isChunkItem);
+    this.#steps = new DirectSteps(this, options, this.recorded, isChunkItem, definition);
+  }
+
+  override get signal(): AbortSignal {
+    return this.#steps.current()?.signal ?? this.#controller.signal;
   }
 
   get transaction(): never {

@@ -7,6 +7,7 @@ import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { readCallOptions } from '../../client/workflows/batch-request.js';
 import { JobFailedError } from '../../errors/result-errors.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
+import { RatchetAbort } from '../../errors/execution-errors.js';
 import { BatchFailedError, StepFailedError, usedTwice } from '../../errors/step-errors.js';
 import { showValue } from '../../errors/wording.js';
 import {
@@ -26,7 +27,10 @@ import {
   type StepContext,
 } from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
-import { wallClockMs, isolated } from '../../support/timing/clock.js';
+import { inTime, isolated, realTime, wallClockMs } from '../../support/timing/clock.js';
+import { NO_STEPS_AT_MOST_ONCE } from '../../worker/execution/once-guard.js';
+import { unknownOutcomeOf } from '../../worker/steps/once-mark.js';
+import type { Step } from '../../worker/steps/step.js';
 import {
   type Branch,
   readBranches,
@@ -54,6 +58,7 @@ interface RunningStep {
   /** The jobs that the step has enqueued. A transactional step that fails takes them back. */
   readonly childIds: Set<string>;
   readonly isTransactional: boolean;
+  readonly signal: AbortSignal;
   isOver: boolean;
 }
 
@@ -76,6 +81,7 @@ export class DirectSteps {
     private readonly options: TestContextOptions,
     private readonly recorded: CallLists,
     private readonly isChunkItem: boolean,
+    private readonly definition: JobDefinition | undefined,
   ) {
     this.#signals = [...(options.signals ?? [])];
   }
@@ -106,7 +112,8 @@ export class DirectSteps {
     const key = step.compensatesFailure && { stepIdempotencyKey: this.#keyOf(name) };
     const owe = (json?: string): void => {
       const undo = (given: StepContext) => compensate?.(decodeStepValue(name, json), { ...given, ...key });
-      this.#compensations.push(() => this.#attempt(`@undo ${name}`, transactionOf(), undo, () => undefined));
+      const compensation = { ...step, name: `@undo ${name}`, run: undo, atMostOnce: false };
+      this.#compensations.push(() => this.#attempt(compensation, transactionOf(), () => undefined));
     };
     let returned: { readonly result: unknown } | undefined;
     const encode = (result: unknown): string | undefined => {
@@ -116,7 +123,7 @@ export class DirectSteps {
     try {
       const json = this.#isSupplied(supplied)
         ? encode(this.options.steps?.[supplied])
-        : await this.#attempt(name, transactionOf(), step.run, encode);
+        : await this.#attempt(step, transactionOf(), encode);
       if (compensate) owe(json);
       return decodeStepValue(name, json);
     } catch (error) {
@@ -259,6 +266,8 @@ export class DirectSteps {
         `ctx.${method}`,
         'cannot be used in a handler with the option chunk.',
       );
+    if (this.definition?.atMostOnce)
+      throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, NO_STEPS_AT_MOST_ONCE);
     this.context.signal.throwIfAborted();
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const call = `ctx.${method}(${JSON.stringify(name)})`;
@@ -293,33 +302,44 @@ export class DirectSteps {
    * @throws StepFailedError, as if the step had no retries left.
    */
   async #attempt(
-    name: string,
+    { name, run, atMostOnce, timeoutMs = this.definition?.timeoutMs }: Step,
     transaction: unknown,
-    run: (given: never) => unknown,
     encode: (result: unknown) => string | undefined,
   ): Promise<string | undefined> {
     const { context, recorded } = this;
     const isUndo = name.startsWith('@');
     // A compensation runs in a later execution, whose signal the cancel has not aborted.
-    const signal = isUndo ? new AbortController().signal : context.signal;
+    const jobSignal = isUndo ? new AbortController().signal : context.signal;
+    const timer = new AbortController();
+    const signal = timeoutMs === undefined ? jobSignal : AbortSignal.any([jobSignal, timer.signal]);
+    const timeOut = (): Error => {
+      timer.abort(new RatchetAbort('timeout', context.name, context.jobId, name));
+      const timeout = ratchetError('STEP_TIMEOUT', name, timeoutMs ?? 0);
+      return atMostOnce ? unknownOutcomeOf(name, timeout) : timeout;
+    };
     const given = { idempotencyKey: this.#keyOf(name), attempt: 1, signal };
     if (transaction !== undefined) Object.assign(given, { transaction });
     const step: RunningStep = {
       name,
       childIds: new Set(),
       isTransactional: transaction !== undefined,
+      signal,
       isOver: false,
     };
     const source = { subject: `Step "${name}"`, log: warningsOf(context), abortedBy: given };
     try {
-      const result = await isolated(() =>
-        jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source)),
+      const calling = Promise.resolve(
+        isolated(() => jobStorage.run({ job: context, step }, () => runLazy(run(given), source))),
       );
+      const result = await (timeoutMs === undefined
+        ? calling
+        : inTime(realTime, timeoutMs, calling, timeOut));
+      jobSignal.throwIfAborted();
       return encode(result);
     } catch (error) {
       if (transaction !== undefined)
         recorded.children = recorded.children.filter(({ id }) => !step.childIds.has(id));
-      signal.throwIfAborted();
+      jobSignal.throwIfAborted();
       if (isRatchetError(error, 'TESTING_NOT_SUPPLIED')) throw error;
       const { name: kind, message, code } = describeError(error);
       const failure = { name: kind, message, ...(code !== undefined && { code }), text: errorText(error) };

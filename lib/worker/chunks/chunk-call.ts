@@ -33,6 +33,8 @@ export class ChunkCall {
   readonly #wanted = new Set<ClaimedJob>();
   /** The array that the handler receives. The handler may sort or empty it. */
   readonly #items: ChunkItem[] = [];
+  /** For each job with `atMostOnce`, resolves when the job has stored its mark and joined, or will never join. */
+  readonly #joining: Promise<unknown>[] = [];
   #standIns = 0;
   #hasEnded = false;
   #hasExplainedFailure = false;
@@ -50,16 +52,20 @@ export class ChunkCall {
     const noteAbort = (): boolean => (wasLast ||= this.#wanted.delete(job) && this.#wanted.size === 0);
     let participant: Participant | undefined;
     const noteFailed = (): void => participant && this.#explainFailure(participant);
+    let onJoined: (() => void) | undefined;
+    const joinLate = (calling: Promise<unknown>): void =>
+      void this.#joining.push(Promise.race([calling, new Promise<void>((resolve) => (onJoined = resolve))]));
     this.#standIns += 1;
     return {
       definition,
       owner,
       chunk,
-      member: { payload, isFirst: this.#standIns === 1, noteAbort, noteFailed },
+      member: { payload, isFirst: this.#standIns === 1, noteAbort, noteFailed, joinLate },
       invoke: (_, context) => {
         this.#wanted.add(job);
         const outcome = this.join(payload, context);
         participant = this.#participants.at(-1);
+        onJoined?.();
         return outcome;
       },
     };
@@ -88,6 +94,8 @@ export class ChunkCall {
    * @param onCalled - Is told at least once that the handler has been called, or will never be called.
    */
   start(hooks: JobContextOptions | undefined, onCalled = (): void => undefined): void {
+    if (this.#joining.length > 0)
+      return void Promise.allSettled(this.#joining.splice(0)).then(() => this.start(hooks, onCalled));
     if (this.#participants.length === 0) return onCalled();
     const context = this.#newContext();
     const saved = hooks && sharedPart(this.#participants.map(({ item }) => item.context));

@@ -3,6 +3,7 @@
  * it, so a part that only some jobs need is created only for those jobs.
  */
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { isAtMostOnce } from '../../jobs/rules/features.js';
 import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { ClaimedJob, ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
@@ -15,10 +16,11 @@ import {
 } from './context.js';
 import { Decision } from './decision.js';
 import type { ExecutionParts } from './executor-parts.js';
-import { HandlerCall, hasRecords } from './handler-call.js';
+import { HandlerCall, hasRecords, hasStepsMark } from './handler-call.js';
 import { ExecutionHooks } from './hooks.js';
 import { Interruptions } from './interruptions.js';
 import type { KeptLog } from './log-keeper.js';
+import { OnceGuard } from './once-guard.js';
 import { OrdinaryRunner } from './ordinary-runner.js';
 import { ExecutionLog, SettlementMaker } from './outcome.js';
 import { ExecutionProgress } from './progress.js';
@@ -48,6 +50,8 @@ export interface AssembledExecution {
   readonly retryDeadline: RetryDeadline | undefined;
   readonly outcome: SettlementMaker;
   readonly decision: Decision;
+  /** Undefined unless the job has `atMostOnce`. */
+  readonly once: OnceGuard | undefined;
   readonly call: HandlerCall;
   readonly runner: Runner;
   readonly interruptions: Interruptions;
@@ -99,6 +103,7 @@ export function assembleExecution(
     inJob,
     onSettled,
   });
+  const once = isAtMostOnce(job, definition) ? guardOnce(node, owner, decision) : undefined;
   const claimedMs = beganMs - bufferedMs;
   const call = new HandlerCall({
     job,
@@ -106,6 +111,7 @@ export function assembleExecution(
     context,
     hooks,
     retryDeadline,
+    once,
     outcome,
     decision,
     payloads: node.payloads,
@@ -122,6 +128,7 @@ export function assembleExecution(
           context,
           outcome,
           decision,
+          once,
           stages,
           clock,
           inJob,
@@ -150,6 +157,7 @@ export function assembleExecution(
     decision,
     call,
     runner,
+    once,
     retryDeadline,
     hungHandlers,
     log,
@@ -158,7 +166,29 @@ export function assembleExecution(
     timeoutMs,
     permitGraceMs: settings.permitGraceMs,
   });
-  return { context, progress, keptLog, hooks, retryDeadline, outcome, decision, call, runner, interruptions };
+  return {
+    context,
+    progress,
+    keptLog,
+    hooks,
+    retryDeadline,
+    outcome,
+    decision,
+    once,
+    call,
+    runner,
+    interruptions,
+  };
+}
+
+function guardOnce({ steps, logs }: ExecutionParts, { job, handler }: Owner, decision: Decision): OnceGuard {
+  if (handler.definition.history === 'drop') logs.deleteAfterSuccess(job.name, 'steps');
+  return new OnceGuard({
+    job,
+    steps,
+    hasRecords: hasStepsMark(job, handler),
+    isOver: () => !decision.isOpen,
+  });
 }
 
 function contextClassOf({ transactional, ofNode }: RegisteredHandler): typeof ExecutionContext {

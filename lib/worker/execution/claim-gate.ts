@@ -9,6 +9,7 @@ import { errorText } from '../../errors/describe-error.js';
 import { cleanText } from '../../errors/wording.js';
 import { supersededText } from '../../jobs/values/cancel-reason.js';
 import {
+  AT_MOST_ONCE,
   CONTEXT_OPTION,
   hasRealLimit,
   reservedFor,
@@ -34,6 +35,7 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import type { Refusal } from '../basics/refusal.js';
+import { unknownOutcomeOf } from './once-guard.js';
 import { ExecutionLog } from './outcome.js';
 import { decodePayload } from '../../jobs/values/stored-payload.js';
 
@@ -86,7 +88,11 @@ export class ClaimGate {
     // The tenant comes before the permits, because only a node with the option can build the key functions' context.
     if (extras?.tenant !== undefined && !hooks?.tenant) return this.#leave(job, definition, TENANT_OPTION);
     // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
-    if (!job.unreadable && lacksPermits(definition, job)) return this.#sendToWait(job, definition);
+    const isUnreserved = definition.atMostOnce && !reservedFor(job.permits).includes(AT_MOST_ONCE);
+    // Such a job has no mark, although it was started before the deploy that added the option, or on a node of 0.4.0.
+    if (isUnreserved && job.failures + job.crashes > 0) return this.#fail(job, unknownOutcomeOf(job));
+    if (!job.unreadable && (isUnreserved || lacksPermits(definition, job)))
+      return this.#sendToWait(job, definition);
     if (extras?.context !== undefined && !hooks) return this.#leave(job, definition, CONTEXT_OPTION);
     // Without a key, the reason of the cancel could not be encrypted.
     return job.successor && !job.unreadable ? this.#giveWay(job, job.successor) : undefined;
@@ -124,7 +130,11 @@ export class ClaimGate {
         !recurrenceOf(job.metadata)
       )
         this.parts.logger.warn('DEBOUNCE_SKIPPED', { jobName: job.name });
-      return releasedWith(job, reserveFor(reservedFor(job.permits), permits));
+      const features = new Set([
+        ...reservedFor(job.permits),
+        ...(definition.atMostOnce ? [AT_MOST_ONCE] : []),
+      ]);
+      return releasedWith(job, reserveFor([...features], permits));
     } catch (error) {
       if (error instanceof PinsNotStored)
         return {
@@ -137,9 +147,13 @@ export class ClaimGate {
             outage: true,
           },
         };
-      const text = cleanText(errorText(error), this.parts.settings.limits.errorBytes);
-      return { settlement: { id, claimSeq, outcome: 'failed', error: text }, error };
+      return this.#fail(job, error);
     }
+  }
+
+  #fail({ id, claimSeq }: ClaimedJob, error: unknown): Refusal {
+    const text = cleanText(errorText(error), this.parts.settings.limits.errorBytes);
+    return { settlement: { id, claimSeq, outcome: 'failed', error: text }, error };
   }
 
   /** Reserves a job for the nodes that set the module option. See "Rolling deploys" in docs/architecture.md. */

@@ -3,7 +3,6 @@
  * creates one context for each run of a handler. Every job pays for that, so creating a context must stay cheap.
  */
 
-import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
 import { ratchetError } from '../../errors/catalogue.js';
@@ -13,7 +12,6 @@ import type {
   DeclaredTransaction,
   EntityManager,
 } from '../../jobs/definition/transaction-types.js';
-import { describeError, errorHeadline } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
@@ -55,7 +53,7 @@ import {
   timerWait,
 } from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
-import { guardListeners } from './guarded-signal.js';
+import { guardSignal } from './guarded-signal.js';
 import { HandlerChildren } from '../steps/handler-children.js';
 import { type HoldFallback, readHold } from './hold-arguments.js';
 import type { ExecutionHooks } from './hooks.js';
@@ -86,6 +84,9 @@ export interface ContextParts {
 /** The members that a context needs from its `Execution`. */
 export interface ContextOwner extends HoldFallback {
   readonly maxRetries: number;
+  readonly deadline: Date | undefined;
+  /** False if the mark of `atMostOnce` could not be lifted together with the handler's transaction. */
+  readonly canSnooze: boolean;
   isLastAttempt(step: FailedStep | undefined): boolean;
   /**
    * Returns the object that runs the job's steps, and creates it on the first call.
@@ -132,8 +133,6 @@ export class ExecutionContext
 {
   /** The decoded payload. This is set before the handler is called. */
   override payload: unknown = undefined;
-  /** The time at which the execution times out. This is set when the timeout starts. */
-  override deadline: Date | undefined = undefined;
   /** The id of the execution's trace, if tracing is on. This is set before the handler is called. */
   override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
@@ -247,22 +246,31 @@ export class ExecutionContext
     return this.recurrence?.missed ?? 0;
   }
 
+  override get deadline(): Date | undefined {
+    return this.#attemptTime()?.deadline ?? this.#owner.deadline;
+  }
+
   override get signal(): AbortSignal {
+    return this.#attemptTime()?.signal ?? this.#jobSignal();
+  }
+
+  jobSignalOr(other: AbortSignal): AbortSignal {
+    return guardSignal(AbortSignal.any([this.#jobSignal(), other]), this.#log);
+  }
+
+  #jobSignal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
-      // Turn off Node's warning about too many listeners. A handler may pass the signal to many parallel requests, and
-      // the listeners cannot leak, because the signal lives only as long as the execution.
-      setMaxListeners(Number.POSITIVE_INFINITY, this.#controller.signal);
-      guardListeners(this.#controller.signal, (error) => {
-        const [callSite = ''] = /(?<=\n {3}) at .*/.exec(describeError(error).stack ?? '') ?? [];
-        this.#log.error(
-          'A listener on ctx.signal failed. This does not change the outcome of the job. ' +
-            `${errorHeadline(error)}${callSite}`,
-        );
-      });
+      guardSignal(this.#controller.signal, this.#log);
       if (this.#abortReason) this.#controller.abort(this.#abortReason);
     }
     return this.#controller.signal;
+  }
+
+  /** Returns the timeout of the step's attempt in which the calling code runs. */
+  #attemptTime(): StepScope['time'] {
+    const step = this.#owner.steps && this.currentStep();
+    return step?.isOver && !step.time?.abort ? undefined : step?.time;
   }
 
   override get logger(): LoggerService {
@@ -295,6 +303,11 @@ export class ExecutionContext
         `cannot be set inside step "${step.name}", because the step would be recorded as done. ` +
         'Call ctx.snooze outside the step. To run the step again later, throw an error with retryAfter.';
       throw ratchetError('INVALID_STEP', 'ctx.snooze', 'delay', delay, allowed);
+    }
+    if (!this.#owner.canSnooze) {
+      const allowed =
+        'cannot be set in a transactional handler with atMostOnce. Enqueue a new job with a delay instead.';
+      throw ratchetError('INVALID_SNOOZE', this.name, delay, allowed);
     }
     this.#snoozeMs = ms;
     // A late call does not throw, because the handler may be cleaning up after `ctx.signal` was aborted.
@@ -423,7 +436,7 @@ export class ExecutionContext
   }
 
   override cancel(reason: unknown): never {
-    const stop = this.#owner.cancel(readCancelReason(reason));
+    const stop = this.#attemptTime()?.abort ?? this.#owner.cancel(readCancelReason(reason));
     if (stop) throw stop;
     return undefined as never;
   }
@@ -452,6 +465,10 @@ export class ExecutionContext
     } finally {
       step.isOver = true;
     }
+  }
+
+  asStep(step: StepScope, work: () => void): void {
+    jobStorage.run({ job: this, step, own: step.own }, work);
   }
 
   failIfItHasSteps(error: unknown): boolean {
@@ -523,13 +540,13 @@ export class ExecutionContext
   /**
    * Once the execution has ended, calls such as `ctx.step` may reject. This method returns the error that they rejected
    * with, if any, so that `ctx.progress` and `ctx.enqueue` can be blocked too. Inside a step that is still running, it
-   * returns undefined, because that step may still use both methods.
+   * returns undefined, because that step may still use both methods until it times out.
    */
   #stopReason(): Error | undefined {
     const { steps, isCanceled } = this.#owner;
     const reason =
       steps?.stopReason ?? (isCanceled ? new RatchetAbort('canceled', this.name, this.jobId) : undefined);
-    return reason && this.currentStep()?.isOver !== false ? reason : undefined;
+    return reason && this.currentStep()?.isOver !== false ? reason : this.#attemptTime()?.abort;
   }
 
   async #enqueueChild(

@@ -14,6 +14,7 @@
  *
  * If the handler cannot be called, the runner skips to stage 4. A timeout or an abort skips no stage: it decides the outcome
  * early (interruptions.ts), and stage 6 then reports a late outcome. So the slot is not free until the handler ends.
+ * After the timeout of a step, only stage 7 waits for the step's function.
  */
 import type { AbortKind } from '../../errors/execution-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -86,11 +87,15 @@ export class Execution implements Stages, ContextOwner {
    * The cleanups run before the outcome is recorded. Otherwise the job's next execution could find that this execution still
    * holds a lock. The returned promise also covers what the outcome needs from the database, and never rejects.
    */
-  #cleanUp({ isFailure }: RunEnd): Promise<unknown> | undefined {
-    const { hooks, context, decision, retryDeadline } = this.#parts;
+  #cleanUp({ isFailure, handler }: RunEnd): Promise<unknown> | undefined {
+    const { hooks, context, decision, retryDeadline, once } = this.#parts;
     hooks?.close();
     const cleaning = context.cleanUp();
-    const reading = isFailure && decision.isOpen ? retryDeadline?.read() : undefined;
+    const reading = once
+      ? once.lift(decision.isOpen && context.snoozeMs !== undefined && !!handler && 'result' in handler)
+      : isFailure && decision.isOpen
+        ? retryDeadline?.read()
+        : undefined;
     return (cleaning ?? reading ?? decision.delayed) && Promise.all([cleaning, reading, decision.delayed]);
   }
 
@@ -99,7 +104,13 @@ export class Execution implements Stages, ContextOwner {
   }
 
   #freeSlot(late: LateOutcome | undefined): void {
-    this.#parts.interruptions.close();
+    const { runner, interruptions } = this.#parts;
+    const abandoned = runner.abandoned?.ended;
+    if (abandoned) {
+      interruptions.stopAbandoned();
+      return void abandoned.then(() => this.#freeSlot(late));
+    }
+    interruptions.close();
     this.listener.ended(this, late);
   }
 
@@ -133,7 +144,7 @@ export class Execution implements Stages, ContextOwner {
     return resultWaits.get(this.#parts.context) ?? [];
   }
 
-  /** When the handler started, last reported progress or last finished a step. Undefined if the job has a timeout. */
+  /** When the handler started, last reported progress or last finished a step. Undefined while a timeout applies. */
   get quietSinceMs(): number | undefined {
     const { interruptions, progress } = this.#parts;
     return interruptions.hasTimeout ? undefined : (progress.advancedMs ?? this.beganMs);
@@ -143,6 +154,14 @@ export class Execution implements Stages, ContextOwner {
 
   get hooks(): ExecutionHooks | undefined {
     return this.#parts.hooks;
+  }
+
+  get deadline(): Date | undefined {
+    return this.#parts.interruptions.deadline;
+  }
+
+  get canSnooze(): boolean {
+    return !this.#parts.once || !this.handler.transactional;
   }
 
   get steps(): JobSteps | undefined {

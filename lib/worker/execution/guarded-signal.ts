@@ -2,8 +2,25 @@
  * Keeps an error in a listener on `ctx.signal` from ending the process. `ExecutionContext` applies this to each signal
  * that it creates.
  */
+import { setMaxListeners } from 'node:events';
+import { describeError, errorHeadline } from '../../errors/describe-error.js';
+
 type Listener = Parameters<AbortSignal['addEventListener']>[1];
 type Options = Parameters<AbortSignal['addEventListener']>[2];
+
+/** Prepares a signal for the app's code. */
+export function guardSignal(signal: AbortSignal, log: { error(line: string): void }): AbortSignal {
+  // Turn off Node's warning about too many listeners. A handler may pass the signal to many parallel requests, and
+  // the listeners cannot leak, because the signal lives only as long as the execution.
+  setMaxListeners(Number.POSITIVE_INFINITY, signal);
+  return guardListeners(signal, (error) => {
+    const [callSite = ''] = /(?<=\n {3}) at .*/.exec(describeError(error).stack ?? '') ?? [];
+    log.error(
+      'A listener on ctx.signal failed. This does not change the outcome of the job. ' +
+        `${errorHeadline(error)}${callSite}`,
+    );
+  });
+}
 
 /**
  * Wraps every listener that is added to the signal, so that its errors and rejections go to `onError`. Node rethrows a

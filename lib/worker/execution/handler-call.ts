@@ -6,6 +6,7 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { isAtMostOnce } from '../../jobs/rules/features.js';
 import { decodePayload, needsDecoding } from '../../jobs/values/stored-payload.js';
 import type { PayloadDecoder } from '../../store/jobs/payload-decoder.js';
 import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
@@ -16,6 +17,7 @@ import type { FailedStep } from '../steps/step.js';
 import type { ExecutionContext } from './context.js';
 import type { Decision } from './decision.js';
 import type { ExecutionHooks } from './hooks.js';
+import type { OnceGuard } from './once-guard.js';
 import type { SettlementMaker } from './outcome.js';
 import type { RetryDeadline } from './retry-deadline.js';
 import type { Runner } from './runner.js';
@@ -28,6 +30,7 @@ export interface CallParts {
   readonly context: ExecutionContext;
   readonly hooks: ExecutionHooks | undefined;
   readonly retryDeadline: RetryDeadline | undefined;
+  readonly once: OnceGuard | undefined;
   readonly outcome: SettlementMaker;
   readonly decision: Pick<Decision, 'isCanceled'>;
   readonly payloads: PayloadDecoder | undefined;
@@ -84,9 +87,17 @@ export class HandlerCall {
 
   /** Calls the handler in the job's restored context, unless the job has expired. */
   start(runner: Runner): Promise<unknown> {
-    const { job, handler, hooks, context, retryDeadline } = this.parts;
+    const { job, handler, hooks, context, once } = this.parts;
     // The hooks see the stored payload until it is decoded.
     if (hooks) context.payload = job.payload;
+    if (!once) return this.#restoreContext(runner);
+    const calling = once.check().then(() => this.#restoreContext(runner));
+    handler.member?.joinLate(calling);
+    return calling;
+  }
+
+  #restoreContext(runner: Runner): Promise<unknown> {
+    const { job, handler, hooks, retryDeadline } = this.parts;
     if (job.metadata !== undefined || handler.definition.expiresInMs !== undefined) {
       const expired = hasRecords(job, handler) ? undefined : expiryOf(job, handler, this.#sinceClaimMs());
       if (expired) return Promise.reject(expired);
@@ -94,7 +105,7 @@ export class HandlerCall {
     // The job of a chunk cannot wait for this read, because it must join the call in this tick.
     const reading = retryDeadline?.readAhead();
     // A chunk is decoded while it is gathered, and `context.run` is called once for all of its jobs.
-    if (handler.member) return this.#invoke(runner, handler.member.payload);
+    if (handler.member) return this.#mark(runner, handler.member.payload);
     const call = () => (hooks ? hooks.aroundHandler(() => this.#decode(runner)) : this.#decode(runner));
     return reading ? reading.then(call) : call();
   }
@@ -113,7 +124,7 @@ export class HandlerCall {
   #decode(runner: Runner): Promise<unknown> {
     const { job, handler, payloads } = this.parts;
     const { definition, ofNode } = handler;
-    if (!needsDecoding(definition, job)) return this.#invoke(runner, job.payload);
+    if (!needsDecoding(definition, job)) return this.#mark(runner, job.payload);
     const { metadata } = job;
     // The run of a node's own schedule is not stored, and is never repeated.
     const decoding = new Promise((resolve) =>
@@ -121,19 +132,25 @@ export class HandlerCall {
     );
     return decoding.then((decoded) => {
       if (job.metadata !== metadata) runner.jobWasChanged?.();
-      return this.#invoke(runner, decoded);
+      return this.#mark(runner, decoded);
     });
   }
 
+  #mark(runner: Runner, payload: unknown): Promise<unknown> {
+    const { once } = this.parts;
+    return once ? once.mark().then(() => this.#invoke(runner, payload)) : this.#invoke(runner, payload);
+  }
+
   #invoke(runner: Runner, payload: unknown): Promise<unknown> {
-    const { job, handler, context, outcome, decision } = this.parts;
+    const { job, handler, context, outcome, decision, once } = this.parts;
     try {
       // Validating or upcasting the payload can outlast a timeout or cancel. The handler must not start in that case.
       if (this.abortReason) throw this.abortReason;
       if (decision.isCanceled) return Promise.resolve();
-      const obstacle = hasRecords(job, handler) && whyNoSteps(handler);
+      const obstacle = hasRecords(job, handler) && whyNoSteps(job, handler);
       if (obstacle) throw ratchetError('STEPS_UNSUPPORTED', 'A job with recorded steps', obstacle);
       context.payload = payload;
+      once?.noteCall();
       // An undo replays the handler in any case.
       outcome.setStarted(!runner.steps?.isUndoing);
       return runner.enclose(() => handler.invoke(payload, context));
@@ -157,10 +174,15 @@ export class HandlerCall {
   }
 }
 
+/** True if the job has recorded any steps. The records of a job with `atMostOnce` are only for `OnceGuard`. */
+export function hasRecords(job: ClaimedJob, handler: RegisteredHandler): boolean {
+  return hasStepsMark(job, handler) && !isAtMostOnce(job, handler.definition);
+}
+
 /**
- * True if the job has recorded any steps. This can be read from the job's version, because recording the first step
+ * True if the job has stored any record. This can be read from the job's version, because writing the first record
  * adds a very large number to that version. No other claimed job can have a higher version than its handler.
  */
-export function hasRecords({ version }: ClaimedJob, { definition }: RegisteredHandler): boolean {
+export function hasStepsMark({ version }: ClaimedJob, { definition }: RegisteredHandler): boolean {
   return version > definition.version && version > HASHED_KEYS_MARK;
 }

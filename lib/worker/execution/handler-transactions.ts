@@ -131,12 +131,14 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
    * Starts a transaction for a job, after waiting if too many transactions are already open. Returns undefined if this
    * node has lost its claim on the job. The handler must not run in that case.
    *
+   * @param beforeBegin - Is awaited when it is the transaction's turn, just before the transaction starts.
    * @throws StoreError if no connection is available, or the signal's reason if the signal is aborted first.
    */
   async begin(
     job: ClaimedJob,
     { owner, transactional }: Pick<RegisteredHandler, 'owner' | 'transactional'>,
     signal: AbortSignal,
+    beforeBegin?: () => Promise<void>,
   ): Promise<HandlerTransaction | undefined> {
     const { store, debug } = this.parts;
     const source = this.#sourceFor([{ owner, transactional }]);
@@ -144,6 +146,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     const permits = (this.#permits ??= new Permits(atOnceOf(source.pool)));
     await permits.take(signal);
     try {
+      if (beforeBegin) await beforeBegin();
       const transaction = await this.#beginOnPrimary(source, signal, {
         claim: { id: job.id, claimSeq: job.claimSeq },
         owner,

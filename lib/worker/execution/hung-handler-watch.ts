@@ -31,6 +31,8 @@ export interface Aborted {
   /** A run of a schedule with the scope `node` has `ofNode`, and takes no slot. */
   readonly handler: { readonly owner: string; readonly ofNode?: boolean | undefined };
   readonly kind: AbortKind;
+  /** Identifies the slot, which a handler shares with its abandoned steps. By default, that is `job`. */
+  readonly slot?: object;
 }
 
 /** The members of `NodeSlots` that say how many slots the node and its lanes have. */
@@ -127,7 +129,10 @@ export class HungHandlerWatch {
 
   #abortedFor(ms: number): HungHandler[] {
     const nowMs = this.clock.monotonicMs();
-    return [...this.#all].filter(({ abortedMs }) => Math.round(nowMs - abortedMs) >= ms);
+    const aborted = [...this.#all].filter(({ abortedMs }) => Math.round(nowMs - abortedMs) >= ms);
+    return [...Map.groupBy(aborted, ({ slot, job }) => slot ?? job).values()].flatMap(
+      ([first]) => first ?? [],
+    );
   }
 
   #jobsInSlots(abortedForMs: number): Aborted['job'][] {

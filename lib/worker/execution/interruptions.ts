@@ -14,6 +14,7 @@ import type { ExecutionContext } from './context.js';
 import type { Decision } from './decision.js';
 import type { HandlerCall } from './handler-call.js';
 import type { HungHandlerWatch } from './hung-handler-watch.js';
+import type { OnceGuard } from './once-guard.js';
 import type { ExecutionLog } from './outcome.js';
 import type { RetryDeadline } from './retry-deadline.js';
 import type { Runner } from './runner.js';
@@ -25,10 +26,11 @@ const LATE_CANCEL =
 export interface InterruptionParts {
   readonly job: ClaimedJob;
   readonly handler: RegisteredHandler;
-  readonly context: Pick<ExecutionContext, 'abort' | 'deadline'>;
+  readonly context: Pick<ExecutionContext, 'abort'>;
   readonly decision: Decision;
   readonly call: HandlerCall;
   readonly runner: Runner;
+  readonly once: OnceGuard | undefined;
   readonly retryDeadline: RetryDeadline | undefined;
   readonly hungHandlers: HungHandlerWatch;
   readonly log: ExecutionLog;
@@ -47,17 +49,28 @@ export class Interruptions {
    */
   #permitAlarm: Alarm | undefined;
   #isShutDown = false;
+  /** When the timeout has started, by the date and by the monotonic clock. */
+  #started: { readonly dateMs: number; readonly monotonicMs: number } | undefined;
 
   constructor(private readonly parts: InterruptionParts) {}
 
+  /** True if the job's timeout, or that of a running step, will end a hang. */
   get hasTimeout(): boolean {
-    return this.parts.timeoutMs !== undefined;
+    return this.parts.timeoutMs !== undefined || this.parts.runner.steps?.clocks.isRunning === true;
+  }
+
+  /** When the handler's code outside its steps times out. */
+  get deadline(): Date | undefined {
+    const { timeoutMs = 0, runner } = this.parts;
+    if (!this.#started) return undefined;
+    const { dateMs, monotonicMs } = this.#started;
+    return new Date(dateMs + (runner.steps?.clocks.restartedMs ?? monotonicMs) - monotonicMs + timeoutMs);
   }
 
   startTimeout(): void {
-    const { timeoutMs, clock, context, handler, runner, retryDeadline, log } = this.parts;
+    const { timeoutMs, clock, handler, runner, once, retryDeadline, log } = this.parts;
     if (timeoutMs === undefined) return;
-    context.deadline = new Date(clock.now().getTime() + timeoutMs);
+    this.#started = { dateMs: clock.now().getTime(), monotonicMs: clock.monotonicMs() };
     this.#unwatch = watchTimeout(clock, timeoutMs, {
       onSoftLimit: (usedMs) => {
         if (handler.member?.isFirst !== false)
@@ -65,7 +78,8 @@ export class Interruptions {
         // A timeout is recorded synchronously, so the schedule is read in advance.
         return retryDeadline?.read();
       },
-      takeHeldUpMs: () => runner.steps?.takeHeldUpMs() ?? 0,
+      restartedMs: () => runner.steps?.clocks.restartedMs,
+      takeHeldUpMs: () => once?.heldUp.take() ?? runner.steps?.clocks.takeHeldUpMs() ?? 0,
       onExpired: () => this.#timeOut(timeoutMs),
     });
   }
@@ -76,6 +90,13 @@ export class Interruptions {
     this.#unwatch = undefined;
   }
 
+  /** Aborts `ctx.signal` for a step that has ignored its own timeout, because that step may have been given the job's signal. */
+  stopAbandoned(): void {
+    const { job, context, inJob } = this.parts;
+    inJob(() => context.abort(new RatchetAbort('timeout', job.name, job.id)));
+    this.#warnWhenPermitsExpire();
+  }
+
   /** Called when the execution frees its slot and its permits. */
   close(): void {
     this.#permitAlarm?.clear();
@@ -84,6 +105,7 @@ export class Interruptions {
   /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */
   abort(kind: AbortKind): void {
     this.release();
+    if (kind === 'shutdown') this.parts.runner.abandoned?.noteShutdown();
     // A cancel can still arrive after the shutdown. It must not restart the repeated warnings about a hung handler.
     if (this.parts.call.hasEnded || this.#isShutDown) return;
     this.#isShutDown = kind === 'shutdown';
@@ -121,9 +143,10 @@ export class Interruptions {
 
   /** The handler is always stopped at once. It counts as hung only from the time at which the timeout is recorded. */
   #timeOut(timeoutMs: number): void {
-    const { job, decision, runner, call } = this.parts;
+    const { job, decision, runner, call, once } = this.parts;
     if (!decision.isOpen) return;
-    const settlement = runner.settlementOfTimeout(ratchetError('JOB_TIMEOUT', job.name, timeoutMs));
+    const timeout = ratchetError('JOB_TIMEOUT', job.name, timeoutMs);
+    const settlement = runner.settlementOfTimeout(once?.errorOf(timeout) ?? timeout);
     const watch = (): void => (call.isRunning ? this.#watchForHang('timeout') : undefined);
     if ('then' in settlement) decision.recordLater(settlement, watch);
     else {

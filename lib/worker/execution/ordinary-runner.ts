@@ -15,6 +15,7 @@ import { JobSteps } from '../steps/job-steps.js';
 import type { Journal } from '../steps/journal.js';
 import { endOfUnreadable, type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
+import { AbandonedSteps } from './abandoned-steps.js';
 import type { ExecutionContext } from './context.js';
 import type { Decision } from './decision.js';
 import type { ExecutionParts } from './executor-parts.js';
@@ -28,7 +29,7 @@ import { whyNoSteps } from './unrunnable.js';
 export interface OrdinaryParts {
   readonly node: Pick<
     ExecutionParts,
-    'steps' | 'transactions' | 'settings' | 'events' | 'clock' | 'logs' | 'isDrainHalfOver'
+    'steps' | 'transactions' | 'settings' | 'events' | 'clock' | 'logs' | 'isDrainHalfOver' | 'hungHandlers'
   >;
   readonly job: ClaimedJob;
   readonly handler: RegisteredHandler;
@@ -46,6 +47,7 @@ export interface OrdinaryParts {
 }
 
 export class OrdinaryRunner implements Runner {
+  abandoned: AbandonedSteps | undefined;
   #steps: JobSteps | undefined;
 
   constructor(private readonly parts: OrdinaryParts) {}
@@ -171,7 +173,7 @@ export class OrdinaryRunner implements Runner {
     const refuse = (why: string): never => {
       throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, why);
     };
-    const obstacle = whyNoSteps(handler);
+    const obstacle = whyNoSteps(job, handler);
     if (obstacle) refuse(obstacle);
     if (payloadVersion(job.version, handler.definition.version) > MAX_STEPS_VERSION)
       refuse(`needs a job whose version is at most ${MAX_STEPS_VERSION}.`);
@@ -188,9 +190,19 @@ export class OrdinaryRunner implements Runner {
       resultBytes: settings.limits.resultBytes,
       stepBytes: settings.limits.stepBytes,
       timeoutMs,
-      timeLeftMs: () => beganMs + (timeoutMs ?? Infinity) - clock.monotonicMs(),
+      clock,
+      timeLeftMs: () =>
+        (this.#steps?.clocks.restartedMs ?? beganMs) + (timeoutMs ?? Infinity) - clock.monotonicMs(),
       isDrainHalfOver: node.isDrainHalfOver,
-      onAdvance: () => outcome.markAdvanced(),
+      onAdvance: () => {
+        outcome.markAdvanced();
+        this.#steps?.clocks.restart();
+      },
+      onAbandoned: (owner, ended) =>
+        (this.abandoned ??= new AbandonedSteps(job, node.hungHandlers, node.steps.abandoned)).add(
+          owner,
+          ended,
+        ),
       onEnded: (record) => this.#reportStep(record),
       onEnd: (end) => this.#end(end),
     });

@@ -23,6 +23,7 @@ import {
   outageOf,
   UNTIMED_OUTAGE,
 } from '../../jobs/rules/outage.js';
+import { isAtMostOnce } from '../../jobs/rules/features.js';
 import { encodeResult } from '../../jobs/values/result-codec.js';
 import { RETRIES_CAPPED } from '../../jobs/definition/recurrence.js';
 import {
@@ -54,6 +55,7 @@ import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import type { FailedStep, StepsLog, StepsOutcome } from '../steps/step.js';
 import { troubleIn } from '../steps/trouble.js';
 import type { HeldWorkflows } from './held-workflows.js';
+import { MarkUnconfirmed } from './once-guard.js';
 import type { Streaks } from './streaks.js';
 import { PinsNotStored } from '../../store/jobs/payload-decoder.js';
 
@@ -82,6 +84,7 @@ const NEVER_RETRIED_CODES = new Set([
   'STEPS_TOO_LARGE',
   'JOB_EXPIRED',
   'OWN_BUSINESS_KEY',
+  'OUTCOME_UNKNOWN',
   'VALUE_NOT_STORED',
   'RESULT_NOT_KEPT',
   'RESULT_OF_DROPPED_JOB',
@@ -219,6 +222,7 @@ export class SettlementMaker implements StepsOutcome {
 
   /** Returns the settlement for an error that the handler has thrown. */
   threw(error: unknown, nowMs: number): Settlement {
+    if (error instanceof MarkUnconfirmed) return this.lostClaim();
     if (error instanceof PinsNotStored) {
       if (error.cause === undefined) return this.lostClaim();
       return this.troubled('the generated values of the payload could not be stored', error.cause);
@@ -449,6 +453,7 @@ export class SettlementMaker implements StepsOutcome {
       maxRetries: this.#maxRetries(step),
       handlerRetries: this.#hasStarted ? this.#maxRetries() : undefined,
       maxCrashRedeliveries: this.parts.settings.maxCrashRedeliveries,
+      hasHadOnlyRun: this.#isAtMostOnce(step) && (step !== undefined || this.#hasStarted),
       backoff: this.#backoff(step),
       policy,
       outageMs: (step ?? job).outageMs ?? 0,
@@ -470,7 +475,12 @@ export class SettlementMaker implements StepsOutcome {
     return step?.backoff ?? this.job.backoff ?? this.definition.backoff ?? this.parts.settings.backoff;
   }
 
+  #isAtMostOnce(step?: FailedStep): boolean {
+    return step ? step.atMostOnce : isAtMostOnce(this.job, this.definition);
+  }
+
   #maxRetries(step?: FailedStep): number {
+    if (this.#isAtMostOnce(step)) return 0;
     return (
       step?.maxRetries ?? this.job.maxRetries ?? this.definition.maxRetries ?? this.parts.settings.maxRetries
     );
@@ -533,7 +543,8 @@ function plainCauseOf(error: unknown): Cause {
   const { code = '' } = describeError(error);
   // The error of a `ctx.call` is recorded, unlike the same error from `result()`.
   if (CALL_CODES.includes(code) && propertyOf(error, 'step') !== undefined) return { kind: 'permanent' };
-  return { kind: NEVER_RETRIED_CODES.has(code) ? 'permanent' : code === 'JOB_TIMEOUT' ? 'timeout' : 'error' };
+  if (NEVER_RETRIED_CODES.has(code)) return { kind: 'permanent' };
+  return { kind: code === 'JOB_TIMEOUT' || code === 'STEP_TIMEOUT' ? 'timeout' : 'error' };
 }
 
 /**

@@ -6,6 +6,7 @@
 import type { Settlement } from '../../store/queue/exchange.js';
 import type { JobSteps } from '../steps/job-steps.js';
 import type { HandlerEnd } from '../steps/replay.js';
+import type { AbandonedSteps } from './abandoned-steps.js';
 
 /** The stages of an execution that its runner starts, in this order. A runner that cannot call the handler skips to `finish`. */
 export interface Stages {
@@ -41,6 +42,8 @@ export type CommitState = 'none' | 'pending' | 'done';
 export interface Runner {
   /** Undefined until the handler calls its first step. For a job that has step records, this is set from the start. */
   readonly steps?: JobSteps | undefined;
+  /** Undefined until a step has timed out. */
+  readonly abandoned?: AbandonedSteps | undefined;
   /** Undefined if the handler has no transaction. */
   readonly commit?: CommitState;
   /** Takes the execution through its stages. Calls `finish` exactly once. */

@@ -24,6 +24,7 @@ import type { TransactionalExecutionContext } from './context.js';
 import type { Decision } from './decision.js';
 import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';
+import { MarkUnconfirmed, type OnceGuard } from './once-guard.js';
 import type { SettlementMaker } from './outcome.js';
 import { type CommitState, endOfHandler, type RunEnd, type Runner, type Stages } from './runner.js';
 import { NO_STEPS_IN_TRANSACTION } from './unrunnable.js';
@@ -34,6 +35,7 @@ export interface TransactionalParts {
   readonly context: TransactionalExecutionContext;
   readonly outcome: SettlementMaker;
   readonly decision: Decision;
+  readonly once: OnceGuard | undefined;
   readonly stages: Stages;
   readonly clock: Clock;
   readonly inJob: InContext;
@@ -84,15 +86,22 @@ export class TransactionalRunner implements Runner {
 
   /** Never rejects. */
   async #runInTransaction(): Promise<RunEnd> {
-    const { transactions, handler, context, outcome, decision } = this.parts;
+    const { transactions, handler, context, outcome, decision, once } = this.parts;
     let transaction: HandlerTransaction | undefined;
     try {
-      transaction = await transactions.begin(outcome.job, handler, context.signal);
+      // A mark that followed the start of the transaction would conflict with the transaction's snapshot.
+      transaction = await transactions.begin(
+        outcome.job,
+        handler,
+        context.signal,
+        once && (() => once.mark()),
+      );
       if (!transaction || !decision.isOpen) {
         await transaction?.rollBack();
         return { settlement: () => outcome.lostClaim() };
       }
     } catch (error) {
+      if (error instanceof MarkUnconfirmed) return { settlement: () => outcome.lostClaim() };
       const what = "the job's transaction could not be started";
       const settlement = () => (isOutage(error) ? outcome.troubled(what, error) : outcome.failed(error));
       return { settlement, isFailure: true };

@@ -1,8 +1,10 @@
 /** Handles what a node cannot run: a job without a handler, and steps in a handler that cannot have them. */
 import { makeDefinition } from '../../jobs/definition/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { isAtMostOnce } from '../../jobs/rules/features.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { ExecutionLog } from './outcome.js';
+import { NO_STEPS_AT_MOST_ONCE } from './once-guard.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The time for which a job is snoozed if this node has no handler for it. Afterwards any node can claim the job. */
@@ -26,7 +28,9 @@ export const NO_STEPS_IN_TRANSACTION =
   'Remove the option transactional from @Job or @Recurring, and set it on the steps instead.';
 
 /** Returns why a handler cannot have steps, as the end of a sentence, or undefined if it can have them. */
-export function whyNoSteps({ transactional, chunk, ofNode }: RegisteredHandler): string | undefined {
+export function whyNoSteps(job: ClaimedJob, handler: RegisteredHandler): string | undefined {
+  const { transactional, chunk, ofNode, definition } = handler;
+  if (isAtMostOnce(job, definition)) return NO_STEPS_AT_MOST_ONCE;
   if (transactional) return NO_STEPS_IN_TRANSACTION;
   if (chunk)
     return (

@@ -228,5 +228,7 @@ export class Breakers {
  */
 function countsAsFailure(error: unknown): boolean {
   if (isUnrecoverable(error)) return false;
-  return !(error instanceof RatchetError) || error.code === 'JOB_TIMEOUT';
+  if (!(error instanceof RatchetError)) return true;
+  if (error.code === 'OUTCOME_UNKNOWN') return error.cause !== undefined;
+  return error.code === 'JOB_TIMEOUT' || error.code === 'STEP_TIMEOUT';
 }

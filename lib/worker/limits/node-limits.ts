@@ -135,7 +135,8 @@ export class NodeLimits {
     for (const { definition } of handlers)
       if (definition.limits) this.#limited.set(definition.name, definition);
     this.#unlimitedNames = handlers.flatMap(({ definition }) => (definition.limits ? [] : definition.name));
-    this.#hasLimits ||= this.#declared.length > 0;
+    // A job with `atMostOnce` is reserved, and so waits like a job with limits.
+    this.#hasLimits ||= this.#declared.length > 0 || handlers.some(({ definition }) => definition.atMostOnce);
     this.isActive ||= this.#hasLimits;
     if (!this.#declared.some(({ breaker }) => breaker)) return;
     this.breakers ??= new Breakers({

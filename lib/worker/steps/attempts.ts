@@ -2,37 +2,40 @@
  * Runs and retries the function of a step or a compensation, until its result or its last failure is recorded.
  * `JobSteps` calls this for steps, and `Undo` for compensations.
  */
-import { ratchetError } from '../../errors/catalogue.js';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepFailedError } from '../../errors/step-errors.js';
-import { cleanText } from '../../errors/wording.js';
+import { hasRealLimit } from '../../jobs/rules/features.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import type { StepContext } from '../../jobs/definition/steps.js';
 import { claimedAtMs } from '../../store/rules/breaker.js';
-import type { StepRecord } from '../../store/steps/step-store.js';
+import { isOnceMark } from '../../store/rules/shown-steps.js';
+import { RUNNING, type StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
+import { type AttemptClockParts, AttemptClocks } from './attempt-clock.js';
 import { IdempotencyKeys } from './idempotency-keys.js';
 import type { NodeSteps } from './node-steps.js';
+import { OnceMark, unknownOutcomeOf } from './once-mark.js';
 import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
+import { RunningNotes } from './running-notes.js';
 import type { FailedStep, Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
-import { decodeStepValue, encodeForUndo, encodeStepValue } from './step-value.js';
+import { decodeStepValue, encodeForUndo, encodeStepValue, failureValue } from './step-value.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { EnteredStep } from './surrounding-transactions.js';
 import { troubleIn } from './trouble.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
 
-export interface AttemptParts extends StepTransactionParts {
+export interface AttemptParts extends StepTransactionParts, AttemptClockParts {
   readonly node: NodeSteps;
   readonly outcome: StepsOutcome;
   readonly hooks: StepsHooks | undefined;
   readonly resultBytes: number;
   readonly stepBytes: number | undefined;
-  readonly timeoutMs: number | undefined;
   /**
    * Returns true if the node is shutting down and has used half of its time for draining. A step that starts after that
    * would probably be cut off.
@@ -51,23 +54,25 @@ class AttemptContext implements StepContext {
   static readonly #SIGNAL = {
     enumerable: true,
     get(this: AttemptContext): AbortSignal {
-      return this.#job.signal;
+      return this.#scope.time?.signal ?? this.#job.signal;
     },
   };
   declare readonly signal: AbortSignal;
   readonly #job: StepsContext;
+  readonly #scope: StepScope;
 
   constructor(
     readonly idempotencyKey: string,
     readonly attempt: number,
     job: StepsContext,
+    scope: StepScope,
   ) {
     this.#job = job;
+    this.#scope = scope;
     Object.defineProperty(this, 'signal', AttemptContext.#SIGNAL);
   }
 }
 
-const MAX_MESSAGE_BYTES = 2_000;
 const NOT_COMPENSATED =
   '(Its compensate function will not run. If a failed attempt can have an effect, use compensateAlways instead.)';
 /**
@@ -76,9 +81,12 @@ const NOT_COMPENSATED =
  */
 const MAX_PAUSE_SHARE_OF_TIMEOUT = 0.1;
 
+const isTimeout = (error: unknown): boolean => isRatchetError(error, 'STEP_TIMEOUT');
 const isAscii = (text: string): boolean => Buffer.byteLength(text) === text.length;
 
 export class Attempts {
+  readonly clocks: AttemptClocks;
+  readonly #notes: RunningNotes;
   readonly #keys: IdempotencyKeys;
   #transactions: StepTransactions | undefined;
   #pausedMs = 0;
@@ -101,6 +109,8 @@ export class Attempts {
     private readonly onEnded: (record: StepRecord) => void,
   ) {
     this.#keys = new IdempotencyKeys(parts.job.id, replay);
+    this.clocks = new AttemptClocks(parts, replay);
+    this.#notes = new RunningNotes(replay, parts.node.showAfterMs);
   }
 
   /** True if the only work in progress is transactional steps that are waiting for their transaction to start. */
@@ -117,6 +127,24 @@ export class Attempts {
   /** Notes that a step has called `ctx.cancel`. If the step then throws, it fails without a retry. */
   noteCancelIn(step: string): void {
     (this.#canceling ??= new Set()).add(step);
+  }
+
+  /**
+   * Deletes the notes about running steps that an interrupted execution has left, and closes its marks. The mark of a step with `atMostOnce` already reads as the step's
+   * failure, which only remains to be counted and reported. Must be called inside `Replay.busy`.
+   */
+  async closeInterrupted(): Promise<void> {
+    const { replay } = this;
+    const loaded = replay.records.namesWith('').flatMap((name) => replay.records.get(name) ?? []);
+    const marks = loaded.filter(isOnceMark).map((mark) => ({ ...mark, tries: 1, failures: 1 }));
+    const forget = replay.records.namesWith(RUNNING);
+    if (marks.length + forget.length > 0) await replay.write({ records: marks, forget });
+    for (const mark of marks) {
+      const { name: step, error: cause = '' } = mark;
+      this.parts.hooks?.stepFailed(unknownOutcomeOf(step), { willRetry: false, step, isCompensation: false });
+      this.parts.log.warn('STEP_FAILED', { step, attempt: 1, cause, advice: false });
+      this.onEnded(mark);
+    }
   }
 
   /**
@@ -152,6 +180,10 @@ export class Attempts {
     const compensates = step.compensate !== undefined;
     let record = known ? { ...known, needsCommit: false } : records.begin(name, 'step', compensates);
     if (record.state !== 'open') record = await this.#reopen(record);
+    const retryWaitName = retryOf(name, record.tries);
+    const forget = record.tries > 0 && records.get(retryWaitName) ? [retryWaitName] : [];
+    // The app's transaction has rolled the step back, or the step was started before a deploy added the option.
+    if (step.atMostOnce && known) return this.#recordFailure(step, record, unknownOutcomeOf(name), forget);
     // Check the name before the step runs. If the database rejected the record afterwards, the step would repeat its
     // effect in every execution.
     if (!known && !isAscii(name)) await node.store.requireStorable(job.name, name);
@@ -164,14 +196,22 @@ export class Attempts {
     // Record the start of the step, so that the job knows that there may be an effect to compensate, even if the
     // process dies during the step. A transactional step does not need this, because its effect and its record commit
     // together, unless its compensation must also run after a failure.
-    if (compensates && (!transactional || step.compensatesFailure) && !known)
+    const mark = step.atMostOnce ? new OnceMark(replay, step, record) : undefined;
+    if (compensates && (!transactional || step.compensatesFailure) && !known && !mark)
       await replay.write({ records: [record], undo });
     if (replay.isOver()) throw new Halt();
-    const retryWaitName = retryOf(name, record.tries);
-    const forget = record.tries > 0 && records.get(retryWaitName) ? [retryWaitName] : [];
     // A step inside the app's transaction may still be rolled back, so it must not reset the job's failure count.
     // Otherwise a handler that always fails would never run out of retries.
-    return this.#callAndRecord(step, record, key, { forget, undo, advances: !entered }, entered);
+    const write = { forget, undo, advances: !entered } as const;
+    const unwatch = this.#notes.watch(name);
+    try {
+      // A transactional step may have to wait for a connection, and is only marked once it has its turn.
+      if (mark && !transactional) await mark.write();
+      return await this.#callAndRecord(step, mark?.record ?? record, key, write, entered, mark);
+    } finally {
+      mark?.liftIfUnused();
+      unwatch();
+    }
   }
 
   async #callAndRecord(
@@ -180,6 +220,7 @@ export class Attempts {
     key: string,
     write: Omit<Write, 'records'>,
     entered: EnteredStep | undefined,
+    mark: OnceMark | undefined,
   ): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { name, transactional: settings } = step;
@@ -196,9 +237,11 @@ export class Attempts {
     this.parts.outcome.stepStarted(name);
     try {
       if (settings) {
-        const call = (scope: StepScope) => this.#call(step, scope, key, record).then(success);
+        const call = (scope: StepScope) => this.#call(step, scope, key, record, mark).then(success);
         this.#transactions ??= new StepTransactions(this.parts, replay);
-        return await this.#transactions.run({ step: this.#asFailed(step, record), settings, call, write });
+        const beforeBegin = mark && (() => mark.write());
+        const failed = this.#asFailed(step, record);
+        return await this.#transactions.run({ step: failed, settings, call, write, beforeBegin });
       }
       const scope: StepScope = { name, isOver: false };
       let entering: Promise<void> | undefined;
@@ -210,13 +253,15 @@ export class Attempts {
         void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       };
       const useTransaction = (handle: unknown): Promise<void> | undefined =>
-        scope.isOver ? undefined : (entering ??= enterLate(handle));
+        scope.isOver || scope.time?.abort ? undefined : (entering ??= enterLate(handle));
       if (step.surroundingTransaction === undefined) scope.useTransaction = useTransaction;
-      const calling = this.#call(step, scope, key, record);
+      const calling = this.#call(step, scope, key, record, mark);
       if (entered) void (this.#callsInTransaction ??= new Outstanding()).add(calling);
       const result = await calling;
       if (entering) await entering;
-      if (!replay.isOver()) returned = { result };
+      // Some clients end quietly on an abort, with a part of their result.
+      if (replay.isOver()) throw new Halt();
+      returned = { result };
       succeeded = success(result);
     } catch (error) {
       if (returned && step.compensate) return this.#recordUnstorable(record, returned.result, error, write);
@@ -236,7 +281,8 @@ export class Attempts {
     const wroteRows = await entered
       .hasWritten()
       .catch((error: unknown) => (this.#endForBrokenTransaction(error), true));
-    return replay.writeAnswer({ ...succeeded, wroteRows }, write);
+    // A rollback takes nothing from a step that has written no rows, so a step that cannot run again keeps its result.
+    return replay.writeAnswer({ ...succeeded, wroteRows, needsCommit: wroteRows || !mark }, write);
   }
 
   /**
@@ -252,6 +298,11 @@ export class Attempts {
   ): Promise<StepRecord | undefined> {
     const isFirstFailure = !this.#hasFailedInTransaction;
     this.#hasFailedInTransaction = true;
+    if (isTimeout(error)) {
+      // The abandoned function could still write in the transaction, which must therefore never commit.
+      this.replay.end({ left: 'released', why: 'a step timed out in the transaction around the handler' });
+      return this.#recordFailure(step, record, error, forget);
+    }
     const isBroken = await entered.hasWritten().then(
       () => false,
       (fault: unknown) => (this.#endForBrokenTransaction(fault), true),
@@ -377,21 +428,27 @@ export class Attempts {
     return { ...step, failures: record.failures, outageMs, isCompensation: step.name.startsWith(undoOf('')) };
   }
 
-  #call(step: Step, scope: StepScope, key: string, record: StepRecord): Promise<unknown> {
+  #call(step: Step, scope: StepScope, key: string, record: StepRecord, mark?: OnceMark): Promise<unknown> {
     const { name, run, surroundingTransaction, contextValues } = step;
     const { context, log, node } = this.parts;
-    const given = new AttemptContext(key, record.failures + 1, context);
+    const given = new AttemptContext(key, record.failures + 1, context, scope);
     const asFailed = (): FailedStep => this.#asFailed(step, record);
     scope.asFailed = asFailed;
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
-    const work = (): unknown => runLazy(run(given), source);
+    const work = (): unknown => {
+      // A slow `context.run` can outlast the timeout.
+      if (scope.time?.abort) throw scope.time.abort;
+      mark?.use();
+      return runLazy(run(given), source);
+    };
     const call = (): Promise<unknown> =>
       context.runInStep(scope, () => scope.enclose?.(work) ?? work(), contextValues);
     // Run a transactional step outside the app's surrounding transaction. The step's record survives a rollback of that
     // transaction, so the step's writes must survive too.
     const leavesTransaction = scope.transaction !== undefined && surroundingTransaction !== undefined;
-    return leavesTransaction ? node.surrounding.captureContext(surroundingTransaction)(call) : call();
+    const outside = leavesTransaction && node.surrounding.captureContext(surroundingTransaction);
+    return this.clocks.run(step, scope, outside ? () => outside(call) : call);
   }
 
   /**
@@ -402,10 +459,11 @@ export class Attempts {
   async #recordFailure(
     step: Step,
     record: StepRecord,
-    error: unknown,
+    thrown: unknown,
     forget: Write['forget'],
   ): Promise<StepRecord | undefined> {
     const { replay } = this;
+    const error = step.atMostOnce && isTimeout(thrown) ? unknownOutcomeOf(step.name, thrown) : thrown;
     const { job, outcome, log, node, context, timeoutMs = Infinity } = this.parts;
     const { outageSinceMs = claimedAtMs(job), earlier } = attemptNoteOf(record);
     const attempt = this.#asFailed(step, record);
@@ -427,17 +485,12 @@ export class Attempts {
       tries: record.tries + 1,
       failures: record.failures + (next?.usesRetry === false ? 0 : 1),
     };
-    const { name, message, code } = describeError(error);
+    const { name, message } = describeError(error);
     if (next?.delayMs === undefined) {
       // This failure will probably make the handler roll back its transaction, so wait for the parallel steps first.
       // Anything that those steps wrote after the rollback would be committed outside the transaction.
       if (record.needsCommit) await Promise.allSettled([...(this.#callsInTransaction ?? [])]);
-      const value = JSON.stringify({
-        name: cleanText(name, 200),
-        message: cleanText(message, MAX_MESSAGE_BYTES),
-        code: code && cleanText(code, 200),
-        earlier,
-      });
+      const value = failureValue(error, earlier);
       // Steps are numbered in the order in which they started, but a step gets a new number when it fails. A redrive
       // can then tell which steps started after the failure and may depend on it. A step keeps its number if it
       // still needs its compensation, because the numbers also set the order of compensations.
@@ -460,8 +513,11 @@ export class Attempts {
     const note: AttemptNote = { ...(next.isOutage && outage), earlier };
     const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;
     // Under a circuit breaker, a retry needs a new permit. Otherwise it would call the service while the breaker is open.
+    // So does a retry under any limit while an abandoned function is running, because that function keeps the present permit.
     const needsPermit =
-      next.isBreakerOpen || (outcome.hasBreaker && step.surroundingTransaction === undefined);
+      next.isBreakerOpen ||
+      (outcome.hasBreaker && step.surroundingTransaction === undefined) ||
+      (hasRealLimit(job.permits) && [...node.abandoned.values()].includes(job.id));
     const leaves =
       needsPermit ||
       delayMs > Math.min(node.maxPauseMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);

@@ -162,9 +162,8 @@ export class JobSteps {
     return this.#replay.calls.rejection;
   }
 
-  /** Returns how many milliseconds Ratchet itself has delayed the execution since the previous call of this method. */
-  takeHeldUpMs(): number {
-    return this.#replay.heldUp.take();
+  get clocks(): Attempts['clocks'] {
+    return this.#attempts.clocks;
   }
 
   /**
@@ -393,6 +392,7 @@ export class JobSteps {
       replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
       if (redrive) await replay.write(redrive);
+      await this.#attempts.closeInterrupted();
       if (replay.records.get(`${ENQUEUED}0`)) await this.calls.load();
       await this.#batches.restoreResults();
     });

@@ -30,6 +30,10 @@ export interface NodeSteps {
   readonly onPerTenant: () => void;
   /** The executions that have work in progress (see `Replay.busy`). */
   readonly busy: RenewedMap<Replay, true>;
+  /** The functions of steps that still run after their timeout. Maps the promise of each function's end to the job's id. */
+  readonly abandoned: Map<Promise<void>, string>;
+  /** A step that runs for longer is shown among the job's steps, which costs two more writes. */
+  readonly showAfterMs: number;
   /**
    * When a handler is replayed, this is how long it may take to reach a step that an earlier execution has saved. It is
    * also the longest time that compensations wait for steps that an earlier execution is still running.
@@ -55,7 +59,11 @@ export function nodeSteps(
     readonly onPerTenant: () => void;
     readonly logger: EngineLogger;
   },
-  pace: Pick<NodeSteps, 'maxPauseMs' | 'graceMs'> = { maxPauseMs: 1_000, graceMs: 5_000 },
+  pace: Pick<NodeSteps, 'maxPauseMs' | 'graceMs' | 'showAfterMs'> = {
+    maxPauseMs: 1_000,
+    graceMs: 5_000,
+    showAfterMs: 1_000,
+  },
 ): NodeSteps {
   const { store, batches, intake, waker } = parts;
   return {
@@ -69,6 +77,7 @@ export function nodeSteps(
     onWait: waker.used,
     onPerTenant: parts.onPerTenant,
     busy: new RenewedMap(),
+    abandoned: new Map(),
     ...pace,
   };
 }

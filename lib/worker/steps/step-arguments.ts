@@ -17,7 +17,12 @@ import {
 import { earlyDateProblem, isTimestamp, timestampProblem } from '../../support/input/timestamps.js';
 import { DURATION_WORDS, durationMs } from '../../support/input/values.js';
 import { wallClockMs } from '../../support/timing/clock.js';
-import { JOB_LIMITS, JOB_RULES, readStorableDate } from '../../jobs/rules/job-rules.js';
+import {
+  JOB_LIMITS,
+  JOB_RULES,
+  NO_RETRIES_AT_MOST_ONCE,
+  readStorableDate,
+} from '../../jobs/rules/job-rules.js';
 import {
   readStepInput,
   readStepName,
@@ -50,6 +55,8 @@ const STEP_RULES = {
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
   formerly: accept.anything,
+  timeout: JOB_RULES.timeout,
+  atMostOnce: accept.flag,
 } satisfies RulesFor<TransactionalStepOptions>;
 
 export function readStep(
@@ -61,9 +68,17 @@ export function readStep(
 ): Step {
   const given =
     options === undefined ? {} : readStepInput(call, 'options', options, (input) => input.fields(STEP_RULES));
-  const { compensate, compensateAlways, transactional, maxRetries, backoff } = given;
+  const { compensate, compensateAlways, transactional, maxRetries, backoff, atMostOnce = false } = given;
   if (compensate && compensateAlways) {
     const allowed = 'cannot be combined with compensateAlways, which also undoes a step that has succeeded.';
+    throw ratchetError('INVALID_STEP', call, 'options.compensate', compensate, allowed);
+  }
+  if (atMostOnce && maxRetries)
+    throw ratchetError('INVALID_STEP', call, 'options.maxRetries', maxRetries, NO_RETRIES_AT_MOST_ONCE);
+  if (atMostOnce && compensate) {
+    const allowed =
+      'cannot be combined with atMostOnce, because an undo would run an interrupted step again to get its result. ' +
+      'Use compensateAlways instead.';
     throw ratchetError('INVALID_STEP', call, 'options.compensate', compensate, allowed);
   }
   return {
@@ -75,6 +90,8 @@ export function readStep(
     transactional,
     maxRetries,
     backoff,
+    timeoutMs: given.timeout,
+    atMostOnce,
   };
 }
 

@@ -38,6 +38,8 @@ export interface TransactionalAttempt {
   readonly call: (scope: StepScope) => Promise<StepRecord>;
   /** The other changes to write together with the step's record. */
   readonly write: Omit<Write, 'records'>;
+  /** Is awaited just before the transaction starts. */
+  readonly beforeBegin: (() => Promise<void>) | undefined;
   /** Takes the place of `write` if the transaction turns out to be above READ COMMITTED. */
   readonly strictWrite?: Omit<Write, 'records'>;
 }
@@ -114,25 +116,29 @@ export class StepTransactions {
     // next execution.
     const rollBack = (): void => void transaction.rollBack(signal.reason as Error);
     signal.addEventListener('abort', rollBack);
+    const children = new HandlerChildren();
+    const scope: StepScope = {
+      name: attempt.step.name,
+      transaction: transaction.started.handle,
+      own: transaction.own,
+      children,
+      enclose: (work) => transaction.enclose(work),
+      isOver: false,
+    };
     try {
       if (this.replay.isOver()) throw new Halt();
-      const children = new HandlerChildren();
-      const record = await attempt.call({
-        name: attempt.step.name,
-        transaction: transaction.started.handle,
-        own: transaction.own,
-        children,
-        enclose: (work) => transaction.enclose(work),
-        isOver: false,
-      });
+      const record = await attempt.call(scope);
+      if (this.replay.isOver()) throw new Halt();
       const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);
       if (missed) throw missed.error;
       const { write, strictWrite = write } = attempt;
       return await this.#commit(transaction, record, transaction.started.isStrict ? strictWrite : write);
     } catch (error) {
       transaction.own.end(false);
-      await transaction.rollBack();
-      if (error instanceof Halt || this.replay.isOver()) throw error;
+      // After a timeout, the rollback also stops a statement that hangs.
+      const timeout = scope.time?.abort;
+      await transaction.rollBack(timeout);
+      if (error instanceof Halt || this.replay.isOver() || timeout) throw error;
       const outage = await transaction.outageIn(error);
       if (outage && outcome.excuse(outage, attempt.step)) {
         this.replay.end({ left: 'outage', cause: error });
@@ -153,15 +159,14 @@ export class StepTransactions {
     }
   }
 
-  async #begin({ step, settings }: TransactionalAttempt): Promise<StepTransaction> {
+  async #begin({ step, settings, beforeBegin }: TransactionalAttempt): Promise<StepTransaction> {
     const { replay } = this;
     const { transactions, job, context, outcome } = this.parts;
     const owner = `${this.parts.owner}, step "${step.name}"`;
     this.waitingCount += 1;
     try {
-      return (
-        (await transactions.begin(job, { owner, transactional: settings }, context.signal)) ?? replay.lose()
-      );
+      const request = { owner, transactional: settings };
+      return (await transactions.begin(job, request, context.signal, beforeBegin)) ?? replay.lose();
     } catch (error) {
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       // The step's function has not run, so this is not a failure of the step. A configuration error fails the job

@@ -4,7 +4,8 @@
  * replaced by a placeholder.
  */
 import { ratchetError } from '../../errors/catalogue.js';
-import { withFullStop } from '../../errors/wording.js';
+import { describeError } from '../../errors/describe-error.js';
+import { cleanText, withFullStop } from '../../errors/wording.js';
 import { writeResult } from '../../jobs/values/gap-finder.js';
 import { readResult } from '../../jobs/values/gap-guards.js';
 import { type Gap, withGaps } from '../../jobs/values/gaps.js';
@@ -86,4 +87,15 @@ function refusalOf(step: string, error: unknown, maxBytes: number): unknown {
     `is not storable as JSON, because it ${withFullStop(error.problem)} ` +
     'Return only the plain data that the handler needs.';
   return ratchetError('INVALID_STEP', call, error.path, error.problem, allowed, { cause: error.cause });
+}
+
+/** Returns the value of a failed step's record, from which each replay builds the same `StepFailedError`. */
+export function failureValue(error: unknown, earlier?: object): string {
+  const { name, message, code } = describeError(error);
+  return JSON.stringify({
+    name: cleanText(name, 200),
+    message: cleanText(message, 2_000),
+    code: code && cleanText(code, 200),
+    earlier,
+  });
 }

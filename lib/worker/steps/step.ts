@@ -29,6 +29,8 @@ export interface Step {
   readonly transactional: TransactionSettings | undefined;
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
+  readonly timeoutMs: number | undefined;
+  readonly atMostOnce: boolean;
   /** The app's transaction that was open when the handler called `ctx.step`, or undefined. */
   readonly surroundingTransaction: unknown;
   /**
@@ -36,6 +38,15 @@ export interface Step {
    * handler may since have changed a nested value, such as `user.tenantId`.
    */
   readonly contextValues?: unknown;
+}
+
+/** The timeout of one attempt of a step. */
+export interface AttemptTime {
+  /** Aborted at the attempt's timeout, and with the job's signal. */
+  readonly signal: AbortSignal;
+  readonly deadline: Date;
+  /** Set once the attempt has timed out. Its function may then no longer act for the job. */
+  readonly abort: Error | undefined;
 }
 
 /** The async scope of one call of a step's function, including all async work that the function starts. */
@@ -48,6 +59,8 @@ export interface StepScope extends TransactionUser {
   readonly enclose?: (work: () => unknown) => Promise<unknown>;
   /** Describes this attempt as if it had failed, for `ctx.isLastAttempt`. */
   asFailed?: () => FailedStep;
+  /** Set if the attempt has a timeout. */
+  time?: AttemptTime;
   isOver: boolean;
 }
 
@@ -56,6 +69,10 @@ export interface StepsContext {
   /** Returns the scope of the step in which the calling code runs, or undefined outside any step of this job. */
   currentStep(): StepScope | undefined;
   runInStep<T>(step: StepScope, work: () => T, contextValues?: unknown): Promise<Awaited<T>>;
+  /** Calls `work` as a part of the step, without the app's context. */
+  asStep(step: StepScope, work: () => void): void;
+  /** Returns a signal that is aborted with the job's signal, and with `other`. */
+  jobSignalOr(other: AbortSignal): AbortSignal;
   /** Aborts `signal`. */
   abort(reason: Error): void;
   /** Holds back `ctx.progress` reports until the returned function is called. */
@@ -90,7 +107,7 @@ export interface StepsOutcome {
   stepFailed(error: unknown, step: FailedStep): Promise<Verdict & { isBreakerOpen: boolean }>;
 }
 
-export interface FailedStep extends Pick<Step, 'name' | 'maxRetries' | 'backoff'> {
+export interface FailedStep extends Pick<Step, 'name' | 'maxRetries' | 'backoff' | 'atMostOnce'> {
   readonly failures: number;
   readonly outageMs: number;
   readonly isCompensation: boolean;
@@ -107,11 +124,16 @@ export interface StepsHooks {
 export interface StepTransactionSource {
   /** True if a transaction with these settings may read from a fixed snapshot. */
   mayBeStrict(settings: TransactionSettings): boolean;
-  /** Resolves to undefined if this node has lost its claim on the job. */
+  /**
+   * Resolves to undefined if this node has lost its claim on the job.
+   *
+   * @param beforeBegin - Is awaited when it is the transaction's turn, just before the transaction starts.
+   */
   begin(
     job: ClaimedJob,
     step: { readonly owner: string; readonly transactional: TransactionSettings },
     signal: AbortSignal,
+    beforeBegin?: () => Promise<void>,
   ): Promise<StepTransaction | undefined>;
 }
 

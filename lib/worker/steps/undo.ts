@@ -157,7 +157,9 @@ export class Undo {
    */
   async #awaitEarlierExecutions(): Promise<void> {
     const { replay } = this;
-    const earlierExecutions = replay.earlierExecutions();
+    const { node, job } = this.parts;
+    const abandoned = [...node.abandoned].flatMap(([ended, jobId]) => (jobId === job.id ? ended : []));
+    const earlierExecutions = [...replay.earlierExecutions(), ...abandoned];
     if (earlierExecutions.length === 0) return;
     const hasEnded = await within(realTime, replay.patienceMs, Promise.all(earlierExecutions));
     this.#haltIfEnding();
@@ -254,6 +256,7 @@ export class Undo {
         name: undoOf(name),
         compensate: undefined,
         compensatesFailure: false,
+        atMostOnce: false,
         run: async (context) => {
           if (step.compensatesFailure)
             Object.assign(context, { stepIdempotencyKey: await this.attempts.keyOf(name) });

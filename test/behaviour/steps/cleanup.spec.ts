@@ -31,7 +31,6 @@ describe('handler cleanup on a real node', () => {
 
   const ABORTS: [string, JobPolicy, (flow: Flow, id: string) => unknown][] = [
     ['a cancel', {}, ({ scheduler }, id) => scheduler.cancel(id)],
-    ['a timeout', { timeout: 400, maxRetries: 0 }, () => undefined],
     ['a shutdown', {}, ({ app }) => app.get(RatchetRuntime).drain({ timeout: 50 })],
   ];
 
@@ -72,6 +71,27 @@ describe('handler cleanup on a real node', () => {
       await until(async () => (await outcomesOf(flow.scheduler, id)).length > 0);
       expect(await outcomesOf(flow.scheduler, id)).not.toContain('succeeded');
     });
+  });
+
+  it('a step that times out rejects with its failure once its function has ended', async () => {
+    const flow = await bootOnce(
+      async (ctx, did) => {
+        try {
+          await ctx.step('call', ({ signal }) =>
+            aborted(signal)
+              .then(() => setImmediate())
+              .then(() => did('function ended')),
+          );
+        } catch (error) {
+          did(`caught ${String(codeOf(error))}`);
+        } finally {
+          did('finally');
+        }
+      },
+      { timeout: 400, maxRetries: 0 },
+    );
+    await (await flow.start()).result();
+    expect(flow.done).toEqual(['function ended', 'caught STEP_FAILED', 'finally']);
   });
 
   it('the pending step rejects with the abort reason when the claim is lost before its result is recorded', async () => {
@@ -237,11 +257,8 @@ describe('handler cleanup on a real node', () => {
         mutex = unlocked.promise;
         await before;
         try {
-          return await ctx.step('call', async ({ signal }) => {
-            if (ctx.execution > 1) return 'done';
-            await aborted(signal);
-            throw signal.reason;
-          });
+          if (ctx.execution === 1) await aborted(ctx.signal);
+          return await ctx.step('call', () => 'done');
         } finally {
           unlocked.resolve();
         }

@@ -83,7 +83,7 @@ describe('a job that times out while the database cannot record its finished ste
       ctx.signal.addEventListener('abort', () => expect(() => ctx.cancel('too slow')).toThrow('JOB_ABORTED'));
       return Promise.all([
         ctx.step('a', () => did('a')),
-        ctx.step('b', () => aborted(ctx).then(() => did('b'))),
+        ctx.step('b', () => sleep(2_000).then(() => did('b'))),
       ]);
     });
     if (isVirtualTime()) await sleep(10_000);

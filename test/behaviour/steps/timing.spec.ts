@@ -38,10 +38,9 @@ describe('the timing of steps on a real node', () => {
     const { start, scheduler, done } = await bootFlow(
       apps,
       async (ctx, did) => {
-        const hang = () => new Promise((_, reject) => ctx.signal.addEventListener('abort', reject));
-        await ctx.step('charge', () => did('charge'), {
-          compensate: () => (ctx.execution === 2 ? hang() : did('refund')),
-        });
+        if (ctx.execution === 2)
+          await new Promise((_, reject) => ctx.signal.addEventListener('abort', reject));
+        await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
         throw new Error('out of stock');
       },
       { policy: { timeout: '3s', maxRetries: 0 } },

@@ -140,12 +140,16 @@ describe('hung handlers', () => {
   });
 
   it('a step that ignores its signal counts too', async () => {
-    const { scheduler } = await boot(
+    const { app, scheduler } = await boot(
       { concurrency: 4 },
       { hang: [Hang, (_: never, ctx: JobContext) => ctx.step('call', hang)] },
     );
-    const job = await scheduler.enqueue(Hang, undefined);
-    await passedOver(scheduler, job.id, 2);
+    // Each retry is due too late to keep the slot, and so would take another.
+    const job = await scheduler.enqueue(Hang, undefined, {
+      backoff: { type: 'fixed', delay: 50, jitter: 0 },
+    });
+    await stopped(scheduler, job.id);
+    expect([ends.length, snapshotOf(app).running]).toEqual([2, 2]);
     fix();
     await job.result();
   });

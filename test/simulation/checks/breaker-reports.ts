@@ -2,7 +2,7 @@
  * Checks that a node tells its circuit breakers what the handlers did. `breakers.ts` checks what the store makes of these reports.
  * A report counts here once it is sent, so a fault of the network excuses nothing.
  */
-import { type Call, type Work } from '../history.js';
+import { type Call, hasTimedOut, type Work } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
 import { breakersOf, isSameClaim, mayBeTrial, type Start } from './breaker-states.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
@@ -82,6 +82,7 @@ function showsRecovery(facts: Facts, { call, job }: Start): boolean {
   return (
     (outcome === 'waited' || (outcome === 'succeeded' && !isUnprovenReplay(facts, job, call))) &&
     mostFailuresOf(facts, job, call) === 0 &&
+    !call.works.some(hasTimedOut) &&
     call.works.every(({ end }) => end === 'done') &&
     call.works.some(({ at }) => !mayBeDoubted(facts, job, call, at))
   );
@@ -90,8 +91,9 @@ function showsRecovery(facts: Facts, { call, job }: Start): boolean {
 /** Lists the requests that have failed while the execution lasted, in a way that counts for a breaker. */
 export function failedWorksOf({ works, abort }: Call): Work[] {
   return works.filter(
-    ({ end = '', toMs }) =>
-      ['error', 'outage', 'retryAfter'].includes(end) && toMs <= (abort?.atMs ?? Infinity),
+    ({ end = '', toMs, timedOutMs }) =>
+      timedOutMs !== undefined ||
+      (['error', 'outage', 'retryAfter'].includes(end) && toMs <= (abort?.atMs ?? Infinity)),
   );
 }
 

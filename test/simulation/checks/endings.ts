@@ -10,6 +10,7 @@ export const isCutOff = failedWith(/TRANSACTION_CUT_OFF/);
 export const isStoreFault = failedWith(/STORE_FAULT/);
 export const isExpiry = failedWith(/JOB_EXPIRED/);
 export const isTimeout = failedWith(/JOB_TIMEOUT/);
+export const isUnknownOutcome = failedWith(/OUTCOME_UNKNOWN/);
 export const isUndoFailure = failedWith(/undo failed|UNDO_FAILED/);
 
 /** Returns each ending with the executions since the previous ending. A redrive begins a new life. */

@@ -2,7 +2,7 @@
  * Decides whether a user would accept that a due job is waiting, for example because its limit is full. The reasons are computed from
  * the workload and from what the handlers did, and are never taken from the engine's `explain`. In doubt, the wait is excused.
  */
-import { type JobSnapshot, overlaps, type Sample, type Span } from '../history.js';
+import { firstAbortMsOf, type JobSnapshot, overlaps, type Sample, type Span } from '../history.js';
 import { type LimitPlan } from '../workload/workload.js';
 import { breakersOf } from './breaker-states.js';
 import { type Facts, type Job } from './facts.js';
@@ -140,9 +140,8 @@ function countStarts(
 function lateClaimsOf({ calls }: Job, fromMs: number, toMs: number): number[] {
   return calls.flatMap((call, index) => {
     const earlier = calls[index - 1];
-    if (call.fromMs < fromMs || call.fromMs > toMs || earlier?.process !== call.process || !earlier.abort)
-      return [];
-    const claimMs = Math.max(earlier.abort.atMs, call.fromMs - UNCONFIRMED_MS);
+    if (call.fromMs < fromMs || call.fromMs > toMs || earlier?.process !== call.process) return [];
+    const claimMs = Math.max(firstAbortMsOf(earlier), call.fromMs - UNCONFIRMED_MS);
     return [earlier, ...earlier.works].some((span) => span.toMs > claimMs) ? claimMs : [];
   });
 }
@@ -161,7 +160,8 @@ function countPermits(facts: Facts, job: Job, { fromMs, toMs, samples }: Stay): 
     .filter((call) => {
       const endMs = Math.max(facts.slotEndMs(call), ...call.works.map((work) => work.toMs));
       const mayBeKept =
-        (call.abort ?? call.end === 'killed') && !facts.isCalm(call.fromMs, endMs + 1_000, call.node);
+        (firstAbortMsOf(call) < Infinity || call.end === 'killed') &&
+        !facts.isCalm(call.fromMs, endMs + 1_000, call.node);
       return call.fromMs <= toMs && (mayBeKept ? endMs + permitGraceMs : endMs) >= fromMs;
     })
     .map(({ claimSeq }) => claimSeq);

@@ -9,6 +9,7 @@ import {
   isStoreFault,
   isTimeout,
   isUndoFailure,
+  isUnknownOutcome,
   livesOf,
 } from './endings.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
@@ -45,6 +46,7 @@ export const FAILURE_RULES: Rules = {
           yield problem(`The job counts ${ending.failures} failures, but its executions do not.`, job);
         if (ending.status !== 'failed' || isCrashEnding(ending) || isUndoFailure(ending) || isExpiry(ending))
           continue;
+        if (job.definition.atMostOnce && isUnknownOutcome(ending)) continue;
         const isContinuedUndo = job.endings.some(
           (earlier) => earlier.claimSeq < ending.claimSeq && isUndoFailure(earlier),
         );
@@ -203,7 +205,7 @@ export const FAILURE_RULES: Rules = {
 };
 
 function runsOnce({ workload }: Facts, job: Job): boolean {
-  return job.maxRetries === 0 && workload.settings.maxCrashRedeliveries === 0;
+  return job.definition.atMostOnce ?? (job.maxRetries === 0 && workload.settings.maxCrashRedeliveries === 0);
 }
 
 /** True if a fault has kept a transactional handler from committing, in a way that uses a retry. */

@@ -1,5 +1,5 @@
 /** Checks the limit on hung handlers, and tells the other rules when that limit excuses a node from taking a job. */
-import { type Call, overlaps, type Span } from '../history.js';
+import { type Call, hasTimedOut, overlaps, type Span, STOP_MS } from '../history.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
 export const HUNG_HANDLER_RULES: Rules = {
@@ -29,7 +29,11 @@ export const HUNG_HANDLER_RULES: Rules = {
 
 /** True if hung handlers may have kept the node, or any node, from taking the job at some moment of the given time. */
 export function mayBeStopped(facts: Facts, job: Job, fromMs: number, toMs: number, node?: string): boolean {
-  const processes = new Set(facts.history.calls.flatMap(({ abort, process }) => (abort ? process : [])));
+  const processes = new Set(
+    facts.history.calls.flatMap(({ abort, works, process }) =>
+      abort || works.some(hasTimedOut) ? process : [],
+    ),
+  );
   return [...processes].some((process) => {
     const hung = hangsOf(facts, job, process).filter((hang) => overlaps(hang, fromMs, toMs));
     const own = hung[0]?.node;
@@ -52,13 +56,22 @@ interface Hang extends Span {
 function hangsOf(facts: Facts, { name }: Job, process: string): Hang[] {
   const { calls } = facts.history;
   return calls.flatMap((call, index) => {
-    if (
-      !call.abort ||
-      call.slot !== index ||
-      call.process !== process ||
-      facts.job(call.jobId)!.name !== name
-    )
-      return [];
+    if (call.slot !== index || call.process !== process || facts.job(call.jobId)!.name !== name) return [];
+    const abandoned = call.works.filter(({ timedOutMs = Infinity, toMs }) => toMs > timedOutMs + STOP_MS);
+    const [first] = abandoned;
+    if (first) {
+      // The slot may not have been hung between two steps that were abandoned.
+      const fromMs = Math.min(first.timedOutMs! + STOP_MS, call.abort?.atMs ?? Infinity);
+      const toMs = Math.max(...abandoned.map((work) => work.toMs), call.abort ? call.toMs : 0);
+      return {
+        fromMs,
+        toMs,
+        node: call.node,
+        lane: call.lane,
+        isCertain: abandoned.length === 1 && !call.abort,
+      };
+    }
+    if (!call.abort) return [];
     const members: Call[] = calls.filter(({ slot }) => slot === index);
     const fromMs = Math.max(...members.map(({ abort }) => abort?.atMs ?? Infinity));
     const toMs = facts.slotEndMs(call);

@@ -2,6 +2,7 @@
 import { type History } from '../history.js';
 import { type Workload } from '../workload/workload.js';
 import { ACTION_RULES } from './actions.js';
+import { AT_MOST_ONCE_RULES } from './at-most-once.js';
 import { BATCH_RULES } from './batches.js';
 import { BREAKER_REPORT_RULES } from './breaker-reports.js';
 import { BREAKER_RULES } from './breakers.js';
@@ -47,6 +48,7 @@ const RULES: Rules = {
   ...BREAKER_REPORT_RULES,
   ...BREAKER_RULES,
   ...STEP_RULES,
+  ...AT_MOST_ONCE_RULES,
   ...WAIT_RULES,
   ...BATCH_RULES,
   ...CALL_RULES,

@@ -87,6 +87,7 @@ export const JOB_RULES: Rules = {
           );
         if (
           !job.definition.parts &&
+          !job.definition.atMostOnce &&
           ['retried', 'failed'].includes(outcome) &&
           call?.works.at(-1)?.end === 'retryAfter' &&
           !call.abort
@@ -118,13 +119,16 @@ function claimHistoryOf(facts: Facts, job: Job): ClaimHistory {
 }
 
 /**
- * A node that cannot load a job's data key, search for its successor, or store its generated default snoozes the job
+ * A node that cannot load a job's data key, search for its successor, or store its generated default or its mark snoozes the job
  * without calling its handler.
  */
 function mayHaveLackedAnswer(facts: Facts, job: Job, { endedMs, node = '' }: RecordedExecution): boolean {
   const { isEncrypted } = facts.workload.settings;
   const asks =
-    isEncrypted === true || job.definition.debounce !== undefined || has(job.definition, 'generatesDefault');
+    isEncrypted === true ||
+    job.definition.atMostOnce === true ||
+    job.definition.debounce !== undefined ||
+    has(job.definition, 'generatesDefault');
   return asks && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
 }
 

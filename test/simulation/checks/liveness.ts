@@ -1,7 +1,7 @@
 /** Checks that jobs make progress. A job that stays in one state for a while needs one of the reasons in `excuses.ts`. */
 import { has } from '../cluster/habits.js';
 import { MAX_POLL_MS } from '../cluster/cluster.js';
-import { type Disturbance, overlaps, type Span } from '../history.js';
+import { firstAbortMsOf, type Disturbance, overlaps, type Span } from '../history.js';
 import { type NodePlan } from '../workload/workload.js';
 import { isExpiry } from './endings.js';
 import { isHeldBack, type Stay } from './excuses.js';
@@ -271,7 +271,7 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
   const undoWaits = job.calls.flatMap((call, index) => {
     const inProcess = job.calls.slice(0, index).filter(({ process }) => process === call.process);
     const earlier = inProcess.at(-1);
-    if (call.node !== node || !earlier?.abort) return [];
+    if (call.node !== node || !earlier) return [];
     const isUndo =
       facts.executionOf(call)?.outcome === 'undone' ||
       call.works.some(({ undoes }) => undoes !== undefined) ||
@@ -279,7 +279,7 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
         const seen = jobs.get(job.id);
         return seen?.claimSeq === call.claimSeq && seen.isUndoing;
       });
-    const fromMs = Math.max(earlier.abort.atMs, call.fromMs - UNDO_WAIT_MS);
+    const fromMs = Math.max(Math.min(...inProcess.map(firstAbortMsOf)), call.fromMs - UNDO_WAIT_MS);
     // The step that still runs may belong to any earlier call.
     const endsMs = inProcess.flatMap((each) => [each, ...each.works].map((span) => span.toMs));
     const toMs = Math.min(call.fromMs, Math.max(...endsMs));

@@ -1,6 +1,6 @@
 /** Checks the steps of workflows: their results, their idempotency keys and their retries. */
 import { type Result } from '../cluster/handlers.js';
-import { type Call, type Work } from '../history.js';
+import { type Call, hasTimedOut, type Work } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
 import { mayBeTrial } from './breaker-states.js';
 import { type Facts, isSameJson, type Job, problem, type Rules } from './facts.js';
@@ -32,7 +32,10 @@ export const STEP_RULES: Rules = {
         // A conflict between two transactions repeats a step.
         const mayHaveConflict = !facts.isVirtual && isTransactional(job, earlier);
         const wasRecorded =
-          earlier.end === 'done' && !facts.mayBeUnrecorded(earlier.call) && !mayHaveConflict;
+          earlier.end === 'done' &&
+          !hasTimedOut(earlier) &&
+          !facts.mayBeUnrecorded(earlier.call) &&
+          !mayHaveConflict;
         if (isRepeat && wasRecorded && later.call.claimSeq >= earlier.call.claimSeq)
           yield problem(`"${earlier.at}" ran again.`, job);
       }
@@ -64,7 +67,7 @@ export const STEP_RULES: Rules = {
 
   *'a step gives a result that it has returned'(facts) {
     for (const job of workflowsOf(facts)) {
-      const done = worksOf(job.calls).filter(({ end }) => end === 'done');
+      const done = worksOf(job.calls).filter((work) => work.end === 'done' && !hasTimedOut(work));
       const steps = stepsOf(job.definition).map(({ name }) => name);
       for (const { kind, part, value } of marksOf(job.calls)) {
         if (kind !== 'passed' || !steps.includes(part)) continue;
@@ -93,7 +96,8 @@ export const STEP_RULES: Rules = {
         yield problem(`${name} failed ${failed.length} times.`, job);
       const hasOtherCause =
         attempts.some(({ end }) => end === 'unrecoverable') ||
-        job.calls.some(({ end }) => end === 'canceled');
+        job.calls.some(({ end }) => end === 'canceled') ||
+        stepsOf(job.definition).some((step) => step.name === name && step.atMostOnce);
       if (hasGivenUp && failed.length <= maxRetries && !hasOtherCause)
         yield problem(`${name} failed permanently after ${failed.length} attempts.`, job);
     }
@@ -113,14 +117,14 @@ export const STEP_RULES: Rules = {
         )
           continue;
         const waitMs = hasFailed(attempt) ? job.definition.backoffMs : job.plan.trouble!.forMs;
-        if (next.fromMs < attempt.toMs + waitMs - facts.toleranceMs)
+        if (next.fromMs < (attempt.timedOutMs ?? attempt.toMs) + waitMs - facts.toleranceMs)
           yield problem(`${name} was retried after only ${next.fromMs - attempt.toMs} ms.`, job);
       }
     }
   },
 };
 
-const hasFailed = ({ end }: Work): boolean => end === 'error' || end === 'outage';
+const hasFailed = (work: Work): boolean => work.end === 'error' || work.end === 'outage' || hasTimedOut(work);
 
 /** Compares claims and not times, because a node that has lost its claim may still call a step that its successor has recorded. */
 function repeats({ at, call, fromMs }: WorkInCall, mark: MarkInCall): boolean {

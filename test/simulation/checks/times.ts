@@ -1,6 +1,7 @@
 /** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
 import { has } from '../cluster/habits.js';
-import { type RecordedExecution } from '../history.js';
+import { type Call, type RecordedExecution, STOP_MS, type Work } from '../history.js';
+import { stepsOf } from '../workload/workload.js';
 import { mayBeTrial } from './breaker-states.js';
 import { isExpiry, livesOf } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
@@ -55,7 +56,7 @@ export const TIME_RULES: Rules = {
   *'a handler is aborted at its timeout, and not before'(facts) {
     for (const [call, job] of facts.calls) {
       const { timeoutMs = Infinity, restoreMs = 0, parts, isTransactional } = job.definition;
-      const ranMs = Math.min(call.abort?.atMs ?? Infinity, call.toMs) - call.fromMs;
+      const { fromMs, ranMs } = longestOwnRunOf(call);
       // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, or
       // the context is restored.
       const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
@@ -73,9 +74,28 @@ export const TIME_RULES: Rules = {
       // The time in which Ratchet waits for a recorded step does not count. A replay may wait twice: before and after it
       // gives up the recorded order of results.
       const limitMs = timeoutMs + REACTION_MS + (call.misfit ? 2 * STEP_WAIT_MS : 0);
-      if (ranMs > limitMs && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
+      if (ranMs > limitMs && facts.isCalm(fromMs, fromMs + ranMs, call.node))
         yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);
+      const isInStep = ({ at, fromMs, toMs, timedOutMs = Infinity }: Work): boolean =>
+        at !== 'handler' && fromMs < call.abort!.atMs && call.abort!.atMs < Math.min(toMs, timedOutMs);
+      if (call.abort?.cause === 'timeout' && call.works.some(isInStep))
+        yield problem(`Claim ${call.claimSeq} timed out while a step was running.`, job);
     }
+  },
+
+  *'each attempt of a step or a compensation is aborted at its own timeout, and not before'(facts) {
+    for (const [call, { definition, ...job }] of facts.calls)
+      for (const { at, fromMs, toMs, timedOutMs } of call.works) {
+        const step = stepsOf(definition).find(({ name }) => at === name || at === `undo ${name}`);
+        const timeoutMs = step?.timeoutMs ?? definition.timeoutMs ?? Infinity;
+        const ranMs = Math.min(timedOutMs ?? toMs, call.abort?.atMs ?? Infinity) - fromMs;
+        // The attempt may first have removed a tenant, or restored a context.
+        const earliestMs = definition.removesTenant ? 0 : timeoutMs - (definition.restoreMs ?? 0);
+        const isEarly = timedOutMs !== undefined && ranMs < earliestMs - facts.toleranceMs;
+        const isLate = ranMs > timeoutMs + facts.toleranceMs;
+        if (step && (isEarly || isLate) && facts.isCalm(fromMs, fromMs + ranMs, call.node))
+          yield problem(`"${at}" ran for ${ranMs} ms of its ${timeoutMs} ms.`, job);
+      }
   },
 
   *'a job expires when it is too old, and not before'(facts) {
@@ -124,6 +144,26 @@ export const TIME_RULES: Rules = {
     }
   },
 };
+
+/** Returns the longest time in which the handler ran without a step running or a part ending. */
+function longestOwnRunOf({ fromMs, toMs, abort, works, marks }: Call): { fromMs: number; ranMs: number } {
+  const endMs = Math.min(abort?.atMs ?? Infinity, toMs);
+  const pauses = [
+    ...works.flatMap(({ at, fromMs, toMs, timedOutMs = Infinity }) =>
+      at === 'handler' ? [] : { fromMs, toMs: Math.min(toMs, timedOutMs + STOP_MS) },
+    ),
+    ...marks.flatMap(({ kind, atMs }) => (kind === 'reached' ? [] : { fromMs: atMs, toMs: atMs })),
+    { fromMs: endMs, toMs: endMs },
+  ].sort((one, other) => one.fromMs - other.fromMs);
+  let longest = { fromMs, ranMs: 0 };
+  let sinceMs = fromMs;
+  for (const pause of pauses) {
+    const ranMs = Math.min(pause.fromMs, endMs) - sinceMs;
+    if (ranMs > longest.ranMs) longest = { fromMs: sinceMs, ranMs };
+    sinceMs = Math.max(sinceMs, pause.toMs);
+  }
+  return longest;
+}
 
 /** Returns the earliest time at which the job can be due for a claim, by what happened before that claim. */
 function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {

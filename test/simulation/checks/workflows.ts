@@ -99,5 +99,6 @@ export function isUndo(facts: Facts, call: Call, job: Job): boolean {
 
 /** Returns the retries of a step, or those of the job if `at` names no step. */
 export function maxRetriesAt({ definition, maxRetries }: Job, at: string): number {
-  return stepsOf(definition).find(({ name }) => name === at)?.maxRetries ?? maxRetries;
+  const step = stepsOf(definition).find(({ name }) => name === at);
+  return step?.atMostOnce ? 0 : (step?.maxRetries ?? maxRetries);
 }

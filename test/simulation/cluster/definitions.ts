@@ -140,10 +140,11 @@ function policyOf({
   debounce,
   dropsHistory,
   perTenant,
+  atMostOnce,
 }: DefinitionPlan) {
   return {
     lane,
-    maxRetries,
+    ...(atMostOnce ? { atMostOnce } : { maxRetries }),
     backoff: {
       type: doublesBackoff ? ('exponential' as const) : ('fixed' as const),
       delay: backoffMs,

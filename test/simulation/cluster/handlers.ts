@@ -187,7 +187,8 @@ class Handler {
     history.calls.push(call);
     history.noteJob(ctx.jobId, this.plan.name, payload.label).calls.push(call);
     const noteAbort = (): void => {
-      if (!this.process.isKilled)
+      // The end of an execution also aborts its signal for the steps that still run after their own timeout.
+      if (!this.process.isKilled && !(this.plan.parts && call.toMs < Infinity))
         call.abort = { cause: (ctx.signal.reason as RatchetAbort).reason, atMs: history.nowMs };
     };
     if (ctx.signal.aborted) noteAbort();
@@ -407,7 +408,7 @@ class Handler {
         signal,
         idempotencyKey,
         extraMs,
-        timeoutMs: this.plan.timeoutMs,
+        timeoutMs: part.timeoutMs ?? this.plan.timeoutMs,
         ...(undone && { undoes: undone.workId }),
       };
       const workId = await service.request(request, service.troubleOf(history.plans.get(call.label)!, at));
@@ -430,6 +431,8 @@ class Handler {
     const options: StepOptions<Result> = {
       ...renamed,
       ...retriesOf(part),
+      atMostOnce: part.atMostOnce,
+      timeout: part.timeoutMs,
       ...(transactional && { transactional }),
       ...(compensates && undo),
     };

@@ -1,6 +1,6 @@
 /** The service that all handlers call. It notes each request, and fails as the job's plan or an outage says. */
-import { UnrecoverableError } from '../../../lib/index.js';
-import { type Call, type History, type Work } from '../history.js';
+import { type RatchetAbort, UnrecoverableError } from '../../../lib/index.js';
+import { type Call, hasTimedOut, type History, type Work } from '../history.js';
 import { type Fault, type JobPlan, type Trouble } from '../workload/workload.js';
 import { currentTenant, SECRET } from './definitions.js';
 import { type SimulatedProcess } from './simulated-process.js';
@@ -62,10 +62,21 @@ export class Service {
     call.works.push(work);
     if (trouble?.kind === 'crash') this.kill(process);
     const heeded = ignoresSignal ? undefined : signal;
-    const aborts = this.history.calls.filter(({ label, abort }) => label === call.label && abort).length;
+    const aborts = this.history.calls
+      .filter(({ label }) => label === call.label)
+      .reduce(
+        (sum, { abort, works }) => sum + Number(abort !== undefined) + works.filter(hasTimedOut).length,
+        0,
+      );
+    const noteTimeout = (): void => {
+      if (!work.end && !call.abort && (signal.reason as RatchetAbort).message.includes('Step "'))
+        work.timedOutMs = this.history.nowMs;
+    };
+    if (at !== 'handler') signal.addEventListener('abort', noteTimeout);
     const hangMs = [...this.outages].some(({ hangs }) => hangs) ? 2 * (timeoutMs ?? 0) : 0;
     const usualMs = aborts < MAX_ABORTS ? workMs + extraMs + hangMs : Math.min(workMs, 10);
     await process.sleep(trouble?.kind === 'slow' ? trouble.forMs : usualMs, heeded);
+    signal.removeEventListener('abort', noteTimeout);
     // A kill has already ended the work.
     work.end ??= this.#endOf(trouble, heeded);
     work.toMs = Math.min(work.toMs, this.history.nowMs);

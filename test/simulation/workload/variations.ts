@@ -4,6 +4,7 @@
  */
 import { JOB_PRIORITIES } from '../../../lib/jobs/definition/priority.js';
 import { Random } from '../../support/random.js';
+import { addAtMostOnce } from './at-most-once.js';
 import { addCallsAndRenames } from './calls.js';
 import { addHabits } from './habits.js';
 import { TENANTS, varyTenancy } from './tenancy.js';
@@ -21,7 +22,7 @@ import {
 
 /** Lower seeds have no flood, because tests and the scores of the planted faults rely on their workloads. */
 const FIRST_FLOOD_SEED = 1_000_000;
-/** For the same reason, lower seeds have no bad deploys, no redrives of parents alone, no moves, no habits, no calls and no renames. */
+/** For the same reason, lower seeds have no bad deploys, no redrives of parents alone, no moves, no habits, no calls, no renames and no `atMostOnce`. */
 const FIRST_REPAIR_SEED = 1_000;
 const SEEDS_PER_FLOOD = 25;
 /** The tests run these seeds. The flood of the second seed has ordered keys. */
@@ -70,7 +71,7 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
   const closing = addClosings(addSwitches(failing));
   const complete =
     workload.seed >= FIRST_REPAIR_SEED
-      ? addCallsAndRenames(addHabits(addMoves(addRepairs(closing))))
+      ? addAtMostOnce(addCallsAndRenames(addHabits(addMoves(addRepairs(closing)))))
       : closing;
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;

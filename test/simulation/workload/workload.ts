@@ -126,6 +126,8 @@ export interface DefinitionPlan {
   /** `context.run` takes this long before it calls the handler. Only a workload with tenants has this. */
   readonly restoreMs?: number;
   readonly timeoutMs?: number;
+  /** Only a job without steps has this. */
+  readonly atMostOnce?: boolean;
   readonly expiresInMs?: number;
   readonly debounce?: { readonly periodMs: number; readonly maxWaitMs: number };
   readonly chunk?: {
@@ -165,6 +167,9 @@ export interface StepPart {
   readonly compensatesFailure?: boolean;
   /** Replaces the job's retries for this step and its compensation. */
   readonly maxRetries?: number;
+  readonly atMostOnce?: boolean;
+  /** Replaces the job's timeout for this step and its compensation. */
+  readonly timeoutMs?: number;
   /** The step takes this much longer than the job's other steps. Only saved workloads have this. */
   readonly extraMs?: number;
   readonly isTransactional?: boolean;

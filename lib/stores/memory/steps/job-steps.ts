@@ -58,6 +58,13 @@ export class JobSteps {
     return [...this.stored.values()].map(({ record }) => record);
   }
 
+  get openRecords(): Pick<StepRecord, 'name' | 'kind'>[] {
+    return [...this.stored.values()]
+      .filter(({ record }) => record.state === 'open')
+      .sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime())
+      .map(({ record: { name, kind } }) => ({ name, kind }));
+  }
+
   get branches(): StoredBranch[] {
     return [...this.waits.values()].flat();
   }

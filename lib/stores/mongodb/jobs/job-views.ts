@@ -13,6 +13,7 @@ import type { Database } from '../database.js';
 import type { ClosedExecution, ExecutionDocument, JobDocument } from '../documents.js';
 import { readWaitingFor } from '../limits/read-limits.js';
 import { openBatchIdsOf } from '../steps/batches.js';
+import { openRecordsOf } from '../steps/load-steps.js';
 import { enqueuedJobOf } from './job-document.js';
 import { lowerCase } from './job-filter.js';
 
@@ -119,12 +120,18 @@ export async function readWatched(
       { projection: { payload: 0, metadata: 0, closed: 0, stepLog: 0, branches: 0 }, batchSize },
     ),
   );
+  // The records are read after the revision, so a change in between is reported by the next poll.
+  const openRecords = await openRecordsOf(
+    database,
+    jobs.flatMap((job) => (job.versionMark > 0 && isLive(job) && marks.has(job._id) ? job._id : [])),
+  );
   const ended: EndedJob[] = [];
   const live: LiveJob[] = [];
   for (const job of jobs) {
     const { _id: id, name, error, failures } = job;
     const watched = {
       mark: markOf(job),
+      ...(openRecords.has(id) && { openRecords: openRecords.get(id) }),
       ...(batchIds.has(id) && { openBatchIds: batchIds.get(id) }),
     };
     const progress = marks.has(id) && { progress: parsed(job.progress) ?? undefined };

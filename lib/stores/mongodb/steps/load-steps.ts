@@ -90,7 +90,7 @@ export async function listSteps(database: Database, jobId: string, results = Inf
   const job = await database.jobs.findOne({ _id: jobId.toLowerCase() }, { projection: LOGGED_JOB });
   if (!job) return [];
   const all = await withCommits(database, job, await readRecords(database, job), false);
-  all.sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime() || one.no - other.no);
+  all.sort(inOrderOfBeginning);
   const steps = all.filter(({ kind }) => kind === 'step');
   const leftOut = new Set(steps.slice(0, Math.max(0, steps.length - results)).map(({ name }) => name));
   const records = await withValues(database, all, ({ name }) => !leftOut.has(name));
@@ -113,6 +113,35 @@ export async function listSteps(database: Database, jobId: string, results = Inf
       ...(record.no < 0 && { copied: true as const }),
     };
   });
+}
+
+/** Returns `LiveJob.openRecords` by job id. Of the records that have left a job's log, only the open ones are read. */
+export async function openRecordsOf(
+  database: Database,
+  ids: readonly string[],
+): Promise<Map<string, Pick<StepRecord, 'name' | 'kind'>[]>> {
+  const jobs = ids.length > 0 ? await findByIds(database.jobs, [...ids], { projection: LOGGED_JOB }) : [];
+  const moved = jobs.flatMap(({ _id, movedEntries }) =>
+    movedEntries ? { _id: stepRange(_id, 'record') } : [],
+  );
+  const documents =
+    moved.length > 0 ? await stepsOf(database).find({ $or: moved, 'record.state': 'open' }).toArray() : [];
+  const open = new Map<string, Pick<StepRecord, 'name' | 'kind'>[]>();
+  for (const job of jobs) {
+    const own = documents.filter(({ _id }) => _id.startsWith(job._id));
+    const records = [...(await applyLog(database, job, own)).values()]
+      .filter((record): record is StoredRecord => record?.state === 'open')
+      .sort(inOrderOfBeginning);
+    open.set(
+      job._id,
+      records.map(({ name, kind }) => ({ name, kind })),
+    );
+  }
+  return open;
+}
+
+function inOrderOfBeginning(one: StoredRecord, other: StoredRecord): number {
+  return one.beganAt.getTime() - other.beganAt.getTime() || one.no - other.no;
 }
 
 async function whileHeld<T>(

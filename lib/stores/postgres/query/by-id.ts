@@ -6,6 +6,7 @@
 import { idTime, isUuid } from '../../../support/input/values.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/values/json-writer.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { EndedAnswer, EndedJob, ExecutionView, JobView } from '../../../store/jobs/job-control.js';
 import {
@@ -238,18 +239,23 @@ export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema,
  * `$5` has the change marker (`mark`) that the caller last saw for each job. A marker consists of the job's status and
  * the id of the transaction that wrote its row. The status is included because it can change without a write, as time
  * passes. The ids of the job's open batches are included too. Only a job that can be undone can have an open batch, so
- * other jobs skip that lookup. `offset 0` makes the planner look up one id at a time.
+ * other jobs skip that lookup. The same goes for the open records of a job with steps.
+ * `offset 0` makes the planner look up one id at a time.
  */
 const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
 union all
 select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) as a (id, mark), lateral (
   select j.id, j.name, s.status, j.progress, ${progressOrder('j', 'j.progress')} as "progressOrder", j.failures,
-         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, concat(j.xmin, s.status, s.batches) as mark, s.batches as "openBatchIds"
+         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, concat(j.xmin, s.status, s.batches, hashtextextended(s.records::text, 0)) as mark,
+         s.batches as "openBatchIds", s.records as "openRecords"
     from ${schema}.job j, lateral (
       select ${liveStatus('j', askedAt('$6'))} as status, case when j.undo is not null then (
-        select array_agg(b.id order by b.id) from ${schema}.batch b where b.parent_id = j.id and b.ended_at is null) end as batches offset 0) s
-   where j.id = a.id and concat(j.xmin, s.status, s.batches) is distinct from a.mark offset 0
+        select array_agg(b.id order by b.id) from ${schema}.batch b where b.parent_id = j.id and b.ended_at is null) end as batches,
+        case when j.version > ${HASHED_KEYS_MARK} then (
+        select json_agg(json_build_object('name', r.name, 'kind', r.kind) order by r.began_at, r.no)
+          from ${schema}.step r where r.job_id = j.id and r.state = 'open') end as records offset 0) s
+   where j.id = a.id and concat(j.xmin, s.status, s.batches, hashtextextended(s.records::text, 0)) is distinct from a.mark offset 0
 ) l`,
 });
 
@@ -308,6 +314,7 @@ function decodeLiveJob({ row }: Row): LiveJob {
     progress: optional(inOrder(job.progress, order)),
     error: optional(job.error),
     openBatchIds: optional(job.openBatchIds),
+    openRecords: optional(job.openRecords),
   };
 }
 

@@ -1,0 +1,104 @@
+/**
+ * Keeps the handler of a job with `atMostOnce` from starting twice. The job gets a _mark_ among its step records before the
+ * call, outside any transaction of the app, and a later execution that finds the mark fails. Only a redrive and the
+ * handler's own `ctx.snooze` allow another start.
+ */
+import { ratchetError } from '../../errors/catalogue.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import { noteRecord } from '../../store/rules/workflows.js';
+import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
+import { HeldUpTime } from '../steps/held-up-time.js';
+import { type JobWrite, LOST } from '../steps/journal.js';
+import type { NodeSteps } from '../steps/node-steps.js';
+
+const MARK = '@started';
+
+export const NO_STEPS_AT_MOST_ONCE =
+  'cannot run in a job with atMostOnce, because a handler with steps starts again after each wait or crash. ' +
+  'Remove atMostOnce from the definition, and set it on the steps that must not run twice.';
+
+/** Says that the execution has lost its claim, or cannot confirm its mark. The handler has not been called. */
+export class MarkUnconfirmed extends Error {}
+
+export interface OnceParts {
+  readonly job: ClaimedJob;
+  readonly steps: Pick<NodeSteps, 'journal' | 'store'>;
+  /** True if an earlier execution has stored a record. */
+  readonly hasRecords: boolean;
+  readonly isOver: () => boolean;
+}
+
+export class OnceGuard {
+  /** The time for which the handler has waited for the database, which does not count against its timeout. */
+  readonly heldUp = new HeldUpTime();
+  #checking: Promise<void> | undefined;
+  #marking: Promise<void> | undefined;
+  #isRedriven = false;
+  #state: 'unmarked' | 'marked' | 'called' = 'unmarked';
+
+  constructor(private readonly parts: OnceParts) {}
+
+  /** Rejects with `OUTCOME_UNKNOWN` if the handler has been started before. */
+  check(): Promise<void> {
+    return (this.#checking ??= this.parts.hasRecords ? this.#timed(this.#load()) : Promise.resolve());
+  }
+
+  /** Runs `check`, and commits the mark. Further calls send nothing. */
+  mark(): Promise<void> {
+    return (this.#marking ??= this.check().then(async () => {
+      if (this.parts.isOver()) throw new MarkUnconfirmed();
+      this.#state = 'marked';
+      const forget = this.#isRedriven ? [NOTES.redriven] : [];
+      await this.#timed(this.#write({ records: [noteRecord(MARK)], forget }));
+    }));
+  }
+
+  /** Called right before the handler. Throws if the claim was given up while the mark was written. */
+  noteCall(): void {
+    if (this.parts.isOver()) throw new MarkUnconfirmed();
+    this.#state = 'called';
+  }
+
+  /** Returns the error that a timeout ends the job with. */
+  errorOf(timeout: Error): Error {
+    return this.#state === 'called' ? unknownOutcomeOf(this.parts.job, timeout) : timeout;
+  }
+
+  /**
+   * Deletes the mark if the handler was never called, or has asked to run again. Never rejects. If the write is lost, the
+   * next execution fails, which is the safe side.
+   */
+  lift(isSnoozed: boolean): Promise<void> | undefined {
+    if (this.#state !== (isSnoozed ? 'called' : 'marked')) return undefined;
+    return this.#write({ records: [], forget: [MARK] }).catch(() => undefined);
+  }
+
+  async #load(): Promise<void> {
+    const { job, steps, isOver } = this.parts;
+    const claim = { id: job.id, claimSeq: job.claimSeq };
+    const small = await steps.journal.load(claim, isOver);
+    const records: readonly StepRecord[] | typeof LOST =
+      small === 'large' ? ((await steps.store.loadPage(claim, undefined))?.records ?? LOST) : small;
+    if (records === LOST) throw new MarkUnconfirmed();
+    const names = records.map(({ name }) => name);
+    if (names.some((name) => name !== MARK && name !== NOTES.redriven))
+      throw ratchetError('STEPS_UNSUPPORTED', 'A job with recorded steps', NO_STEPS_AT_MOST_ONCE);
+    this.#isRedriven = names.includes(NOTES.redriven);
+    if (names.includes(MARK) && !this.#isRedriven) throw unknownOutcomeOf(job);
+  }
+
+  async #write(write: JobWrite['write']): Promise<void> {
+    const { job, steps, isOver } = this.parts;
+    const answer = await steps.journal.write({ id: job.id, claimSeq: job.claimSeq, write }, isOver);
+    if (answer === LOST) throw new MarkUnconfirmed();
+  }
+
+  #timed(request: Promise<void>): Promise<void> {
+    this.heldUp.set(true);
+    return request.finally(() => this.heldUp.set(false));
+  }
+}
+
+export function unknownOutcomeOf({ name }: Pick<ClaimedJob, 'name'>, cause?: Error): Error {
+  return ratchetError('OUTCOME_UNKNOWN', `Job ${JSON.stringify(name)}`, cause && { cause });
+}
