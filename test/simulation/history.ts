@@ -269,6 +269,22 @@ export interface OrderCall extends Span {
   refusal?: string;
 }
 
+/** The result of a step of a draft. */
+export interface DraftResult {
+  readonly step: string;
+  /** The id of the job that has run the step. */
+  readonly madeBy: string;
+}
+
+export interface DraftHistory {
+  /** The forks whose call was answered, by their id. */
+  readonly forks: Map<string, { readonly originalId: string; readonly from: string }>;
+  readonly refusals: Set<string>;
+  /** The results that the handler or a compensation of the job `jobId` has got. */
+  readonly received: (DraftResult & { readonly jobId: string })[];
+  readonly undone: (DraftResult & { readonly jobId: string })[];
+}
+
 export interface OrderJob {
   readonly id: string;
   /** The call that has created the job. */
@@ -304,6 +320,7 @@ export class History {
   readonly reports: Report[] = [];
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
   readonly digest: DigestHistory = { declarations: [], startsMs: [] };
+  readonly drafts: DraftHistory = { forks: new Map(), refusals: new Set(), received: [], undone: [] };
   readonly orders: OrderCall[] = [];
   readonly orderJobs = new Map<string, OrderJob>();
   readonly archivedIds = new Set<string>();

@@ -73,6 +73,7 @@ export function pathsOf({
   reports,
   removals,
   orders,
+  drafts,
 }: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
@@ -97,6 +98,9 @@ export function pathsOf({
       works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),
     ),
     ...orders.flatMap(({ refusal }) => (refusal ? `order answered ${refusal}` : [])),
+    ...(drafts.forks.size > 0 ? ['fork'] : []),
+    ...drafts.undone.flatMap(({ jobId }) => (drafts.forks.has(jobId) ? 'fork undone' : [])),
+    ...[...drafts.refusals].map((code) => `fork answered ${code}`),
     ...removals.map(({ spared = 0 }) => `removal spared ${spared}`),
     ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),

@@ -72,6 +72,21 @@ describe.each([new ListKit(), new StoreKit()])('workflows in $name', (kit) => {
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
+  it('runs a fork in the next drain, with the copied steps and the results of their children', async () => {
+    const { scheduler, tester, id, done } = await boot(
+      kit,
+      async (ctx, work) => {
+        await charge(ctx, work);
+        const batch = await ctx.all('children', Child, [1]);
+        return await ctx.step('mail', async () => work(`mail ${(await batch.page()).items[0]?.result}`));
+      },
+      (_, work) => work('pack'),
+    );
+    const fork = await scheduler.fork(id, { from: 'mail' });
+    expect(await tester.drain()).toMatchObject([{ id: fork.id, result: 'mail pack' }]);
+    expect(done).toEqual(['charge', 'pack', 'mail pack', 'mail pack']);
+  });
+
   describe('a result that was not kept', () => {
     const expectNotKept = (holder: { result?: unknown } | undefined): void => {
       expect({ ...holder }).toMatchObject({ resultNotKept: 'larger than 256000 bytes' });

@@ -9,6 +9,7 @@ import { BREAKER_RULES } from './breakers.js';
 import { CALL_RULES } from './calls.js';
 import { DATA_RULES } from './data.js';
 import { DORMANCY_RULES } from './dormancy.js';
+import { DRAFT_RULES } from './drafts.js';
 import { Facts, type Problem, type Rules } from './facts.js';
 import { FAILURE_RULES } from './failures.js';
 import { FENCING_RULES } from './fencing.js';
@@ -53,6 +54,7 @@ const RULES: Rules = {
   ...BATCH_RULES,
   ...CALL_RULES,
   ...UNDO_RULES,
+  ...DRAFT_RULES,
   ...REPAIR_RULES,
   ...HABIT_RULES,
   ...SCHEDULE_RULES,

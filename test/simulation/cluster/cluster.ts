@@ -1,5 +1,5 @@
 /** Boots the Nest apps of a run, and carries out its faults. A node that has stopped starts again, as under a supervisor. */
-import { type INestApplicationContext, type LoggerService, Module } from '@nestjs/common';
+import { type INestApplicationContext, type LoggerService, Module, type Provider } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import {
   type JobContext,
@@ -18,6 +18,7 @@ import { type Absence, type Disturbance, type History } from '../history.js';
 import { type Fault, isSideJob, type NodePlan, SHOPS, type Workload } from '../workload/workload.js';
 import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
+import { draftProvider } from './drafts.js';
 import { handlersOf, registerHandler, type World } from './handlers.js';
 import { OrderHandlers } from './orders.js';
 import { remoteStore } from './remote-store.js';
@@ -338,7 +339,11 @@ export class Cluster {
     const { decorator, orderPeriodMs } = this.workload.settings;
     const digests =
       handlers && process && decorator ? [digestProvider(decorator, this.history, process)] : [];
-    const providers = handlers ? [handlers, ...digests, ...(orderPeriodMs ? [OrderHandlers] : [])] : [];
+    const providers: Provider[] = handlers
+      ? [handlers, ...digests, ...(orderPeriodMs ? [OrderHandlers] : [])]
+      : [];
+    if (handlers && this.workload.events.some(({ kind }) => kind === 'draft'))
+      providers.push(draftProvider(this.history));
     class App {}
     Module({ imports: [RatchetModule.forRoot(options)], providers })(App);
     const app = await NestFactory.createApplicationContext(App, {

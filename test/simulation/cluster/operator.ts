@@ -21,6 +21,7 @@ import {
 import { type Cluster } from './cluster.js';
 import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
 import { type Observer } from './observer.js';
+import { sendDraft } from './drafts.js';
 import { sendOrder } from './orders.js';
 import { FAULTS } from './service.js';
 
@@ -58,6 +59,8 @@ export class Operator {
         return this.#schedule(action);
       case 'order':
         return sendOrder(this.cluster.appOf(action.shop ?? SHOPS[0]).app, this.history, action);
+      case 'draft':
+        return sendDraft(() => this.cluster.appOf().app, this.history, action);
       case 'redrive':
         return this.#redrive(action);
       case 'signal':

@@ -6,6 +6,7 @@ import { Random } from '../../support/random.js';
 import { addDecorator, hasDecorator } from './decorator.js';
 import { generateDefinitions } from './generate-definitions.js';
 import { generateEvents } from './generate-events.js';
+import { addDrafts, hasDrafts } from './drafts.js';
 import { addOrders, hasOrders } from './orders.js';
 import { varyWorkload } from './variations.js';
 import { type NodePlan, type Settings, stepsOf, type Workload } from './workload.js';
@@ -97,7 +98,11 @@ export function generateWorkload(seed: number): Workload {
   };
   const workload = varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose);
   const decorated = hasDecorator(seed) ? addDecorator(workload, choose) : workload;
-  return hasOrders(seed) ? addOrders(decorated, choose) : decorated;
+  return hasOrders(seed)
+    ? addOrders(decorated, choose)
+    : hasDrafts(seed)
+      ? addDrafts(decorated, choose)
+      : decorated;
 }
 
 /** Speeds up the service if all jobs together would need more than `MAX_WORK_MS`, as the children of many batches can. */

@@ -21,9 +21,13 @@ export const ORDER_NAMES = ['payment', 'reminder'] as const;
 /** The processes without a worker that send the orders. */
 export const SHOPS = ['shop1', 'shop2'] as const;
 
+/** The name of the jobs of the events `draft`, and their steps. Only the rules about forks see these jobs. */
+export const DRAFT = 'draft';
+export const DRAFT_STEPS = ['outline', 'reserve', 'think', 'write', 'review', 'send'] as const;
+
 /** True for the jobs that have rules of their own, and no plan. */
 export function isSideJob(name: string): boolean {
-  return [LEFTOVER, DIGEST, ...ORDER_NAMES].includes(name);
+  return [LEFTOVER, DIGEST, DRAFT, ...ORDER_NAMES].includes(name);
 }
 
 export interface DecoratorPlan {
@@ -271,11 +275,27 @@ export interface OrderEvent {
   readonly ownPeriodMs?: number;
 }
 
+/** Enqueues a workflow with compensations, and then forks it. */
+export interface DraftEvent {
+  readonly kind: 'draft';
+  /** The workflow calls `ctx.commit` between its two steps with a compensation. */
+  readonly commits: boolean;
+  /** Which jobs fail after their last step, and are undone. */
+  readonly fails: 'never' | 'original' | 'forks';
+  /** `afterMs` counts from the previous call. */
+  readonly forks: readonly {
+    readonly afterMs: number;
+    readonly from: (typeof DRAFT_STEPS)[number];
+    readonly isOfLastFork?: boolean;
+  }[];
+}
+
 /** An event with `forMs` is taken back after that time. */
 export type Action =
   | EnqueueEvent
   | ScheduleEvent
   | OrderEvent
+  | DraftEvent
   | { readonly kind: 'signal'; readonly label: string; readonly id: string }
   | { readonly kind: 'cancel'; readonly label: string }
   | { readonly kind: 'pause'; readonly label: string; readonly forMs: number }
