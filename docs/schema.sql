@@ -1322,6 +1322,52 @@ create table "ratchet".signal_news (
 alter table "ratchet".signal_news replica identity full;
 create index signal_news_at on "ratchet".signal_news (at);
 
+-- The signals of signalOrStart. The live job with this name and business key reads them, each only once.
+create table "ratchet".inbox (
+  -- A hash of the inbox, the tenant, the signal and its id, so that a repeat is dropped.
+  id uuid not null,
+  no bigint not null generated always as identity,
+  -- A hash of the job name and the business key.
+  inbox uuid not null,
+  name text not null,
+  business_key text not null,
+  signal text collate "C" not null,
+  -- The tenant that has sent the signal, or the empty string.
+  tenant text collate "C" not null default ''::text,
+  payload json not null,
+  -- The job to enqueue if the key has no live job. Null once the signal is read.
+  start text,
+  at timestamptz not null,
+  -- 0 the job has yet to be woken, 1 unread, 2 unread and set aside for the next job of the key, 3 read.
+  state smallint not null default 0,
+  -- The job that is to read the signal, or that has read it in the wait "step".
+  job_id uuid,
+  -- Describes the unread signals for which a job was last started. The same signals start no second job.
+  offered text,
+  step text collate "C",
+  constraint inbox_pkey primary key (id)
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index inbox_active on "ratchet".inbox (inbox, no) where state < 2;
+create index inbox_at on "ratchet".inbox (at) where state >= 2;
+create index inbox_new on "ratchet".inbox (inbox) where state = 0;
+create index inbox_tenant on "ratchet".inbox (tenant) where tenant <> ''::text;
+create index inbox_unread on "ratchet".inbox (inbox, no) where state < 3;
+
+-- The signals that the ended jobs of a chain have received, so that a successor from ctx.continue skips them.
+create table "ratchet".signal_taken (
+  -- The id of the first job of the chain.
+  chain_id uuid not null,
+  -- A hash of the name, the key and the id.
+  signal bytea not null,
+  at timestamptz not null,
+  constraint signal_taken_pkey primary key (chain_id, signal)
+);
+create index signal_taken_at on "ratchet".signal_taken (at);
+
 -- The batches of jobs. The ids of a batch's jobs follow the id of the batch, so those jobs are counted as a range of
 -- each table.
 create table "ratchet".batch (

@@ -121,6 +121,7 @@ export {
   type WaitAnswer,
   type WaitForSignalOptions,
 } from './jobs/definition/steps.js';
+export type { SignalOrStartOptions } from './jobs/definition/signal-or-start.js';
 export type { Recorded, StoredResult } from './jobs/values/recorded.js';
 export type {
   BatchCounts,
@@ -207,6 +208,7 @@ export type { RuleSource } from './schedules/time/recurrence-rule.js';
 
 export type { ArchivedJob, ArchiveJobs } from './nest/archive-option.js';
 export type { JobInfo, JobPage } from './client/job-info.js';
+export type { JobActions } from './client/job-actions.js';
 export { JobScheduler } from './client/job-scheduler.js';
 export type { RemoveTenantOptions, TenantRemoval } from './client/tenants/tenant-remover.js';
 export type { TenantScheduler } from './client/job-scheduler.js';

@@ -1,5 +1,6 @@
 /** The public types in which `JobScheduler`, the admin services and the test kit return a job or a page of jobs. */
 import { cancelReasonOf } from '../jobs/values/cancel-reason.js';
+import { successorIn } from '../jobs/values/continuation.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import { extrasOf, forkedFromOf, ownMetadata } from '../jobs/values/job-extras.js';
 import { shownPayload } from '../jobs/values/stored-payload.js';
@@ -14,6 +15,8 @@ export interface JobInfo extends Omit<JobView, 'priority' | 'resultGaps'> {
   readonly priority: JobPriority;
   /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `error` shows it too. */
   readonly cancelReason?: string;
+  /** The id of the job's successor, if the handler has called `ctx.continue`. The job then has no `result`. */
+  readonly continuedAs?: string;
   /** The value that the module option `context.capture` returned when the job was enqueued. */
   readonly context?: unknown;
   /** The job's tenant. See the module option `context.tenant`. */
@@ -46,6 +49,8 @@ export function jobInfo(view: JobView): JobInfo {
   };
   // A job is shown as it is stored, so its result gets no guards.
   if ('resultGaps' in info) delete info.resultGaps;
+  const continuedAs = successorIn(view.result);
+  if (continuedAs) Object.assign(info, { continuedAs, result: undefined });
   const extras = extrasOf(view.metadata);
   if (!extras) return info;
   const { context, tenant, expiresInMs } = extras;

@@ -1,6 +1,7 @@
 /** Implements the methods of `JobScheduler` that look up jobs. Each one sees only the jobs of the caller's tenant. */
 import { explain } from '../diagnosis/examiner.js';
 import type { Explanation } from '../diagnosis/explanation.js';
+import { withInbox } from '../diagnosis/inbox-reasons.js';
 import type { JobHandle } from '../jobs/definition/enqueue-options.js';
 import { readStepInput, type StepInfo } from '../jobs/definition/steps.js';
 import type { FindOptions, JobFilter } from '../jobs/job-filter.js';
@@ -34,13 +35,19 @@ export async function readExecutions(
   return last === undefined ? executions : executions.slice(-last);
 }
 
-export async function explainJob(caller: CallersJobs, id: string): Promise<Explanation> {
+export async function explainJob(
+  { steps }: JobSchedulerParts,
+  caller: CallersJobs,
+  id: string,
+): Promise<Explanation> {
   const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
   const { reasons, spoolReasons, store, scope } = caller.readers();
   const why = await explain(reasons, text, spoolReasons, store, () =>
     readSteps(caller, text, { results: 0 }),
   );
-  return scope && why.reason === 'not_found' ? await explainUnseen(scope, why) : why;
+  return scope && why.reason === 'not_found'
+    ? await explainUnseen(scope, why)
+    : await withInbox(why, store, steps.store);
 }
 
 export async function findJobs(

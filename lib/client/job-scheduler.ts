@@ -1,7 +1,7 @@
 /**
  * `JobScheduler`, the service that apps inject to enqueue, inspect and control jobs.
- * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
- * the actions.
+ * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and the base class
+ * `JobActions` has the actions.
  */
 import type { TransactionOption } from '../jobs/definition/transaction-types.js';
 import { isUuid } from '../support/input/values.js';
@@ -24,30 +24,22 @@ import {
   type SignalOptions,
   type StepInfo,
 } from '../jobs/definition/steps.js';
+import type { SignalOrStartOptions } from '../jobs/definition/signal-or-start.js';
 import type { JobDefinition } from '../jobs/definition/job-definition.js';
-import type {
-  BulkOptions,
-  BulkOutcome,
-  BulkPreview,
-  CancelOptions,
-  FindOptions,
-  JobDestination,
-  JobFilter,
-  MaybePreviewOptions,
-  PreviewOptions,
-  RescheduleTime,
-} from '../jobs/job-filter.js';
+import type { FindOptions, JobFilter } from '../jobs/job-filter.js';
 import { diagnose } from '../diagnosis/examiner.js';
 import type { Explanation, Finding } from '../diagnosis/explanation.js';
 import type { ExecutionView } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
-import { filterRefusal, isSingleJob, readBatchId, readJobId, readMove, readWhen } from './job-arguments.js';
+import { JobActions } from './job-actions.js';
+import { filterRefusal, readBatchId, readJobId } from './job-arguments.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { explainJob, findJobs, handleOfStored, readExecutions, readSteps } from './job-lookups.js';
 import { iterateJobs } from './job-reading.js';
 import { recordActions } from './replayable-actions.js';
 import { forkJob } from './workflows/forks.js';
 import { sendSignal } from './workflows/signals.js';
+import { signalOrStart } from './workflows/signal-or-start.js';
 import type { JobSchedulerParts } from './job-scheduler-parts.js';
 import { enqueueMany, enqueueOne } from './enqueue/job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
@@ -81,17 +73,11 @@ export type TenantScheduler = Omit<
  *
  * @hideconstructor
  */
-export class JobScheduler {
+export class JobScheduler extends JobActions {
   static {
     rejectTransactions(this.prototype, ['restore'], filterRefusal);
     const rules = { label: 'scheduler', tenantOf: (self: JobScheduler) => self.#caller.tenant() };
-    const inTransaction = (self: JobScheduler): boolean => self.#parts.intake.inTransaction();
-    recordActions(this.prototype, ['cancel'], { ...rules, inTransaction });
-    recordActions(
-      this.prototype,
-      ['abandon', 'pause', 'resume', 'redrive', 'discard', 'reschedule', 'move', 'removeTenant'],
-      rules,
-    );
+    recordActions(this.prototype, ['removeTenant'], rules);
   }
 
   readonly #parts: JobSchedulerParts;
@@ -99,6 +85,7 @@ export class JobScheduler {
   #forAllTenants: JobScheduler | undefined;
 
   constructor(parts: JobSchedulerParts) {
+    super(parts);
     this.#parts = parts;
     this.#caller = new CallersJobs(parts);
   }
@@ -251,6 +238,32 @@ export class JobScheduler {
   }
 
   /**
+   * Sends a signal to the live job of a business key, and enqueues that job if the key has none. Any wait of the job for
+   * this signal can receive it, with or without a key. The key's jobs receive each such signal once, and in order.
+   *
+   * If the job succeeds before it has received the signal, a new job is started. If the job fails or is canceled first, the
+   * signal waits for the key's next job. With `transaction`, the signal and the job are saved when you commit.
+   *
+   * @returns A handle to the job that had the key. A later job may be the one that receives the signal.
+   * @throws The same errors as {@link JobScheduler.signal} and {@link JobScheduler.enqueue}. No signal is then saved.
+   *
+   * @example
+   * await scheduler.signalOrStart(AccountEvent, event, {
+   *   job: RunAccount,
+   *   payload: { accountId },
+   *   businessKey: `account:${accountId}`,
+   *   id: event.id,
+   * });
+   */
+  async signalOrStart<Payload, In, Out, Result>(
+    signal: SignalDefinition<Payload>,
+    payload: NoInfer<Payload>,
+    options: SignalOrStartOptions<In, Out, Result, TransactionOption>,
+  ): Promise<JobHandle<Result>> {
+    return await signalOrStart(this.#parts, signal, payload, options);
+  }
+
+  /**
    * Returns the recorded steps of a job, in the order in which they started. The records are kept as long as the job.
    * Returns an empty array for a job without steps, or for an unknown id.
    *
@@ -342,7 +355,7 @@ export class JobScheduler {
    * if (why.reason === 'no_handler') console.log(why.sentence, why.lastNode);
    */
   async explain(id: string): Promise<Explanation> {
-    return await explainJob(this.#caller, id);
+    return await explainJob(this.#parts, this.#caller, id);
   }
 
   /**
@@ -415,140 +428,6 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels one job, or all jobs that match a filter. A job that is not running ends immediately. For a running job,
-   * `ctx.signal` is aborted with the reason `canceled`, and the handler's result is discarded.
-   * If the job has steps with compensations, its undo runs before the job ends.
-   *
-   * For an id, or a filter with `id` or `businessKey`, the option `transaction` makes the cancel part of your transaction.
-   *
-   * @returns For an id: true if the job was canceled, or false if the job had already ended or does not exist. For a
-   * filter: the numbers of matched and changed jobs. With `preview: true`, the jobs are only counted.
-   * @throws `INVALID_JOB_ID` if the target is neither a UUID nor a filter.
-   * @throws `INVALID_JOB_FILTER` if the filter is invalid or has no condition.
-   * @throws `BULK_INTERRUPTED` (`retryable`) if the database failed partway through the matching jobs.
-   * @throws JobRowHeldError (`retryable`) for an id, if another transaction keeps the job's row locked. The error names
-   * that database session.
-   *
-   * @example
-   * if (!(await scheduler.cancel(id))) throw new ConflictException('too late');
-   * await scheduler.cancel({ name: SendInvoice, started: false }, { preview: true }); // { matched: 3120 }
-   */
-  cancel(id: string): Promise<boolean>;
-  cancel(id: string, options: CancelOptions | undefined): Promise<boolean>;
-  cancel(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  cancel(filter: JobFilter, options?: BulkOptions & CancelOptions): Promise<BulkOutcome>;
-  cancel(target: string | JobFilter, options: CancelOptions | undefined): Promise<boolean | BulkOutcome>;
-  cancel(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
-  cancel(target: string | JobFilter): Promise<boolean | BulkOutcome>;
-  async cancel(
-    target: string | JobFilter,
-    options?: MaybePreviewOptions & CancelOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#caller.control().cancelTarget(this.#parts.intake, target, options);
-  }
-
-  /**
-   * Cancels jobs without running the compensations of their steps, or stops compensations that have already started.
-   * Use this when the job's handler no longer exists, or when you undo its work by hand.
-   *
-   * The effects of the finished steps remain. A job ends as `canceled`, even if its compensations were running because
-   * the job had failed.
-   *
-   * @returns The same values as {@link JobScheduler.cancel}.
-   * @throws The same errors as {@link JobScheduler.cancel}.
-   */
-  abandon(id: string): Promise<boolean>;
-  abandon(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  abandon(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
-  abandon(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
-  abandon(target: string | JobFilter): Promise<boolean | BulkOutcome>;
-  async abandon(
-    target: string | JobFilter,
-    options?: MaybePreviewOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#caller.control().act('abandon', { kind: 'cancel', abandon: true }, target, options);
-  }
-
-  /**
-   * Pauses one job, or all jobs that match a filter. A paused job does not start until you resume it.
-   *
-   * A running job is not interrupted, and gets `JobInfo.pauseRequested` instead. The pause takes effect if the job has
-   * to run again, after a retry, snooze, release or rescue. If the current execution ends the job, the pause has no
-   * effect.
-   *
-   * @returns For an id: true if the job is paused or has a pause request, or false if the job has ended or does not
-   * exist. For a filter: the same counts as {@link JobScheduler.cancel}.
-   * @throws The same errors as {@link JobScheduler.cancel}.
-   *
-   * @example
-   * await scheduler.pause({ lane: 'mail', started: false });
-   */
-  pause(id: string): Promise<boolean>;
-  pause(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  pause(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
-  pause(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
-  pause(target: string | JobFilter): Promise<boolean | BulkOutcome>;
-  async pause(
-    target: string | JobFilter,
-    options?: MaybePreviewOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#caller.control().act('pause', { kind: 'pause' }, target, options);
-  }
-
-  /**
-   * Resumes paused jobs, so that each job can start when due. This also removes the pause request of a running job.
-   *
-   * @returns For an id: true if the job was paused or had a pause request. For a filter: the same counts as
-   * {@link JobScheduler.cancel}.
-   * @throws The same errors as {@link JobScheduler.cancel}.
-   *
-   * @example
-   * await scheduler.resume({ lane: 'mail' });
-   */
-  resume(id: string): Promise<boolean>;
-  resume(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  resume(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
-  resume(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
-  resume(target: string | JobFilter): Promise<boolean | BulkOutcome>;
-  async resume(
-    target: string | JobFilter,
-    options?: MaybePreviewOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#caller.control().act('resume', { kind: 'resume' }, target, options);
-  }
-
-  /**
-   * Moves failed jobs out of the dead letter so that they run again. The jobs are due immediately, and get all their
-   * retries back. If a batch of `ctx.all` made a job fail, the failed jobs of that batch are redriven first.
-   *
-   * With a filter, a job stays in the dead letter if a live job holds its business key. Such a job counts as `matched`,
-   * but not as `changed`.
-   *
-   * @throws `JOB_NOT_FOUND` if no job has this id.
-   * @throws `JOB_NOT_FAILED` if the job is not in the dead letter.
-   * @throws BusinessKeyHeldError if a live job has taken the job's business key in the meantime.
-   * @throws JobRowHeldError (`retryable`) if another transaction keeps the job's row or its business key locked.
-   * @throws For a filter, the same errors as {@link JobScheduler.cancel}.
-   *
-   * @example
-   * await scheduler.redrive(deadJob.id);
-   * await scheduler.redrive({ name: SendInvoice, ended: { from: outageBegan, until: outageEnded } });
-   */
-  redrive(id: string): Promise<void>;
-  redrive(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  redrive(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
-  redrive(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
-  redrive(target: string | JobFilter): Promise<BulkOutcome | undefined>;
-  async redrive(
-    target: string | JobFilter,
-    options?: MaybePreviewOptions,
-  ): Promise<void | BulkOutcome | BulkPreview> {
-    return isSingleJob('redrive', target, options)
-      ? await this.#caller.control().redrive(readJobId('redrive', target))
-      : await this.#caller.control().bulk('redrive', { kind: 'redrive' }, target, options);
-  }
-
-  /**
    * Creates a new job with a copy of the recorded steps before `from`. The other steps run again, with new idempotency keys.
    * The original may be live or ended, is not changed, and keeps its keys and children. The fork never undoes a copied step.
    *
@@ -564,91 +443,6 @@ export class JobScheduler {
     options: ForkOptions<TransactionOption>,
   ): Promise<JobHandle<Result>> {
     return await forkJob(this.#parts, this.#caller, id, options);
-  }
-
-  /**
-   * Permanently deletes ended jobs with their payloads, results, executions, steps, logs and failure jobs. A live job is
-   * never deleted, so cancel it first. An ended job is kept while it is still needed: by its failure handler, by a batch
-   * that has not ended, or by a parent that may read its result from `ctx.all`.
-   *
-   * @returns For an id: true if the job was deleted, or false if it is live, is still needed or does not exist. For a
-   * filter: the same counts as {@link JobScheduler.cancel}, with the jobs that are still needed in `leftOut`.
-   * @throws The same errors as {@link JobScheduler.cancel}.
-   *
-   * @example
-   * const { changed, leftOut } = await scheduler.discard({ tag: 'import-42' });
-   */
-  discard(id: string): Promise<boolean>;
-  discard(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  discard(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
-  discard(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
-  discard(target: string | JobFilter): Promise<boolean | BulkOutcome>;
-  async discard(
-    target: string | JobFilter,
-    options?: MaybePreviewOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isSingleJob('discard', target, options)
-      ? await this.#caller.control().discard(readJobId('discard', target), this.#parts.results)
-      : await this.#caller.control().discardAll(target, options, this.#parts.results);
-  }
-
-  /**
-   * Changes the due time of jobs that have not ended and are not running. Paused jobs stay paused.
-   *
-   * @returns For an id: true if the due time was changed, or false if the job is running, has ended or does not exist.
-   * For a filter: the same counts as {@link JobScheduler.cancel}.
-   * @throws The same errors as {@link JobScheduler.cancel}.
-   *
-   * @example
-   * await scheduler.reschedule(id, '2h');
-   * await scheduler.reschedule({ tag: 'newsletter' }, tomorrowAtNine);
-   */
-  reschedule(id: string, when: RescheduleTime): Promise<boolean>;
-  reschedule(filter: JobFilter, when: RescheduleTime, options: PreviewOptions): Promise<BulkPreview>;
-  reschedule(filter: JobFilter, when: RescheduleTime, options?: BulkOptions): Promise<BulkOutcome>;
-  reschedule(
-    filter: JobFilter,
-    when: RescheduleTime,
-    options?: MaybePreviewOptions,
-  ): Promise<BulkOutcome | BulkPreview>;
-  reschedule(target: string | JobFilter, when: RescheduleTime): Promise<boolean | BulkOutcome>;
-  async reschedule(
-    target: string | JobFilter,
-    when: RescheduleTime,
-    options?: MaybePreviewOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    const due = readWhen('reschedule', when);
-    return await this.#caller.control().act('reschedule', { kind: 'reschedule', ...due }, target, options);
-  }
-
-  /**
-   * Changes the lane, the priority or both of jobs that have not ended and are not running. The jobs keep their due
-   * time, their keys, and the order within an ordered key. Paused jobs stay paused.
-   *
-   * @returns For an id: true if the job now has this lane and priority. False if it could not be moved because it is
-   * running, has ended or does not exist. For a filter: the same counts as {@link JobScheduler.cancel}.
-   * @throws `PRIORITY_DISABLED` if a job would get a priority that every node of its lane has disabled.
-   * @throws The same errors as {@link JobScheduler.cancel}.
-   *
-   * @example
-   * await scheduler.move(id, { priority: 'critical' });
-   * await scheduler.move({ tenant: 'acme', name: BuildReport }, { lane: 'slow' });
-   */
-  move(id: string, to: JobDestination): Promise<boolean>;
-  move(filter: JobFilter, to: JobDestination, options: PreviewOptions): Promise<BulkPreview>;
-  move(filter: JobFilter, to: JobDestination, options?: BulkOptions): Promise<BulkOutcome>;
-  move(
-    filter: JobFilter,
-    to: JobDestination,
-    options?: MaybePreviewOptions,
-  ): Promise<BulkOutcome | BulkPreview>;
-  move(target: string | JobFilter, to: JobDestination): Promise<boolean | BulkOutcome>;
-  async move(
-    target: string | JobFilter,
-    to: JobDestination,
-    options?: MaybePreviewOptions,
-  ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return await this.#caller.control().act('move', readMove(to), target, options);
   }
 
   /**

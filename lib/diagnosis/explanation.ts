@@ -215,6 +215,10 @@ export type Explanation = Because & {
   readonly expiresAt?: Date;
   /** For a fork, the original and the first step that ran again. */
   readonly forkedFrom?: { readonly id: string; readonly step: string };
+  /** The number of signals of `signalOrStart` that no job of this job's business key has received yet. Absent if there are none. */
+  readonly unreadSignals?: number;
+  /** The id of the job's successor, if the handler has called `ctx.continue`. */
+  readonly continuedAs?: string;
 };
 
 export {

@@ -136,6 +136,16 @@ function readableSteps(steps: StepStore, cipher: Cipher): Readers['steps'] {
       if (fault) throw fault;
       return { ...source, records };
     },
+    async checkInboxes(which) {
+      const checked = await steps.checkInboxes(which);
+      if (checked.unheld.length === 0) return checked;
+      return cipher.read((reader) => ({
+        ...checked,
+        unheld: checked.unheld.map((one) =>
+          withFault(reader, { ...one, start: reader.jsonText('signal', one.start) }),
+        ),
+      }));
+    },
   };
 }
 
@@ -214,6 +224,14 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
             steps.signal({ ...signal, payload: writer.json('signal', signal.payload) }, transaction),
           transaction,
         ),
+      post: (signal, transaction) =>
+        cipher.write((writer) => {
+          const [payload, start] = [
+            writer.json('signal', signal.payload),
+            writer.json('signal', signal.start),
+          ];
+          return steps.post({ ...signal, payload, start }, transaction);
+        }, transaction),
     },
     transactions: transactions && {
       join(handle, job) {

@@ -44,6 +44,7 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
       },
       steps: {
         signal: (signal, transaction) => this.#before(transaction, () => steps.signal(signal, transaction)),
+        post: (signal, transaction) => this.#before(transaction, () => steps.post(signal, transaction)),
       },
       transactions: transactions && {
         join: (handle, job) => {

@@ -43,11 +43,12 @@ export function storedSettlement<Outcome extends Settlement>(
   writer: ValueWriter,
   settlement: Outcome,
 ): Outcome {
-  const { result, error, progress, isKeyFault, isHeld } = settlement;
-  if ((result ?? error ?? progress) === undefined) return settlement;
+  const { result, error, progress, successor, isKeyFault, isHeld } = settlement;
+  if ((result ?? error ?? progress ?? successor) === undefined) return settlement;
   return {
     ...settlement,
     ...(result !== undefined && { result: writer.json('result', result) }),
+    ...(successor && { successor: { ...successor, job: storedJob(writer, successor.job) } }),
     // `explain` must be able to read the text of a key fault while keys are missing, and stores search for held jobs.
     ...(error !== undefined && !isKeyFault && !isHeld && { error: writer.error(error) }),
     ...(progress !== undefined && { progress: writer.json('progress', progress) }),

@@ -49,6 +49,7 @@ export type {
   ReconcileAnswer,
   ReconcileRequest,
   Settlement,
+  Successor,
   StreamCursor,
 } from './queue/exchange.js';
 export { type Finding, FINDING_CODES, type FindingCode, type FindingDraft } from './findings/finding.js';
@@ -194,6 +195,7 @@ export {
 export {
   type BatchState,
   type CheckedBatches,
+  type CheckedInboxes,
   type Moment,
   type NewBatch,
   type NewSignal,
@@ -214,6 +216,16 @@ export {
   type WaitEndings,
   type Woken,
 } from './steps/step-store.js';
+export {
+  backlogOf,
+  IN_INBOX,
+  type InboxChange,
+  type InboxesToCheck,
+  inboxOf,
+  type InboxSignal,
+  type UnheldInbox,
+} from './steps/inbox.js';
+export type { Chain } from '../jobs/values/job-extras.js';
 export { StoreError, type StoreFaultKind } from './faults/store-fault.js';
 export { ratchetError } from '../errors/catalogue.js';
 export type { Repair, StoreUpkeep, UpkeepTask } from './upkeep/store-upkeep.js';

@@ -152,6 +152,16 @@ function privateSteps(store: StepStore): StepStore {
     write,
     writeWithin: async (_, step) => (await write([step])).lost.length === 0,
     signal: (signal, transaction) => writeIn(transaction, () => store.signal(signal)),
+    post: async (signal, transaction) => {
+      if (!transaction) return await store.post(signal);
+      // The holder may change before the commit. Finding none makes the caller enqueue, which decides at once.
+      if (signal.to === 'holder' || signal.to.orNothing) return undefined;
+      await writeIn(transaction, () => store.post(signal).then(() => undefined));
+      return signal.to.id;
+    },
+    checkInboxes: 'takes no transaction',
+    changeInbox: 'takes no transaction',
+    countUnread: 'takes no transaction',
     closeBatch: (id, how, transaction) => writeIn(transaction, () => store.closeBatch(id, how)),
     openBatch: 'ignores its transaction',
     isWritable: 'ignores its transaction',

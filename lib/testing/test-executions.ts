@@ -378,7 +378,8 @@ export class TestExecutions {
     this.#emitSettled(job, settlement, tookMs);
     // Notify callers that are waiting for the job's result.
     this.parts.messages.signal({ kind: 'ended', jobId: job.id });
-    if (job.parentId) await this.parts.steps.childEnded(job.id);
+    if (job.parentId ?? job.businessKey ?? settlement.successor)
+      await this.parts.steps.recorded(job, settlement);
     return ranJob(job, outcomeOf(settlement), settlement, error);
   }
 

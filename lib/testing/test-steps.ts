@@ -4,6 +4,7 @@
  */
 
 import type { StepParts } from '../client/workflows/step-parts.js';
+import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**
@@ -38,9 +39,9 @@ export class TestSteps {
     return this.parts.waker.whenIdle();
   }
 
-  /** Reports that a child job has ended. This may complete the child's batch, which wakes the parent job. */
-  childEnded(jobId: string): Promise<void> {
-    this.parts.waker.childEnded(jobId);
+  /** Reports an outcome. It may complete a batch and so wake the parent job, or leave signals that need a new job. */
+  recorded(job: ClaimedJob, settlement: Settlement): Promise<void> {
+    this.parts.waker.recorded(job, settlement);
     return this.whenIdle();
   }
 
@@ -53,6 +54,7 @@ export class TestSteps {
     if (!(await store.isInUse())) return false;
     for (const id of this.batches()) waker.check(id);
     waker.signaled();
+    await waker.sweepInboxes();
     await this.whenIdle();
     return true;
   }

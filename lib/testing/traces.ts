@@ -9,6 +9,7 @@ import type { LimitStore } from '../store/limits/limit-store.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import { type Treatments, withTreatments } from '../support/with-members.js';
+import { inboxOf } from '../store/steps/inbox.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { SignalRef, TestTraces } from '../store/upkeep/test-support.js';
 
@@ -22,6 +23,7 @@ type Unrecorded =
 
 export class Traces {
   readonly signals: SignalRef[] = [];
+  readonly inboxes = new Set<string>();
   readonly batchIds = new Set<string>();
   readonly #jobIds = new Set<string>();
   readonly #found = new Set<string>();
@@ -64,8 +66,9 @@ export class Traces {
   /** Passes all recorded data to `work`, and forgets that data if `work` succeeds. */
   async erase(work: (traces: TestTraces) => Promise<void>): Promise<void> {
     const { jobIds, limitKeys } = this;
-    const [signals, batchIds] = [[...this.signals], [...this.batchIds]];
-    await work({ jobIds, signals, batchIds, limitKeys });
+    const [signals, inboxes, batchIds] = [[...this.signals], [...this.inboxes], [...this.batchIds]];
+    await work({ jobIds, signals, inboxes, batchIds, limitKeys });
+    for (const inbox of inboxes) this.inboxes.delete(inbox);
     for (const id of jobIds) this.#jobIds.delete(id);
     for (const id of batchIds) this.batchIds.delete(id);
     this.signals.splice(0, signals.length);
@@ -115,6 +118,15 @@ export class Traces {
         await steps.signal(signal, transaction);
         this.signals.push({ name: signal.name, key: signal.key, id: signal.id });
       },
+      post: (signal, transaction) => {
+        this.inboxes.add(inboxOf(signal.name, signal.businessKey));
+        return steps.post(signal, transaction);
+      },
+      // The inbox of another test must start no job for this test.
+      checkInboxes: (which) =>
+        steps.checkInboxes('inboxes' in which ? which : { inboxes: [...this.inboxes] }),
+      changeInbox: 'is recorded earlier',
+      countUnread: 'only reads',
       openBatch: (batch, transaction) => {
         this.batchIds.add(batch.id);
         return steps.openBatch(batch, transaction);

@@ -252,6 +252,17 @@ describe('on PostgreSQL, a job with steps', () => {
     expect(await (await scheduler.fork(job.id, { from: 'draft' })).result()).toEqual([1, 3]);
   });
 
+  it('is started by a signal, and hands the later signals to its successor', async () => {
+    const [Added, Cart] = [defineSignal<string>('added'), defineJob<string[], string[]>('cart')];
+    const cart = async (items: string[], ctx: JobContext): Promise<string[]> =>
+      items.length === 2 ? items : ctx.continue([...items, await ctx.waitForSignal('next', Added)]);
+    const { scheduler } = await apps.boot({ cart: [Cart, cart] });
+    const add = (item: string) =>
+      scheduler.signalOrStart(Added, item, { job: Cart, payload: [], businessKey: 'cart' });
+    const [first] = await Promise.all([add('tea'), add('milk')]);
+    expect(await first.result()).toEqual(['tea', 'milk']);
+  });
+
   it('is undone in reverse order when it fails', async () => {
     const undone: string[] = [];
     const { scheduler } = await apps.boot({

@@ -171,7 +171,7 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     buckets: store.buckets,
     limits: store.limits,
     // These nodes run no steps, and keep no statistics.
-    waker: { childEnded: () => {}, sweep: { startNow: () => {}, stop: async () => {} } },
+    waker: { childEnded: () => {}, recorded: () => {}, sweep: { startNow: () => {}, stop: async () => {} } },
     tally: { started: () => {}, settled: () => {} },
     encryption: undefined,
     archive: undefined,

@@ -10,6 +10,7 @@ import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type JobWithResult, withResult } from '../../jobs/values/result-codec.js';
+import { successorIn } from '../../jobs/values/continuation.js';
 import type { StoredResult } from '../../jobs/values/recorded.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
@@ -50,6 +51,8 @@ export interface JobState<Result = unknown> {
   readonly result?: StoredResult<Result>;
   /** Set if the job has succeeded, but its result was larger than `limits.resultBytes` or was unreadable. */
   readonly resultNotKept?: string;
+  /** The id of the job's successor, if the handler has called `ctx.continue`. Watch that job next. */
+  readonly continuedAs?: string;
 }
 
 /** The counts of the child jobs that a watched job waits for. Calls of `ctx.all` that run at the same time are added up. */
@@ -165,6 +168,7 @@ export class Watcher implements Awaiter {
     const line = status === 'succeeded' ? undefined : error?.slice(0, ERROR_HEAD_LENGTH).split('\n', 1)[0];
     // Apps send these updates to browsers, and 0.4.0 stored errors with their secrets.
     const headline = line && redactErrorText(line);
+    const continuedAs = successorIn(result);
     const text = JSON.stringify({
       id,
       name,
@@ -175,7 +179,7 @@ export class Watcher implements Awaiter {
       batch,
       step,
       error: headline,
-      result,
+      ...(continuedAs ? { continuedAs } : { result }),
     });
     if (text === this.#lastEmitted) return;
     this.#lastEmitted = text;

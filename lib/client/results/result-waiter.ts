@@ -37,6 +37,7 @@ import type { WatchedAnswer } from '../../store/jobs/watched-jobs.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
+import { successorIn } from '../../jobs/values/continuation.js';
 import { currentJob } from '../../jobs/current-job.js';
 import {
   AwaitAnnouncer,
@@ -187,7 +188,16 @@ export class ResultWaiter {
         return reject(reason);
       }
       const onLeave = running && this.#laneWaits.enter(running, job.about);
-      const call = new ResultCall(this.#withHistory(job.about), job.within, resolve, reject);
+      const startedMs = this.#parts.clock.monotonicMs();
+      // The result of a job that has continued is that of its successor, within the same timeout.
+      const follow = (value: unknown): void => {
+        const id = successorIn(value);
+        if (id === undefined) return resolve(value);
+        const usedMs = this.#parts.clock.monotonicMs() - startedMs;
+        const timeout = settings.timeout && Math.max(1, Math.round(settings.timeout - usedMs));
+        resolve(inOwnContext(() => this.#result({ id, about: job.about }, { ...settings, timeout })));
+      };
+      const call = new ResultCall(this.#withHistory(job.about), job.within, follow, reject);
       inOwnContext(() => this.#wait(job, settings, call, onLeave));
       if (this.#hasEndedWaits) void this.#abandonAfterPoll([[job.id, call]]);
     });

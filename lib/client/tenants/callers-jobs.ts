@@ -50,7 +50,7 @@ export function partsWithMaker(parts: JobSchedulerParts, maker: JobMaker): JobSc
 /** A new method of `JobScheduler` is not available to tenants until it is listed here. */
 // prettier-ignore
 const METHODS = [
-  'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
+  'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal', 'signalOrStart',
   'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
   'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard', 'fork',
 ] as const;

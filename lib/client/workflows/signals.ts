@@ -33,22 +33,42 @@ interface SavedSignal extends CallNote {
   readonly uncertainId?: string;
 }
 
-export function sendSignal(
-  { store, intake, maker, waker, onPerTenant }: StepParts,
-  signal: unknown,
-  payload: unknown,
-  options: unknown,
-): Promise<void> {
+/** Validates the definition of a signal, for `scheduler.signal` and `scheduler.signalOrStart`. */
+export function readSignal({ maker }: StepParts, call: string, signal: unknown) {
   const isSignal = (value: unknown): value is SignalDefinition =>
     isPlainObject(value) && typeof value['name'] === 'string' && typeof value['for'] === 'function';
   const definition = readStepInput(
-    'signal',
+    call,
     'signal',
     signal,
     accept.when(isSignal, 'a signal from defineSignal(). Pass the key as an option, and do not call for().'),
   );
   const { name, schema, instance } = definition;
   maker.route?.requireOwn(`The signal ${JSON.stringify(name)}`, instance);
+  // A signal's payload gets the same validation and size limit as a job's payload.
+  const asJob = { ...PLACEHOLDER_DEFINITION, name, schema };
+  return {
+    definition,
+    name,
+    scope: (): SignalScope | undefined => statedScopes.get(definition) ?? scopeOf(definition, maker),
+    capture: (payload: unknown): string | undefined => maker.capture(asJob, payload).json,
+    /** The promise may be awaited later, without an unhandled rejection in between. */
+    checkPayload: (payload: unknown): Promise<string> => {
+      const checking = maker.payload(asJob, payload);
+      checking.catch(() => undefined);
+      return checking;
+    },
+  };
+}
+
+export function sendSignal(
+  parts: StepParts,
+  signal: unknown,
+  payload: unknown,
+  options: unknown,
+): Promise<void> {
+  const { store, intake, maker, waker, onPerTenant } = parts;
+  const { definition, name, ...sent } = readSignal(parts, 'signal', signal);
   const rules = {
     key: SIGNAL_RULES.key,
     id: SIGNAL_RULES.key,
@@ -63,12 +83,9 @@ export function sendSignal(
     if (isPlainObject(options) && 'key' in options) rules.key(input.at('key'));
     return input.orEmpty().fields(rules);
   });
-  const scope = statedScopes.get(definition) ?? scopeOf(definition, maker);
+  const scope = sent.scope();
   if (definition.perTenant) onPerTenant();
-  // A signal's payload gets the same validation and size limit as a job's payload.
-  const asJob = { ...PLACEHOLDER_DEFINITION, name, schema };
-  const checking = maker.payload(asJob, payload);
-  checking.catch(() => undefined);
+  const checking = sent.checkPayload(payload);
   const send = (id: string): Promise<void> =>
     intake.choose({ name: 'scheduler.signal', isSignal: true }, transaction, (chosen) =>
       intake.within(
@@ -79,7 +96,7 @@ export function sendSignal(
     );
   const id = givenId ?? newId();
   const recorder = recorderOfCaller();
-  const json = recorder && maker.capture(asJob, payload).json;
+  const json = recorder && sent.capture(payload);
   if (!recorder || json === undefined) return send(id);
   const isJoined = Boolean(transaction ?? intake.inTransaction());
   return recorder.makeOnce({

@@ -10,9 +10,12 @@ import { nodesNamed } from '../../store/findings/words.js';
 import type { ReasonStore } from '../../store/operations/reason-store.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { inOwnContext } from '../../support/timing/clock.js';
+import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
 import { Batches, type BatchesParts } from './batches.js';
 import { JobControl } from '../control/job-control.js';
 import type { JobMaker } from '../enqueue/job-maker.js';
+import { InboxKeeper } from './inbox-keeper.js';
+import { Successors } from './successors.js';
 import { Waker } from './waker.js';
 
 export class StepParts {
@@ -21,6 +24,9 @@ export class StepParts {
   readonly maker: JobMaker;
   readonly waker: Waker;
   readonly batches: Batches;
+  readonly successors: Successors;
+  /** Keeps the calls of `signalOrStart` for one key, or in one transaction, in their order. */
+  readonly sending = new KeyedMutex();
   readonly logger: EngineLogger;
 
   constructor(
@@ -34,7 +40,9 @@ export class StepParts {
     this.intake = intake;
     this.maker = maker;
     this.logger = events.logger.named('RatchetSteps');
-    this.waker = new Waker(store, messages, control, this.logger);
+    this.successors = new Successors(maker, messages, events);
+    const keeper = new InboxKeeper(store, jobs, intake, this.logger);
+    this.waker = new Waker(store, messages, control, keeper, this.successors, this.logger);
     this.batches = new Batches(parts, this.waker);
   }
 }

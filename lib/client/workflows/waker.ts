@@ -1,16 +1,22 @@
 /**
- * Wakes jobs that are waiting for a signal or for a batch of child jobs. `Batches`, `sendSignal` and the code that ends
+ * Wakes jobs that are waiting for a signal or for a batch of child jobs, and checks the inboxes of business keys.
+ * `Batches`, `sendSignal` and the code that ends
  * jobs notify this class after their commits, but only to save time. A process may die before that notification, so
  * every worker also runs a periodic check (the sweep) that wakes the jobs.
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { batchIdOf } from '../../jobs/definition/batches.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
-import type { CheckedBatches, StepStore } from '../../store/steps/step-store.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import { inboxOf } from '../../store/steps/inbox.js';
+import type { CheckedBatches, StepStore, Woken } from '../../store/steps/step-store.js';
 import { realTime, Waiters, within } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import type { JobControl } from '../control/job-control.js';
+import type { InboxKeeper } from './inbox-keeper.js';
+import type { Successors } from './successors.js';
 
 /** The interval of the sweep, the periodic task that wakes waiting jobs and ends finished batches. */
 const SWEEP_MS = 1_000;
@@ -25,6 +31,8 @@ const USAGE_CHECK_MS = 30_000;
  */
 const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
+/** At most this many inboxes without a job are handled at once. The sweep finds the others again. */
+const MAX_UNHELD = 200;
 
 export class Waker extends Loop {
   /**
@@ -33,18 +41,29 @@ export class Waker extends Loop {
    */
   readonly sweep: PeriodicTask;
   readonly #batches = new Set<string>();
-  readonly #stopping = new Map<string, Promise<void>>();
+  readonly #inboxes = new Set<string>();
+  /** The work that runs outside the loop because it may take long, by the id of its batch or inbox. */
+  readonly #apart = new Map<string, Promise<void>>();
+  /** The inboxes that must be checked once the keeper has finished with them. */
+  readonly #checkAgain = new Set<string>();
+  /** The inboxes whose job had a locked row. They are checked again with the next wake. */
+  readonly #locked = new Set<string>();
   readonly #idle = new Waiters();
   #wakeAtMs = Infinity;
   #lockedRetries = 0;
   #isInUse = false;
+  /** Batches and inboxes take turns, so that a stream of signals cannot hold up the batches. */
+  #isInboxTurn = false;
   #usageCheckedAtMs = -Infinity;
   #sweptUpTo: string | undefined;
+  #inboxesSweptUpTo: string | undefined;
 
   constructor(
     private readonly store: StepStore,
     private readonly messages: ClusterMessages,
     private readonly control: JobControl,
+    private readonly keeper: InboxKeeper,
+    private readonly successors: Pick<Successors, 'announce'>,
     private readonly logger: EngineLogger,
   ) {
     super(realTime, (error) => this.#failed(error));
@@ -87,15 +106,48 @@ export class Waker extends Loop {
     if (batchId !== undefined) this.check(batchId);
   }
 
+  /** Call this after the outcome of an execution was committed. */
+  recorded(
+    {
+      id,
+      name,
+      parentId,
+      businessKey,
+      metadata,
+    }: Pick<ClaimedJob, 'id' | 'name' | 'parentId' | 'businessKey' | 'metadata'>,
+    { outcome, successor }: Settlement,
+  ): void {
+    if (parentId) this.childEnded(id);
+    if (successor) this.successors.announce(successor);
+    if (businessKey === undefined || (outcome !== 'succeeded' && outcome !== 'failed')) return;
+    if (extrasOf(metadata)?.hasInbox) this.posted(inboxOf(name, businessKey));
+  }
+
+  /** Call this after a signal in this inbox was committed. */
+  posted(inbox: string): void {
+    this.#isInUse = true;
+    this.#lockedRetries = 0;
+    this.#inboxes.add(inbox);
+    this.trigger();
+  }
+
+  /** Checks the next page of all inboxes. */
+  async sweepInboxes(): Promise<void> {
+    const { streams, unheld, next } = await this.store.checkInboxes({ after: this.#inboxesSweptUpTo });
+    this.#inboxesSweptUpTo = next;
+    this.#announce(streams);
+    for (const { inbox } of unheld) this.posted(inbox);
+  }
+
   /**
-   * Resolves when all requested work is done: waking jobs, checking whether batches have ended, and canceling their
-   * jobs.
+   * Resolves when all requested work is done: waking jobs, starting jobs for inboxes, checking whether batches have ended,
+   * and canceling their jobs.
    */
   async whenIdle(): Promise<void> {
     do {
-      await Promise.all(this.#stopping.values());
+      await Promise.all(this.#apart.values());
       await this.#idle.wait(this.state === 'resting' || this.state === 'stopped');
-    } while (this.#stopping.size > 0);
+    } while (this.#apart.size > 0);
   }
 
   async close(): Promise<void> {
@@ -106,6 +158,8 @@ export class Waker extends Loop {
   protected override round(): Promise<unknown> | number {
     const waitMs = this.#wakeAtMs - realTime.monotonicMs();
     if (waitMs <= 0) return this.#wake();
+    if (this.#inboxes.size > 0 && (this.#batches.size === 0 || (this.#isInboxTurn = !this.#isInboxTurn)))
+      return this.#checkInboxes();
     if (this.#batches.size > 0) {
       const ids = [...this.#batches];
       this.#batches.clear();
@@ -117,27 +171,65 @@ export class Waker extends Loop {
 
   async #wake(): Promise<void> {
     this.#wakeAtMs = Infinity;
+    for (const inbox of this.#locked) this.#inboxes.add(inbox);
+    this.#locked.clear();
     const { streams, again } = await this.store.wake();
     this.logger.resolved('WAITS_NOT_WOKEN');
+    this.#announce(streams);
+    this.#wakeAgain(again);
+  }
+
+  #announce(streams: Woken['streams']): void {
     for (const { lane, priority, behind } of streams)
       this.messages.newWork(lane, priority, behind ? { behind } : {});
+  }
+
+  #wakeAgain(again: Woken['again']): void {
     const inMs = again === 'now' ? 0 : again && LOCKED_RETRY_DELAYS_MS[this.#lockedRetries++];
     if (inMs !== undefined) this.#wakeAtMs = Math.min(this.#wakeAtMs, realTime.monotonicMs() + inMs);
+  }
+
+  /** Only this method hands inboxes to the keeper, so no reply can be older than the keeper's last change. */
+  async #checkInboxes(): Promise<void> {
+    const { busy = [], inboxes = [] } = Object.groupBy(this.#inboxes, (inbox) =>
+      this.#apart.has(inbox) ? 'busy' : 'inboxes',
+    );
+    this.#inboxes.clear();
+    for (const inbox of busy) this.#checkAgain.add(inbox);
+    if (inboxes.length === 0) return;
+    const { streams, again, unheld } = await this.store.checkInboxes({ inboxes });
+    if (again) for (const inbox of inboxes) this.#locked.add(inbox);
+    this.#wakeAgain(again);
+    this.#announce(streams);
+    if (this.state === 'stopped') return;
+    for (const one of unheld.slice(0, Math.max(0, MAX_UNHELD - this.#apart.size))) {
+      const { inbox } = one;
+      this.#runApart(
+        inbox,
+        this.keeper.handle(one),
+        () => this.#checkAgain.delete(inbox) && this.posted(inbox),
+      );
+    }
+  }
+
+  #runApart(id: string, work: Promise<unknown>, onEnd?: () => unknown): void {
+    const end = (): void => {
+      this.#apart.delete(id);
+      onEnd?.();
+    };
+    this.#apart.set(id, work.then(end));
   }
 
   #checked({ ended, stopping }: CheckedBatches): void {
     if (ended.length > 0) this.signaled();
     for (const batchId of stopping) {
-      if (this.#stopping.has(batchId)) continue;
+      if (this.#apart.has(batchId)) continue;
       // Cancel the jobs outside the loop, because a million jobs take a long time. Each canceled job triggers another
       // check of the batch.
       const canceled = this.control
         .bulk('cancel', { kind: 'cancel' }, { batchId }, undefined)
         .then(undefined, (error: unknown) => this.#failed(error));
-      this.#stopping.set(
-        batchId,
-        canceled.then(() => void this.#stopping.delete(batchId)),
-      );
+      this.#runApart(batchId, canceled);
     }
   }
 
@@ -152,6 +244,7 @@ export class Waker extends Loop {
     this.#sweptUpTo = checked.next;
     this.#checked(checked);
     this.signaled();
+    await this.sweepInboxes();
   }
 
   #failed(error: unknown): void {

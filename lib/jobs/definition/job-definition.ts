@@ -563,6 +563,19 @@ export abstract class JobContext<out P = unknown> {
    * if (charge.declined) ctx.cancel('The card was declined.');
    */
   abstract cancel(reason: string): never;
+  /**
+   * Ends this job as a success, and in the same commit enqueues a successor: a job of the same definition, with this payload
+   * and no recorded steps. The successor gets the job's business key, its options and the signals that the job has not received.
+   * Use this in a loop that would otherwise reach the limit of 10 000 steps. `result()` of a handle waits for the last successor.
+   *
+   * The promise never resolves, so `finally` blocks do not run. An invalid payload fails the execution, as an error of the handler does.
+   *
+   * @throws `STEPS_UNSUPPORTED` inside a step, and in the job of a schedule, of a batch, of `ctx.call` or of a failure handler.
+   *
+   * @example
+   * if (handled === 500) return ctx.continue({ accountId, balance });
+   */
+  abstract continue(payload: P): Promise<never>;
 }
 
 /**

@@ -7,6 +7,14 @@ import { jsonText } from './json-writer.js';
 
 export const EXTRAS_KEY = 'ratchet:extras';
 
+/** A series of jobs, each of which has handed over to the next with `ctx.continue`. */
+export interface Chain {
+  /** The id of the first job. */
+  readonly id: string;
+  /** When the first job was enqueued, in milliseconds since 1970. */
+  readonly startedAtMs: number;
+}
+
 export interface JobExtras {
   /** The value that the module option `context.capture` returned when the job was enqueued. */
   readonly context?: unknown;
@@ -28,6 +36,10 @@ export interface JobExtras {
   readonly inheritedTags?: readonly string[];
   /** Set if the payload was given without the definition and without a version. It may then be newer than the job's version says. */
   readonly hasNoVersion?: true | undefined;
+  /** Set for a job that `ctx.continue` has created. */
+  readonly chain?: Chain | undefined;
+  /** Set if `signalOrStart` has started the job or its chain, so that the key's inbox is checked as soon as the job ends. */
+  readonly hasInbox?: true | undefined;
   /** The JSON text of the job's `Pins` (pins.ts). It is a string, so that a store neither reads nor reorders it. */
   readonly pins?: string | undefined;
   /** Says where a fork came from. Read this field with `forkOf`. */

@@ -5,6 +5,8 @@
  * jobs of one lane and one priority, sorted by due time.
  */
 
+import type { ClaimRef } from './claim-ref.js';
+import type { NewJob } from '../jobs/new-job.js';
 import type { JobAttributes } from '../../jobs/definition/job-attributes.js';
 import type { ExecutionOutcome } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
@@ -17,11 +19,7 @@ export interface HandlerFilter {
   readonly version: number;
 }
 
-/** Identifies one claim of a job. Each new claim of the same job has a higher `claimSeq`. */
-export interface ClaimRef {
-  readonly id: string;
-  readonly claimSeq: string;
-}
+export type { ClaimRef };
 
 /** The outcome of one execution. The store records it only if `id` and `claimSeq` match the job's current claim. */
 export interface Settlement {
@@ -39,6 +37,8 @@ export interface Settlement {
   readonly delayMs?: number;
   /** True if the job has `history: 'drop'`, so the store keeps nothing after a success. */
   readonly drop?: boolean;
+  /** Set with the outcome `succeeded` if the handler has called `ctx.continue`. */
+  readonly successor?: Successor;
   /** The last value passed to `ctx.progress()`, as JSON text. */
   readonly progress?: string;
   /**
@@ -88,6 +88,15 @@ export interface Settlement {
    * does not count as an execution.
    */
   readonly limits?: JobPermits & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
+}
+
+/**
+ * The job that continues a job. The store inserts it in the commit that ends the job, without checking its business key,
+ * which is that of the job. In the same commit, the store notes for the chain which signals the job has received.
+ */
+export interface Successor {
+  readonly job: NewJob;
+  readonly chainId: string;
 }
 
 /** The latest `ctx.progress()` value of a running job. */

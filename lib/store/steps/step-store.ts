@@ -7,7 +7,9 @@ import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
 import type { BatchCounts, BatchProgress } from '../../jobs/definition/batches.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { StepInfo, StepKind, StepState } from '../../jobs/definition/steps.js';
-import type { ClaimRef } from '../queue/exchange.js';
+import type { Chain } from '../../jobs/values/job-extras.js';
+import type { ClaimRef } from '../queue/claim-ref.js';
+import type { InboxChange, InboxesToCheck, InboxSignal, UnheldInbox } from './inbox.js';
 
 /** The names of internal entries that are saved among a job's steps. A store writes or reads these entries itself. */
 export const NOTES = {
@@ -214,6 +216,16 @@ export interface WaitCheck extends ClaimRef {
    * {@link WaitBranch} that needs one, and then this many more. If `undefined`, no signals are read at all.
    */
   readonly signalsAhead: number | undefined;
+  /**
+   * The inbox of the job's business key. Each branch for a signal is then listed twice: the second time with the `source`
+   * `IN_INBOX` plus the signal's name, which has the inbox's unread signals of that name.
+   */
+  readonly inbox?: string | undefined;
+  /**
+   * Set for a successor (see `Settlement.successor`). Signals then count from the start of the chain instead of the job's
+   * enqueue, and the job does not get those that an earlier job of the chain has received.
+   */
+  readonly chain?: Chain | undefined;
 }
 
 /** A point in time by the store's clock. `rank` orders events that have the same time. */
@@ -307,6 +319,12 @@ export interface Woken {
    * had locked a job.
    */
   readonly again: 'now' | 'soon' | undefined;
+}
+
+export interface CheckedInboxes extends Woken {
+  readonly unheld: readonly UnheldInbox[];
+  /** The value to pass as `after`, if more inboxes may follow. */
+  readonly next: string | undefined;
 }
 
 export interface NewBatch {
@@ -403,6 +421,9 @@ export abstract class StepStore<Tx = unknown> {
    * Marks the given waits as finished, and saves `{ key, value }` as the result of each. Returns those results, keyed
    * by job id and wait name. If a signal no longer exists, the job keeps waiting. Each job appears at most once in
    * `jobs`, and the call may be repeated.
+   *
+   * A signal of an inbox becomes read in the same commit, unless another wait has read it. The job then also becomes the
+   * `jobId` of the newest unread signal, which is no longer set aside.
    */
   abstract endWaits(
     jobs: readonly WaitEndings[],
@@ -430,12 +451,26 @@ export abstract class StepStore<Tx = unknown> {
   /** Like `isAwaited`, but counts only `perTenant` waits: those of `signal.tenant`, or else those of any tenant. */
   abstract isAwaitedPerTenant(signal: Pick<NewSignal, 'name' | 'key' | 'tenant'>): Promise<boolean>;
   /**
-   * Returns `true` if any job is waiting for a signal or has yet to be woken, or if any batch of child jobs is
-   * unfinished. A job that only waits for a timer does not count.
+   * Returns `true` if any job is waiting for a signal or has yet to be woken, if any inbox needs checks, or if any batch
+   * of child jobs is unfinished. A job that only waits for a timer does not count.
    */
   abstract isInUse(): Promise<boolean>;
-  /** Deletes all signals that this tenant has sent, and returns their number. The call may be repeated. */
+  /** Deletes all signals that this tenant has sent, also in inboxes, and returns their number. The call may be repeated. */
   abstract removeTenant(tenant: string): Promise<number>;
+
+  /**
+   * Appends a signal to an inbox without waking any job, and returns the id of the job that `to` means. For a repeat, that
+   * may be the job of the first signal. Returns `undefined` if the signal was not stored for lack of that job.
+   */
+  abstract post(signal: InboxSignal, transaction?: Tx): Promise<string | undefined>;
+  /**
+   * Checks the inboxes that have unread signals which are not set aside: the given ones, or one page of all. If the key has
+   * a live job of the inbox's name, that job is woken for new signals as by {@link StepStore.wake}. Unless it is being
+   * undone, it also becomes the `jobId` of the newest signal. The other inboxes are returned. Must not wait for locks.
+   */
+  abstract checkInboxes(which: InboxesToCheck): Promise<CheckedInboxes>;
+  abstract changeInbox(change: InboxChange): Promise<void>;
+  abstract countUnread(inbox: string): Promise<number>;
 
   /**
    * Creates the batch unless it exists, and returns its state. The batch's jobs are inserted separately, by

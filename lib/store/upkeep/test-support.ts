@@ -59,6 +59,7 @@ export interface TestTraces {
    */
   readonly jobIds: readonly string[];
   readonly signals: readonly SignalRef[];
+  readonly inboxes: readonly string[];
   readonly batchIds: readonly string[];
   /**
    * The keys of limits to reset. The store forgets the job starts that count against each key's rate limit, and any

@@ -167,6 +167,10 @@ export class MemoryQueue implements JobQueue {
       this.session.data.limits.keepPermits(job, settlement.keepPermitsMs, now);
       const failureJob = jobs.apply(job, change);
       if (failureJob) spawned.push({ lane: failureJob.state.lane, priority: failureJob.priority });
+      if (settlement.successor) {
+        this.session.data.steps.noteTaken(job, settlement.successor.chainId);
+        jobs.add(settlement.successor.job, now);
+      }
       if (change.undoCause) undoing.push(job.id);
       if (settlement.drop && change.state.status === 'succeeded') jobs.delete(job);
     }

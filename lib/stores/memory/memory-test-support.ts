@@ -83,7 +83,7 @@ export function memoryTestSupport(session: MemorySession): TestSupport {
 
 function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<TestTraces> | 'all'): void {
   const all = traces === 'all';
-  const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
+  const { jobIds = [], signals = [], inboxes = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
   const family = new Set(jobIds);
   const shouldErase = (jobId = ''): boolean => all || family.has(jobId);
   for (let known = 0; known < family.size;) {
@@ -99,6 +99,7 @@ function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<Tes
   }
   const identities = new Set(signals.map(identityOf));
   steps.deleteSignals(({ identity }) => all || identities.has(identity));
+  steps.inboxes.delete(({ inbox }) => all || inboxes.includes(inbox));
   limits.kept = limits.kept.filter(({ id }) => !shouldErase(id));
   const permits = new Set(limitKeys.map(({ limit, key }) => limitKeyId(limit, key)));
   for (const byPermit of [limits.starts, limits.holdsMs, limits.breakers.byId])

@@ -49,7 +49,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   for (const [id, at] of data.discardedAt) if (isOlder(at, DISCARD_NOTE_MS)) data.discardedAt.delete(id);
   data.appLocks.deleteExpired(now);
-  data.steps.retain(findOldestJob(data)?.createdAt ?? now);
+  data.steps.retain(findOldestJob(data)?.createdAt ?? now, now);
   data.batches.retain(request.historyMs, now);
   return {
     deadLettersDeleted,

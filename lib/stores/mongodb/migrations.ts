@@ -19,6 +19,7 @@ import { realTime, sleep, within } from '../../support/timing/clock.js';
 import { type CollectionPlan, FIRST_COLLECTIONS } from './0001-collections.js';
 import { TENANT_INDEXES } from './0002-tenants.js';
 import { DEBOUNCE_INDEXES } from './0003-debounce-keys.js';
+import { INBOX_COLLECTIONS } from './0003-inboxes.js';
 import { type CollectionName, COLLECTIONS } from './collections.js';
 import { tolerate } from './commands.js';
 import type { Database } from './database.js';
@@ -70,7 +71,7 @@ export const MIGRATIONS: readonly Migration[] = [
     version: 3,
     name: 'recent nodes',
     compatibleFrom: 2,
-    creates: DEBOUNCE_INDEXES,
+    creates: { ...DEBOUNCE_INDEXES, ...INBOX_COLLECTIONS },
     check: refuseOldNodes,
     change: { locks: 'node', run: shutOutOldNodes },
   },

@@ -22,7 +22,7 @@ import {
   scheduleUpdate,
   waitingOf,
 } from './schedules/schedule-documents.js';
-import { batchesOf, identityOf, signalsOf } from './steps/step-documents.js';
+import { batchesOf, identityOf, inboxesOf, signalsOf } from './steps/step-documents.js';
 
 const ERASED: readonly CollectionName[] = [
   'job',
@@ -31,6 +31,7 @@ const ERASED: readonly CollectionName[] = [
   'step',
   'key',
   'signal',
+  'inbox',
   'batch',
   'key_queue',
 ];
@@ -137,7 +138,7 @@ async function erase(database: Database, traces: Partial<TestTraces> | 'all'): P
     await resetLimitKeys(database, {});
     return;
   }
-  const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = traces;
+  const { jobIds = [], signals = [], inboxes = [], batchIds = [], limitKeys = [] } = traces;
   for (let ids = jobIds; ids.length > 0;) {
     const given = { $in: ids };
     // A deleted job may have blocked its key queue, which then has no hint.
@@ -153,6 +154,7 @@ async function erase(database: Database, traces: Partial<TestTraces> | 'all'): P
   }
   if (signals.length > 0)
     await signalsOf(database).deleteMany({ identity: { $in: signals.map(identityOf) } });
+  if (inboxes.length > 0) await inboxesOf(database).deleteMany({ inbox: { $in: inboxes } });
   if (batchIds.length > 0) await batchesOf(database).deleteMany({ _id: { $in: batchIds } });
   if (limitKeys.length > 0) await resetLimitKeys(database, { _id: { $in: limitKeys.map(limitKeyId) } });
   // A hint may describe a deleted job, or a time after a move of the clock.

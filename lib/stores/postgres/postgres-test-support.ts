@@ -17,12 +17,12 @@ export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number)
     prepare: () => jobStore.ensurePartitions(1),
     async erase(traces) {
       const all = traces === 'all';
-      const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
+      const { jobIds = [], signals = [], inboxes = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
       const permits = limitKeys.map(({ limit, key }) => permitText(limit, key));
       if (all || jobIds.length > 0) await session.app(eraseJobs, [all ? null : jobIds]);
       if (all || permits.length > 0) await session.app(eraseRates, [all ? null : permits]);
-      if (all || signals.length + batchIds.length > 0)
-        await session.app(eraseSent, [all, jsonText(signals), batchIds]);
+      if (all || signals.length + inboxes.length + batchIds.length > 0)
+        await session.app(eraseSent, [all, jsonText(signals), batchIds, inboxes]);
     },
     async keepPermits({ id, claimSeq, permits = [] }, bucketId, forMs) {
       const keys = permits.map(({ limit, key }) => permitText(limit, key));
@@ -74,12 +74,13 @@ const isSignalOf = (list: string): string =>
   `(name, key, id) in (select * from json_to_recordset(${list}::json) as g (name text, key text, id text))`;
 
 /**
- * Deletes signals and batches. If `$1` is true, all are deleted. Otherwise, only the signals in `$2` and the batches
- * with the ids in `$3` are deleted.
+ * Deletes signals and batches. If `$1` is true, all are deleted. Otherwise, only the signals in `$2`, the batches
+ * with the ids in `$3` and the inboxes in `$4` are deleted.
  */
 const eraseSent: MakeStatement = (schema) => ({
   text: `
-with signals as (delete from ${schema}.signal where $1::boolean or ${isSignalOf('$2')})
+with signals as (delete from ${schema}.signal where $1::boolean or ${isSignalOf('$2')}),
+posted as (delete from ${schema}.inbox where $1::boolean or inbox = any ($4::uuid[]))
 delete from ${schema}.batch where $1::boolean or id = any ($3::uuid[])`,
 });
 

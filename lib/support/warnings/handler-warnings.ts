@@ -6,6 +6,9 @@
 export const HANDLER_WARNINGS = {
   CALLED_TOO_LATE: `[once for each <jobName> and <call>] <call> has no effect, because it was called after <when>. Await
     everything that the handler starts.`,
+  SIGNALS_IGNORED: `[every 1m for each <jobName>] Job <jobName:value> was started for the unread signals of the business key
+    <key:value>, but has succeeded without receiving any of them. They wait for the key's next job. Make the handler wait for each signal
+    that signalOrStart sends to it.`,
   OBSERVABLE_STILL_OPEN: `<subject> returned an Observable that is still open after <seconds> s. The job waits until the
     Observable completes. If it never completes, end it with take(1) or timeout().`,
   OBSERVABLE_TEARDOWN_FAILED: '<subject> returned an Observable whose teardown failed. <headline>',

@@ -81,6 +81,8 @@ export const NOTICES = {
     normal way instead, which is slower.`,
   WAITS_NOT_WOKEN: `[until resolved] Jobs that wait for a signal or a batch could not be woken. A worker tries again
     every second. Error: <error>`,
+  SIGNALS_WITHOUT_JOB: `[every 1m for each <jobName>] Job <jobName:value> could not be started for the unread signals of the
+    business key <key:value>. The signals are kept, and a worker tries again every second. Error: <error>`,
   COMMITS_NOT_CHECKED: `[until resolved] Could not check whether transactions with new jobs have been committed. Until
     the check works again, such jobs start at the next poll. The cause: <error>`,
   METRICS_INCOMPLETE: `[until resolved for each <subject>] The metrics do not include <subject>, because a query failed.

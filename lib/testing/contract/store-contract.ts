@@ -34,6 +34,7 @@ import { describeBatches } from './store/steps/batches.js';
 import { describeForks } from './store/steps/forks.js';
 import { describeRecords } from './store/steps/records.js';
 import { describeUndo } from './store/steps/undo.js';
+import { describeInboxes } from './store/steps/inboxes.js';
 import { describeSignals, describeWaits } from './store/steps/waits.js';
 import { type StoreSubject, StoreSuite } from './store/subject.js';
 import { describeTestSupport } from './store/test-support.js';
@@ -95,6 +96,7 @@ export function describeStoreContract(
     describeCases(suite, 'support for a worker', describeWorkerSupport);
     describeCases(suite, 'steps: records', describeRecords);
     describeCases(suite, 'steps: waits', describeWaits);
+    describeCases(suite, 'steps: inboxes and successors', describeInboxes);
     describeCases(suite, 'steps: signals', describeSignals);
     describeCases(suite, 'steps: batches', describeBatches);
     describeCases(suite, 'steps: undo', describeUndo);

@@ -79,6 +79,8 @@ export interface RecordedCalls {
   readonly snoozeMs: number | undefined;
   /** The reason that was passed to `ctx.cancel`. */
   readonly cancelReason: string | undefined;
+  /** Set if the handler has called `ctx.continue`. Here that call resolves, so that the test gets the handler back. */
+  readonly continued: { readonly payload: unknown } | undefined;
   /** The jobs of `ctx.enqueue` and `ctx.all`, without the jobs of transactional steps that have failed. */
   readonly children: readonly {
     readonly id: string;

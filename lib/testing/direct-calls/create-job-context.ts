@@ -213,6 +213,7 @@ class DirectContext extends JobContext implements TestJobContext {
     progress: [],
     snoozeMs: undefined,
     cancelReason: undefined,
+    continued: undefined,
     children: [],
     logs: [],
     steps: [],
@@ -318,6 +319,11 @@ class DirectContext extends JobContext implements TestJobContext {
     const allowed = `cannot be set inside step "${step?.name}". Call ctx.snooze outside the step.`;
     if (step) throw ratchetError('INVALID_STEP', 'ctx.snooze', 'delay', delay, allowed);
     this.recorded.snoozeMs = ms;
+  }
+
+  override continue(payload?: unknown): Promise<never> {
+    this.recorded.continued ??= { payload };
+    return Promise.resolve(undefined as never);
   }
 
   override cancel(reason: string): never {

@@ -244,8 +244,8 @@ export class Outbox {
 
   add(claimed: JobFacts, settlement: Settlement, beganMs?: number, tookMs?: number): Outcome {
     const job = factsOf(claimed);
-    const { result = '', error = '', progress = '' } = settlement;
-    const bytes = result.length + error.length + progress.length;
+    const { result = '', error = '', progress = '', successor } = settlement;
+    const bytes = result.length + error.length + progress.length + (successor?.job.payload.length ?? 0);
     const outcome: Outcome = {
       job,
       settlement,

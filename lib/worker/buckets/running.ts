@@ -44,6 +44,8 @@ export interface SlotHolder {
 /** Wakes a job that waits for its children. */
 export interface ParentWaker {
   childEnded(jobId: string): void;
+  /** Called for each outcome that the recorder has committed. */
+  recorded(job: JobFacts, settlement: Settlement): void;
 }
 
 export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {

@@ -192,6 +192,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     return Promise.reject(noSteps('waitForAny'));
   }
 
+  override continue(): Promise<never> {
+    return Promise.reject(noSteps('continue'));
+  }
+
   override commit(): Promise<never> {
     return Promise.reject(noSteps('commit'));
   }

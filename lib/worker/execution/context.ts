@@ -106,6 +106,8 @@ export interface ContextOwner extends HoldFallback {
   readonly isCanceled: boolean;
   /** Cancels the job. Returns the error that stops the handler, or undefined if the handler must continue. */
   cancel(reason: string): Error | undefined;
+  /** Implements `ctx.continue`, once `stepsFor` has accepted the job. */
+  continueAs(payload: unknown): Promise<never>;
 }
 
 /**
@@ -424,6 +426,10 @@ export class ExecutionContext
       'call',
       (steps) => steps.call(name, definition, payload, options) as Promise<never>,
     );
+  }
+
+  override continue(payload: unknown): Promise<never> {
+    return this.#withSteps('continue', () => this.#owner.continueAs(payload));
   }
 
   override defer(cleanup: unknown): void {

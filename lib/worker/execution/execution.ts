@@ -188,6 +188,10 @@ export class Execution implements Stages, ContextOwner {
     return this.#parts.interruptions.cancel(reason);
   }
 
+  continueAs(payload: unknown): Promise<never> {
+    return this.#parts.runner.continueAs(payload);
+  }
+
   isLastAttempt(step: FailedStep | undefined): boolean {
     return this.#parts.call.isLastAttempt(step, this.steps);
   }

@@ -11,6 +11,7 @@ import { MAX_STEPS_VERSION, payloadVersion } from '../../jobs/definition/steps.j
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
 import type { BreakerWatch } from '../limits/breakers.js';
+import { continuationOf } from '../steps/continuation.js';
 import { JobSteps } from '../steps/job-steps.js';
 import type { Journal } from '../steps/journal.js';
 import { endOfUnreadable, type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
@@ -49,6 +50,8 @@ export interface OrdinaryParts {
 export class OrdinaryRunner implements Runner {
   abandoned: AbandonedSteps | undefined;
   #steps: JobSteps | undefined;
+  /** True once `ctx.continue` has taken the place of the handler's own end. */
+  #isContinuing = false;
 
   constructor(private readonly parts: OrdinaryParts) {}
 
@@ -82,6 +85,20 @@ export class OrdinaryRunner implements Runner {
     return steps;
   }
 
+  continueAs(payload: unknown): Promise<never> {
+    const { node, job, handler, context } = this.parts;
+    if (!this.#isContinuing) {
+      const making = continuationOf(node.steps, job, handler, context, payload);
+      this.#isContinuing = true;
+      void Promise.resolve().then(() => context.noteReturn());
+      making.then(
+        (continuation) => this.#handlerReturned(continuation),
+        (error: unknown) => this.#handlerEnded({ error }),
+      );
+    }
+    return new Promise(() => undefined);
+  }
+
   settlementOfTimeout(timeout: Error): Settlement | Promise<Settlement | undefined> {
     const { job, outcome, decision, node } = this.parts;
     const steps = this.#steps;
@@ -100,8 +117,8 @@ export class OrdinaryRunner implements Runner {
   #callHandler(): void {
     const { stages, inJob } = this.parts;
     inJob(() => stages.callHandler()).then(
-      (result) => this.#handlerReturned(result),
-      (error: unknown) => this.#handlerEnded({ error }),
+      (result) => this.#isContinuing || this.#handlerReturned(result),
+      (error: unknown) => this.#isContinuing || this.#handlerEnded({ error }),
     );
   }
 

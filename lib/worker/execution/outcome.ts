@@ -52,6 +52,8 @@ import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../limits/breakers.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
+import { continuedResult } from '../../jobs/values/continuation.js';
+import { Continuation } from '../steps/continuation.js';
 import type { FailedStep, StepsLog, StepsOutcome } from '../steps/step.js';
 import { troubleIn } from '../steps/trouble.js';
 import type { HeldWorkflows } from './held-workflows.js';
@@ -193,6 +195,8 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   succeeded(value: unknown): Settlement {
+    if (value instanceof Continuation)
+      return { ...this.succeeded(continuedResult(value.successor.job.id)), successor: value.successor };
     const drop = this.definition.history === 'drop' && !extrasOf(this.job.metadata)?.isCalled;
     const result = drop ? undefined : encodeResult(value, this.parts.settings.limits.resultBytes);
     if (result?.replaced !== undefined) this.log.warn('RESULT_NOT_STORED', { error: result.replaced });

@@ -57,6 +57,8 @@ export interface Runner {
    * @throws with the code `STEPS_UNSUPPORTED` if this job cannot have steps.
    */
   stepsFor(method: string): JobSteps;
+  /** Implements `ctx.continue`. The promise never settles. */
+  continueAs(payload: unknown): Promise<never>;
   /** Returns the settlement for a timeout, or a promise if the database must answer first. The promise never rejects. */
   settlementOfTimeout(timeout: Error): Settlement | Promise<Settlement | undefined>;
   /** Stops the work that surrounds the handler, although the handler may still run. */

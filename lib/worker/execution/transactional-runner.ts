@@ -66,6 +66,10 @@ export class TransactionalRunner implements Runner {
     if (this.#isOutdated) throw new Error(OUTDATED);
   }
 
+  continueAs(): never {
+    return this.stepsFor('continue');
+  }
+
   stepsFor(method: string): never {
     throw ratchetError('STEPS_UNSUPPORTED', `ctx.${method}`, NO_STEPS_IN_TRANSACTION);
   }

@@ -248,7 +248,7 @@ export class Recorder extends Loop {
     if (outcome.job.permits) this.parts.limits.freed(outcome.job.permits);
     // The job was only released to wait for its limits and has not run, so there is nothing to count or emit.
     if (settlement.limits) return;
-    if (outcome.job.parentId) this.parts.waker.childEnded(outcome.job.id);
+    this.parts.waker.recorded(outcome.job, settlement);
     const beginsUndo = undoing?.includes(outcome.job.id);
     this.parts.tally.settled(
       outcome.job.lane,

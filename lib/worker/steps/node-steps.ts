@@ -5,6 +5,8 @@
 import { RenewedMap } from '../../support/collections/renewed-map.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { ClaimedJob, Successor } from '../../store/queue/exchange.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import { HoldSpacing } from './hold-spacing.js';
@@ -14,10 +16,15 @@ import { LargeReplays } from './record-loader.js';
 import type { Replay } from './replay.js';
 import { type AmbientIntake, SurroundingTransactions } from './surrounding-transactions.js';
 
+export interface SuccessorMaker {
+  make(job: ClaimedJob, definition: JobDefinition, payload: unknown): Promise<Successor>;
+}
+
 export interface NodeSteps {
   readonly store: StepStore;
   readonly journal: Journal;
   readonly batches: ChildBatches;
+  readonly successors: SuccessorMaker;
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
   readonly mismatches: KnownMismatches;
@@ -54,6 +61,7 @@ export function nodeSteps(
   parts: {
     readonly store: StepStore;
     readonly batches: ChildBatches;
+    readonly successors: SuccessorMaker;
     readonly intake: AmbientIntake;
     readonly waker: { readonly used: () => void };
     readonly onPerTenant: () => void;
@@ -69,6 +77,7 @@ export function nodeSteps(
   return {
     store,
     batches,
+    successors: parts.successors,
     journal: new Journal(store, realTime, parts.logger),
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),

@@ -7,7 +7,8 @@
  * Before the job is suspended, it must save all of its waits and then check for signals once more. If that check misses
  * a signal, the signal's sender finds the saved wait in the database and wakes the job.
  */
-import { tenantOf } from '../../jobs/values/job-extras.js';
+import { extrasOf, tenantOf } from '../../jobs/values/job-extras.js';
+import { inboxOf } from '../../store/steps/inbox.js';
 import {
   BATCH_END,
   type OpenBranch,
@@ -218,8 +219,9 @@ export class OpenWaits {
   async #read(signalsAhead: number | undefined): Promise<OpenWaitsState> {
     const { replay } = this;
     const { job, node, outcome } = this.parts;
+    const inbox = job.businessKey === undefined ? undefined : inboxOf(job.name, job.businessKey);
     const state = await node.journal.checkWaits(
-      { id: job.id, claimSeq: job.claimSeq, signalsAhead },
+      { id: job.id, claimSeq: job.claimSeq, signalsAhead, inbox, chain: extrasOf(job.metadata)?.chain },
       replay.isOver,
     );
     const isHeld = ({ step, came }: OpenBranch): boolean => came !== undefined && this.#needPermit.has(step);

@@ -141,10 +141,13 @@ async function targetsOf(owner: TenantScheduler): Promise<Record<Target, string>
 describe('forTenant', () => {
   it('has a test for each of its methods, lacks the cluster-wide methods, and rejects a missing id', async () => {
     const { scheduler, a } = await boot();
-    const tested = [...Object.keys(CALLS), ...Object.keys(ENQUEUES), 'signal'];
+    const tested = [...Object.keys(CALLS), ...Object.keys(ENQUEUES), 'signal', 'signalOrStart'];
     const absent = ['constructor', 'diagnose', 'restore', 'forTenant', 'forAllTenants', 'removeTenant'];
     expect(Object.keys(a).sort()).toEqual(tested.sort());
-    expect(Object.getOwnPropertyNames(JobScheduler.prototype).sort()).toEqual([...tested, ...absent].sort());
+    const prototypes = [JobScheduler.prototype, Object.getPrototypeOf(JobScheduler.prototype) as object];
+    expect([...new Set(prototypes.flatMap(Object.getOwnPropertyNames))].sort()).toEqual(
+      [...tested, ...absent].sort(),
+    );
     for (const id of [undefined, null, ''] as never[]) {
       expect(() => scheduler.forTenant(id)).toThrow('INVALID_TENANT');
       await expect(scheduler.removeTenant(id)).rejects.toThrow('INVALID_TENANT');

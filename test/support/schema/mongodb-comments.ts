@@ -167,6 +167,23 @@ export const SECTIONS: Sections = {
         'wake.id': 'Finds the signals whose waiting jobs have yet to be woken.',
       },
     },
+    inbox: {
+      about:
+        'The signals of signalOrStart. The live job with their name and business key reads them, each only once.',
+      parts: {
+        unread:
+          'Lists the unread signals of an inbox, oldest first. An inbox is a hash of the job name and the key.',
+        active: 'Finds the unread signals that start a job if their key has none.',
+        isNew: 'Finds the signals whose job has yet to be woken.',
+        tenant: 'Finds the signals that a tenant has sent, to remove them.',
+        at: 'Finds old signals, for retention.',
+      },
+    },
+    signal_taken: {
+      about:
+        'The signals that the ended jobs of a chain have received, so that a successor from ctx.continue skips them.',
+      parts: { at: 'Finds old notes, for retention.' },
+    },
     batch: {
       about: 'The batches of jobs.',
       parts: {

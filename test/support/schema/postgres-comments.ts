@@ -348,6 +348,29 @@ export const SECTIONS: Sections = {
       about: 'The signals and the ends of batches whose waiting jobs have yet to be woken.',
       parts: { after: 'The last job that was woken, if one statement could not wake all jobs.' },
     },
+    inbox: {
+      about:
+        'The signals of signalOrStart. The live job with this name and business key reads them, each only once.',
+      parts: {
+        id: 'A hash of the inbox, the tenant, the signal and its id, so that a repeat is dropped.',
+        inbox: 'A hash of the job name and the business key.',
+        tenant: 'The tenant that has sent the signal, or the empty string.',
+        start: 'The job to enqueue if the key has no live job. Null once the signal is read.',
+        state:
+          '0 the job has yet to be woken, 1 unread, 2 unread and set aside for the next job of the key, 3 read.',
+        job_id: 'The job that is to read the signal, or that has read it in the wait "step".',
+        offered:
+          'Describes the unread signals for which a job was last started. The same signals start no second job.',
+      },
+    },
+    signal_taken: {
+      about:
+        'The signals that the ended jobs of a chain have received, so that a successor from ctx.continue skips them.',
+      parts: {
+        chain_id: 'The id of the first job of the chain.',
+        signal: 'A hash of the name, the key and the id.',
+      },
+    },
     batch: {
       about:
         "The batches of jobs. The ids of a batch's jobs follow the id of the batch, so those jobs are counted as a range of each table.",

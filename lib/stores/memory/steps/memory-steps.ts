@@ -11,9 +11,16 @@ import { isAtWait } from '../../../store/rules/job-state.js';
 import { batchAfterCheck, batchAfterClose, batchStateOf, signalsToTake } from '../../../store/rules/waits.js';
 import { isReadForFork } from '../../../store/steps/copied-steps.js';
 import {
+  IN_INBOX,
+  type InboxChange,
+  type InboxesToCheck,
+  type InboxSignal,
+} from '../../../store/steps/inbox.js';
+import {
   BATCH_END,
   type BatchState,
   type CheckedBatches,
+  type CheckedInboxes,
   type ForkSource,
   type Moment,
   type NewBatch,
@@ -101,11 +108,13 @@ export class MemorySteps extends StepStore {
       this.#forHeld(jobs, (job, { endings }) => {
         const values = new Map<string, string>();
         for (const { step, branch, signalRef, answerNo } of endings) {
-          const signal = this.#data.steps.payloads.get(signalRef ?? '');
+          const isPosted = signalRef?.startsWith(IN_INBOX);
+          const { inboxes, payloads } = this.#data.steps;
+          const signal = isPosted ? inboxes.read(signalRef ?? '', job, step) : payloads.get(signalRef ?? '');
           if (signalRef !== undefined && !signal) continue;
           const value = `{"key":${JSON.stringify(branch)},"value":${signal?.payload ?? 'null'}}`;
           job.steps?.amend(step, { state: 'succeeded', value, answerNo }, now);
-          if (signal) job.steps?.taken.add(signal.identity);
+          if (signal && !isPosted) job.steps?.taken.add(signal.identity);
           this.#data.steps.unawait(job, step);
           if (!step.startsWith('@')) this.#data.jobs.update(job, { failures: 0, crashes: 0 });
           values.set(step, value);
@@ -158,32 +167,38 @@ export class MemorySteps extends StepStore {
 
   override wake(): Promise<Woken> {
     return this.session.run((now) => {
-      const { jobs, steps } = this.#data;
-      const heads = new Map<string, Woken['streams'][number] & { readonly at: Date }>();
-      for (const job of [...steps.topicsToWake].flatMap((topic) => [
-        ...(steps.waiting.get(topic)?.keys() ?? []),
-      ])) {
-        if (job.state.status === 'running') jobs.update(job, { woken: true });
-        if (!isAtWait(job.state, now)) continue;
-        // A job that is woken by a signal or by the end of a batch has already waited in the queue once. So it goes
-        // ahead of the other jobs of the same lane and priority.
-        const { lane } = job.state;
-        const { priority } = job;
-        const firstJobs = jobs
-          .streams(lane, priority)
-          .flatMap((stream) => (stream.kind === 'plain' && stream.jobs.first) || []);
-        const at =
-          heads.get(`${priority}${lane}`)?.at ??
-          new Date(Math.min(+now, ...firstJobs.map((one) => +one.scheduledAt)));
-        heads.set(`${priority}${lane}`, { lane, priority, behind: at < now, at });
-        jobs.update(job, { waits: false, scheduledAt: at });
-      }
-      steps.topicsToWake.clear();
+      const { topicsToWake, waiting } = this.#data.steps;
+      const jobs = [...topicsToWake].flatMap((topic) => [...(waiting.get(topic)?.keys() ?? [])]);
+      topicsToWake.clear();
+      return this.#wake(jobs, now);
+    });
+  }
+
+  override post(signal: InboxSignal): Promise<string | undefined> {
+    return this.session.run((now) => this.#data.steps.inboxes.post(signal, now));
+  }
+
+  override checkInboxes(which: InboxesToCheck): Promise<CheckedInboxes> {
+    return this.session.run((now) => {
+      const { inboxes } = this.#data.steps;
+      const checks = ('inboxes' in which ? which.inboxes : inboxes.active).map((inbox) =>
+        inboxes.check(inbox),
+      );
+      const jobs = checks.flatMap(({ wakes }) => wakes ?? []);
       return {
-        streams: [...heads.values()].map(({ lane, priority, behind }) => ({ lane, priority, behind })),
-        again: undefined,
+        ...this.#wake(jobs, now),
+        unheld: checks.flatMap(({ unheld }) => unheld ?? []),
+        next: undefined,
       };
     });
+  }
+
+  override changeInbox(change: InboxChange): Promise<void> {
+    return this.session.run(() => this.#data.steps.inboxes.change(change));
+  }
+
+  override countUnread(inbox: string): Promise<number> {
+    return this.session.run(() => this.#data.steps.inboxes.countUnread(inbox));
   }
 
   override isAwaited({ name, key }: Pick<NewSignal, 'name' | 'key'>): Promise<boolean> {
@@ -208,13 +223,16 @@ export class MemorySteps extends StepStore {
       const { steps } = this.#data;
       const before = steps.payloads.size;
       steps.deleteSignals((signal) => signal.tenant === tenant);
-      return before - steps.payloads.size;
+      return before - steps.payloads.size + steps.inboxes.delete((signal) => signal.tenant === tenant);
     });
   }
 
   override isInUse(): Promise<boolean> {
     const { steps, batches } = this.#data;
-    return this.session.run(() => steps.waiting.size + steps.topicsToWake.size + batches.openIds.size > 0);
+    return this.session.run(
+      () =>
+        steps.waiting.size + steps.topicsToWake.size + batches.openIds.size + steps.inboxes.active.length > 0,
+    );
   }
 
   override openBatch(given: NewBatch): Promise<BatchState> {
@@ -291,6 +309,31 @@ export class MemorySteps extends StepStore {
     return { values, lost: claims.map(({ id }) => id).filter((id) => !values.has(id)), skipped: [] };
   }
 
+  #wake(waiting: readonly MemoryJob[], now: Date): Woken {
+    const { jobs } = this.#data;
+    const heads = new Map<string, Woken['streams'][number] & { readonly at: Date }>();
+    for (const job of waiting) {
+      if (job.state.status === 'running') jobs.update(job, { woken: true });
+      if (!isAtWait(job.state, now)) continue;
+      // A job that is woken by a signal or by the end of a batch has already waited in the queue once. So it goes
+      // ahead of the other jobs of the same lane and priority.
+      const { lane } = job.state;
+      const { priority } = job;
+      const firstJobs = jobs
+        .streams(lane, priority)
+        .flatMap((stream) => (stream.kind === 'plain' && stream.jobs.first) || []);
+      const at =
+        heads.get(`${priority}${lane}`)?.at ??
+        new Date(Math.min(+now, ...firstJobs.map((one) => +one.scheduledAt)));
+      heads.set(`${priority}${lane}`, { lane, priority, behind: at < now, at });
+      jobs.update(job, { waits: false, scheduledAt: at });
+    }
+    return {
+      streams: [...heads.values()].map(({ lane, priority, behind }) => ({ lane, priority, behind })),
+      again: undefined,
+    };
+  }
+
   #write(job: MemoryJob, write: StepWrite, now: Date): void {
     const { records, waits = [], forget = [], unawait = [], compensable = [], undo } = write;
     const steps = (job.steps ??= new JobSteps());
@@ -307,25 +350,33 @@ export class MemorySteps extends StepStore {
     });
   }
 
-  #waitsOf(job: MemoryJob, { signalsAhead }: WaitCheck, now: Date): OpenWaitsState {
+  #waitsOf(job: MemoryJob, { signalsAhead, inbox, chain }: WaitCheck, now: Date): OpenWaitsState {
+    const { steps } = this.#data;
     const wanted = new Map<string, { readonly branch: StoredBranch; readonly count: number }>();
-    const branches = (job.steps?.branches ?? []).map((stored): OpenBranch => {
+    const branches = (job.steps?.branches ?? []).flatMap((stored): OpenBranch | OpenBranch[] => {
       const { step, branch, signal, key = '', sinceMs, until, rank } = stored;
       if (signal !== undefined && signal !== BATCH_END) {
-        const source = `${topicOf(signal, key)} ${sinceMs ?? 0} ${stored.perTenant}`;
-        wanted.set(source, { branch: stored, count: (wanted.get(source)?.count ?? 0) + 1 });
-        return { step, branch, source };
+        const sent = `${topicOf(signal, key)} ${sinceMs ?? 0} ${stored.perTenant}`;
+        return (inbox ? [sent, IN_INBOX + signal] : [sent]).map((source) => {
+          wanted.set(source, { branch: stored, count: (wanted.get(source)?.count ?? 0) + 1 });
+          return { step, branch, source };
+        });
       }
       if (until && until > now) return { step, branch, dueInMs: until.getTime() - now.getTime() };
       const at = until ?? this.#data.batches.byId.get(key)?.state.end?.at;
       return { step, branch, came: at && { at: at.getTime(), rank } };
     });
     const sources = new Map<string, SourceSignals>();
+    const earlier = chain && steps.chains.get(chain.id);
+    const own = job.steps?.taken ?? new Set<string>();
+    const taken = earlier ? earlier.taken.union(own) : own;
     for (const [source, { branch, count }] of signalsAhead === undefined ? [] : wanted) {
-      const { sinceMs = 0 } = branch;
-      const isInTime = (moment: Moment): boolean => isInTimeFor(job, sinceMs, moment);
-      const sent = this.#data.steps.signalsFor(branch);
-      const found = signalsToTake(sent, isInTime, job.steps?.taken ?? new Set(), count + (signalsAhead ?? 0));
+      const isInTime = (moment: Moment): boolean => isInTimeFor(earlier ?? job, branch.sinceMs ?? 0, moment);
+      const max = count + (signalsAhead ?? 0);
+      const found =
+        inbox && source.startsWith(IN_INBOX)
+          ? steps.inboxes.signalsFor(inbox, branch, max)
+          : signalsToTake(steps.signalsFor(branch), isInTime, taken, max);
       if (found.signals.length > 0) sources.set(source, found);
     }
     return { branches, sources };

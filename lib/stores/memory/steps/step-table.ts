@@ -17,6 +17,7 @@ import {
 import { realTime } from '../../../support/timing/clock.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
+import { InboxTable } from './inbox-table.js';
 import { JobSteps } from './job-steps.js';
 
 /**
@@ -35,10 +36,20 @@ export const identityOf = ({ name, key, id }: Omit<NewSignal, 'payload'>): strin
  * True if a signal is recent enough for a wait of the job. The store's clock may be frozen in a test, so the monotonic
  * time (`rank`) decides whether the signal was sent after the job was enqueued.
  */
-export const isInTimeFor = (job: MemoryJob, sinceMs: number, { at, rank }: Moment): boolean =>
-  rank > job.calledAtMs || (sinceMs > 0 && at >= job.createdAt.getTime() - sinceMs);
+export const isInTimeFor = (
+  job: Pick<MemoryJob, 'calledAtMs' | 'createdAt'>,
+  sinceMs: number,
+  { at, rank }: Moment,
+): boolean => rank > job.calledAtMs || (sinceMs > 0 && at >= job.createdAt.getTime() - sinceMs);
+
+/** What the jobs of a chain share: when the first job was enqueued, and the signals that the ended jobs have received. */
+interface StoredChain extends Pick<MemoryJob, 'calledAtMs' | 'createdAt'> {
+  readonly taken: Set<string>;
+}
 
 export class StepTable {
+  readonly inboxes: InboxTable;
+  readonly chains = new Map<string, StoredChain>();
   /** The stored signals, keyed by signal name and key (see `topicOf`), earliest first. */
   readonly signals = new Map<string, StoredSignal[]>();
   /** The payload and identity of each signal, keyed by the signal's `ref`. */
@@ -60,6 +71,7 @@ export class StepTable {
     private readonly jobs: JobTable,
     now: () => Date,
   ) {
+    this.inboxes = new InboxTable(jobs);
     jobs.watch((job, _before, change) => {
       if (change?.undoCause) {
         job.steps ??= new JobSteps();
@@ -108,7 +120,14 @@ export class StepTable {
     }
   }
 
-  retain(countedFrom: Date): void {
+  /** Notes for the chain of a job that has called `ctx.continue` which signals the job has received. */
+  noteTaken({ calledAtMs, createdAt, steps }: MemoryJob, chainId: string): void {
+    const { taken } = this.chains.getOrInsert(chainId, { calledAtMs, createdAt, taken: new Set() });
+    for (const identity of steps?.taken ?? []) taken.add(identity);
+  }
+
+  retain(countedFrom: Date, now: Date): void {
+    this.inboxes.retain(now.getTime() - SIGNAL_RETENTION_MS);
     this.deleteSignals(({ at }) => at < countedFrom.getTime() - SIGNAL_RETENTION_MS);
   }
 

@@ -14,6 +14,7 @@ import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';
 import { mayOutlastPeriod } from '../../../store/rules/keys.js';
 import type { KeyDocument } from '../documents.js';
+import { deleteOldPosts } from '../steps/inboxes.js';
 import { keysOf, readLifetimes } from '../insert/stored-keys.js';
 import { DISCARDED_PREFIX } from '../insert/restore-jobs.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
@@ -71,7 +72,14 @@ export class Retention {
     await this.#part('signals', async () => {
       const oldest = await database.request('service', () => findOldestJob(database));
       const countedFrom = oldest && oldest.createdAt < now ? oldest.createdAt : now;
-      await this.#deleteAll('signal', { at: { $lt: new Date(countedFrom.getTime() - SIGNAL_RETENTION_MS) } });
+      const isOld = { at: { $lt: new Date(countedFrom.getTime() - SIGNAL_RETENTION_MS) } };
+      // The note of a chain is younger than its signal, so the signal is deleted first.
+      for (const name of ['signal', 'signal_taken'] as const) await this.#deleteAll(name, isOld);
+    });
+    await this.#part('signals in inboxes', async () => {
+      const before = new Date(now.getTime() - SIGNAL_RETENTION_MS);
+      let after: string | undefined;
+      await this.#repeat(async () => (after = await deleteOldPosts(database, before, after)) !== undefined);
     });
     await this.#part('batches', async () => {
       const endedBefore = new Date(now.getTime() - request.historyMs);

@@ -148,7 +148,7 @@ export async function deleteLeftovers(database: Database, signal?: AbortSignal):
  */
 export async function deleteOfTenant(
   database: Database,
-  name: 'key' | 'signal',
+  name: 'key' | 'signal' | 'inbox',
   tenant: string,
 ): Promise<number> {
   const collection = database.collection<{ _id: string; tenant?: string }>(name);

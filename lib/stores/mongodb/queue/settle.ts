@@ -7,7 +7,7 @@ import type { ExchangeAnswer, ExchangeRequest, Settlement } from '../../../store
 import { isHeld } from '../../../store/rules/job-state.js';
 import { afterOutcome } from '../../../store/rules/outcomes.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
-import { tolerate, writeInParts } from '../commands.js';
+import { fewAtATime, tolerate, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';
 import { CODE } from '../faults.js';
@@ -16,6 +16,7 @@ import { HELD_CHECK_MS } from '../jobs/held-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { dropSucceeded } from '../jobs/superseded-jobs.js';
 import { keptSeats } from '../limits/job-fields.js';
+import { handOver } from './successors.js';
 
 /** With `wait`, a job that a transaction holds is tried this many times. */
 const WAIT_ROUNDS = 8;
@@ -47,8 +48,8 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
   const { bucket, wait } = request;
   let held = await database.held.among([...request.settle, ...request.progress].map(({ id }) => id));
   const successes = request.settle.filter(
-    ({ id, outcome, steps, keepPermitsMs }) =>
-      outcome === 'succeeded' && !steps && !keepPermitsMs && !held.has(id),
+    ({ id, outcome, steps, keepPermitsMs, successor }) =>
+      outcome === 'succeeded' && !steps && !successor && !keepPermitsMs && !held.has(id),
   );
   const endedAt = database.now;
   const { matchedCount, deletedCount } = await writeSuccesses(database, bucket.id, successes, endedAt);
@@ -82,7 +83,7 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
   const changed: ChangedJob[] = [];
   for (let round = 1, left = jobs; ; round += 1) {
     const free = left.filter(({ _id }) => !held.has(_id));
-    const result = await changeJobs(database, free, rule);
+    const result = await writeOutcomes(database, free, rule, outcomes);
     changed.push(...result.changed);
     for (const { _id } of result.locked) held.add(_id);
     if (result.locked.length > 0) await database.held.noteWait([...held]);
@@ -110,6 +111,27 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
       job ? { lane: job.lane, priority: job.priority } : [],
     ),
     ...(undoing.length > 0 && { undoing }),
+  };
+}
+
+async function writeOutcomes(
+  database: Database,
+  jobs: readonly JobHead[],
+  rule: JobRule,
+  outcomes: ReadonlyMap<string, Settlement>,
+): ReturnType<typeof handOver> {
+  const others = jobs.filter(({ _id }) => !outcomes.get(_id)?.successor);
+  const continuing = jobs.flatMap((job) => {
+    const successor = outcomes.get(job._id)?.successor;
+    return successor ? { job, successor } : [];
+  });
+  const results = [
+    await changeJobs(database, others, rule),
+    ...(await fewAtATime(continuing, ({ job, successor }) => handOver(database, job, rule, successor))),
+  ];
+  return {
+    changed: results.flatMap(({ changed }) => changed),
+    locked: results.flatMap(({ locked }) => locked),
   };
 }
 

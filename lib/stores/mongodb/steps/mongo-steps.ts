@@ -11,10 +11,11 @@ import { newRevision } from '../jobs/job-document.js';
 import { batchState, checkBatches, closeBatch, openBatch, progressOfBatches } from './batches.js';
 import { fenceCommit, insertMarks } from './commit-marks.js';
 import { forkSource } from './copied-steps.js';
+import { changeInbox, checkInboxes, post } from './inboxes.js';
 import { listSteps, loadPage, loadResults, loadSteps } from './load-steps.js';
 import { SignalCursors } from './signal-cursors.js';
 import { isAwaited, isAwaitedPerTenant, isInUse, sendSignal, wake } from './signals.js';
-import { batchesOf, stepId, stepsOf } from './step-documents.js';
+import { batchesOf, inboxesOf, stepId, stepsOf } from './step-documents.js';
 import { checkWaits, endWaits } from './waits.js';
 import { writeSteps } from './write-steps.js';
 
@@ -83,7 +84,13 @@ export function mongoSteps(database: Database): StepStore<MongoTransaction> {
     wake: () => database.request('record', () => wake(database)),
     isAwaited: (signal) => database.request('app', () => isAwaited(database, signal)),
     isAwaitedPerTenant: (signal) => database.request('app', () => isAwaitedPerTenant(database, signal)),
-    removeTenant: (tenant) => deleteOfTenant(database, 'signal', tenant),
+    removeTenant: async (tenant) =>
+      (await deleteOfTenant(database, 'signal', tenant)) + (await deleteOfTenant(database, 'inbox', tenant)),
+    post: (signal, transaction) =>
+      database.request('app', () => post(database, signal, transaction?.session)),
+    checkInboxes: (which) => database.request('service', () => checkInboxes(database, which)),
+    changeInbox: (change) => database.request('service', () => changeInbox(database, change)),
+    countUnread: (unread) => database.request('app', () => inboxesOf(database).countDocuments({ unread })),
     isInUse: () => database.request('service', () => isInUse(database)),
     openBatch: (batch, transaction) =>
       database.request('app', () => openBatch(database, batch, transaction?.session)),

@@ -13,7 +13,7 @@ import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { HEAD } from '../jobs/job-document.js';
-import { batchesOf, identityOf, type PendingWake, signalsOf, topicOf } from './step-documents.js';
+import { batchesOf, identityOf, inboxesOf, type PendingWake, signalsOf, topicOf } from './step-documents.js';
 
 /** One call of `wake` handles at most this many pending wakes, and about this many jobs. */
 const MAX_WAKES = 200;
@@ -74,7 +74,7 @@ export async function sendSignal(
     await sleep(realTime, 1);
 }
 
-function requireFittingSignal({ name, payload }: NewSignal): void {
+export function requireFittingSignal({ name, payload }: Pick<NewSignal, 'name' | 'payload'>): void {
   const bytes = Buffer.byteLength(payload);
   if (bytes <= MAX_PAYLOAD_BYTES) return;
   const message =
@@ -151,6 +151,7 @@ export async function isInUse(database: Database): Promise<boolean> {
   const found = await Promise.all([
     database.jobs.findOne({ 'branches.topic': { $gte: '' } }, { projection, hint: 'branches.topic' }),
     batchesOf(database).findOne({ isOpen: true }, { projection }),
+    inboxesOf(database).findOne({ active: { $exists: true } }, { projection, hint: 'active' }),
     readWakes(database).then(([first]) => first),
   ]);
   return found.some(Boolean);
@@ -213,7 +214,7 @@ async function findWaiting(database: Database, all: readonly StoredWake[]) {
  * Makes suspended jobs due, and marks running jobs, which may be about to suspend. A job that changes its status in the
  * meantime is read again. A woken job has already waited in the queue once, so it goes to the front of its lane and priority.
  */
-async function wakeJobs(
+export async function wakeJobs(
   database: Database,
   jobs: readonly JobHead[],
 ): Promise<{ readonly streams: Stream[]; readonly locked: string[] }> {

@@ -8,6 +8,7 @@
 import { createHash } from 'node:crypto';
 import type { Collection, Document } from 'mongodb';
 import type { StoredBatch } from '../../../store/rules/waits.js';
+import type { InboxSignal } from '../../../store/steps/inbox.js';
 import type { SignalScope } from '../../../store/steps/step-store.js';
 import type { Database } from '../database.js';
 import type { StoredRecord } from './step-fields.js';
@@ -49,6 +50,29 @@ export interface SignalDocument extends SignalScope {
   readonly wake?: PendingWake | undefined;
 }
 
+/** A signal in the inbox of a business key. Its id is its identity. The optional fields decide which indexes list it. */
+export interface InboxDocument extends Omit<InboxSignal, 'to' | 'identity' | 'start'> {
+  readonly _id: string;
+  readonly inbox: string;
+  readonly at: Date;
+  /** Orders the signals that one process sends in the same millisecond. */
+  readonly no: string;
+  /** The inbox, until the signal is read. */
+  readonly unread?: string;
+  /** The inbox, until the signal is read or set aside. */
+  readonly active?: string;
+  /** Set until the key's job has been woken. */
+  readonly isNew?: true;
+  readonly start?: string;
+  /** The job that is to read the signal, or that has read it in the wait `step`. */
+  readonly jobId?: string | undefined;
+  readonly step?: string;
+  readonly offered?: string;
+}
+
+export const OLDEST_FIRST = { at: 1, no: 1 } as const;
+export const NEWEST_FIRST = { at: -1, no: -1 } as const;
+
 export interface BatchDocument extends StoredBatch {
   readonly _id: string;
   /** Every write sets a new value, so that a check cannot end a batch whose jobs it has not seen. */
@@ -64,6 +88,7 @@ export interface BatchDocument extends StoredBatch {
 
 export const stepsOf = (database: Database): Collection<StepDocument> => database.collection('step');
 export const signalsOf = (database: Database): Collection<SignalDocument> => database.collection('signal');
+export const inboxesOf = (database: Database): Collection<InboxDocument> => database.collection('inbox');
 export const batchesOf = (database: Database): Collection<BatchDocument> => database.collection('batch');
 
 type StepPart = 'commit' | 'record' | 'took' | 'value';

@@ -3,6 +3,9 @@
  * sender saves its signal before it wakes jobs. All of these reads see every acknowledged write, so at least one of the
  * two finds the other.
  */
+import type { ClientSession } from 'mongodb';
+import { isLockTimeout } from '../../../store/faults/store-fault.js';
+import { IN_INBOX } from '../../../store/steps/inbox.js';
 import { signalsToTake, type StoredSignal } from '../../../store/rules/waits.js';
 import {
   BATCH_END,
@@ -17,6 +20,8 @@ import {
 import { fewAtATime, findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { adoptInbox, findPosted, readPosted } from './inbox-waits.js';
 import type { SignalCursors } from './signal-cursors.js';
 import {
   batchesOf,
@@ -24,12 +29,10 @@ import {
   reaching,
   type SignalDocument,
   signalsOf,
-  stepId,
-  stepRange,
-  stepsOf,
   type StoredBranch,
 } from './step-documents.js';
-import { LargeValues, type LogWrite, readHeld, writeLogs } from './write-steps.js';
+import { type SignalReader, takenSignals } from './taken-signals.js';
+import { LargeValues, type LogWrite, readHeld, writeLogs, writeLogWithin } from './write-steps.js';
 
 /** The read that all jobs of a call share takes this many signals, and two more for each name and key. */
 const SHARED_SIGNALS = 1_000;
@@ -38,9 +41,12 @@ const MAX_CURSOR_SIGNALS = 50_000;
 
 type ListedSignal = Pick<SignalDocument, '_id' | 'topic' | 'identity' | 'at'>;
 
+/** A signal from an inbox has no `identity`, because the inbox remembers that it was read. */
+type ReceivedSignal = { readonly payload: string; readonly identity?: string } | undefined;
+
 /** The signals of one name and key that a job asks for. */
 interface SignalRequest extends SignalScope {
-  readonly job: JobDocument;
+  readonly job: SignalReader;
   readonly source: string;
   readonly topic: string;
   readonly sinceMs: number;
@@ -60,9 +66,10 @@ export async function checkWaits(
   });
   // The time is taken before the signals are read, so that a timer does not win against an earlier signal that was missed.
   const { now } = database;
-  const requests = checks.flatMap(({ id, signalsAhead }): SignalRequest[] => {
-    const job = jobs.get(id);
-    if (!job || signalsAhead === undefined) return [];
+  const requests = checks.flatMap(({ id, signalsAhead, chain }): SignalRequest[] => {
+    const stored = jobs.get(id);
+    if (!stored || signalsAhead === undefined) return [];
+    const job = { ...stored, chainId: chain?.id };
     return [...Map.groupBy(job.branches ?? [], sourceOf)].flatMap(([source, branches]) => {
       const [{ topic = '', sinceMs = 0, tenant, perTenant }] = branches as [StoredBranch];
       if (source === undefined) return [];
@@ -72,7 +79,7 @@ export async function checkWaits(
         topic,
         tenant,
         perTenant,
-        sinceMs: job.createdAt.getTime() - sinceMs,
+        sinceMs: (chain?.startedAtMs ?? job.createdAt.getTime()) - sinceMs,
         count: branches.length + signalsAhead,
       };
     });
@@ -80,34 +87,37 @@ export async function checkWaits(
   const batchIds = [...jobs.values()].flatMap(({ branches = [] }) =>
     branches.flatMap(({ signal, key = '' }) => (signal === BATCH_END ? key : [])),
   );
-  const [signals, ends] = await Promise.all([
+  const [signals, posted, ends] = await Promise.all([
     findSignalsInOrder(database, cursors, requests),
+    findPosted(database, checks, jobs),
     endsOf(database, batchIds),
   ]);
+  const withInbox = new Set(checks.flatMap(({ id, inbox }) => (inbox ? id : [])));
   const stateOf = ({ _id, branches = [] }: JobDocument): OpenWaitsState => ({
-    branches: branches.map((stored): OpenBranch => {
-      const { step, branch, key = '', until } = stored;
+    branches: branches.flatMap((stored): OpenBranch | OpenBranch[] => {
+      const { step, branch, signal = '', key = '', until } = stored;
       const source = sourceOf(stored);
-      if (source !== undefined) return { step, branch, source };
+      const inInbox = withInbox.has(_id) ? [{ step, branch, source: IN_INBOX + signal }] : [];
+      if (source !== undefined) return [{ step, branch, source }, ...inInbox];
       if (until && until > now) return { step, branch, dueInMs: until.getTime() - now.getTime() };
       const at = until ?? ends.get(key);
       return { step, branch, came: at && { at: at.getTime(), rank: 0 } };
     }),
-    sources: signals.get(_id) ?? new Map(),
+    sources: new Map([...(signals.get(_id) ?? []), ...(posted.get(_id) ?? [])]),
   });
   return new Map([...jobs].map(([id, job]) => [id, stateOf(job)]));
 }
 
 export async function endWaits(
   database: Database,
-  jobs: readonly WaitEndings[],
+  all: readonly WaitEndings[],
 ): ReturnType<StepStore['endWaits']> {
-  const refs = jobs.flatMap(({ endings }) => endings.flatMap(({ signalRef }) => signalRef ?? []));
-  const found = await findByIds(signalsOf(database), refs, { projection: { payload: 1, identity: 1 } });
-  const signals = new Map(found.map((signal) => [signal._id, signal]));
-  const large = new LargeValues();
+  const refs = all.flatMap(({ endings }) => endings.flatMap(({ signalRef }) => signalRef ?? []));
+  const sentRefs = refs.filter((ref) => !isPosted(ref));
+  const found = await findByIds(signalsOf(database), sentRefs, { projection: { payload: 1, identity: 1 } });
+  const signals = new Map<string, ReceivedSignal>(found.map((signal) => [signal._id, signal]));
   const values = new Map<string, Map<string, string>>();
-  const writes = jobs.map(({ id, claimSeq, endings }): LogWrite => {
+  const writeOf = ({ id, claimSeq, endings }: WaitEndings, large: LargeValues): LogWrite => {
     const results = new Map<string, string>();
     values.set(id, results);
     const entries = endings.flatMap(({ step, branch, signalRef, answerNo }): LogEntry[] => {
@@ -125,10 +135,54 @@ export async function endWaits(
     });
     const unawait = [...results.keys()];
     return { id, claimSeq, entries, unawait, advances: unawait.some((step) => !step.startsWith('@')) };
-  });
-  const unserved = await writeLogs(database, writes, large);
-  for (const id of [...unserved.lost, ...unserved.skipped]) values.delete(id);
-  return { ...unserved, values };
+  };
+  const readInbox = async (job: WaitEndings, session: ClientSession): Promise<void> => {
+    let inbox: string | undefined;
+    for (const { step, signalRef: ref = '' } of job.endings.filter(({ signalRef }) => isPosted(signalRef))) {
+      const signal = await readPosted(database, session, job, step, ref);
+      signals.set(ref, signal);
+      inbox ??= signal?.inbox;
+    }
+    if (inbox) await adoptInbox(database, session, job, inbox);
+    const large = new LargeValues();
+    if (!(await writeLogWithin(database, session, writeOf(job, large), large))) throw CLAIM_LOST;
+  };
+  const { readers = [], others = [] } = Object.groupBy(all, ({ endings }) =>
+    endings.some(({ signalRef }) => isPosted(signalRef)) ? 'readers' : 'others',
+  );
+  const large = new LargeValues();
+  const writes = others.map((job) => writeOf(job, large));
+  const [unserved, verdicts] = await Promise.all([
+    writeLogs(database, writes, large),
+    fewAtATime(readers, (job) => inTransaction(database, job, (session) => readInbox(job, session))),
+  ]);
+  const [lost, skipped] = (['lost', 'skipped'] as const).map((verdict) => [
+    ...unserved[verdict],
+    ...readers.flatMap(({ id }, index) => (verdicts[index] === verdict ? id : [])),
+  ]) as [string[], string[]];
+  for (const id of [...lost, ...skipped]) values.delete(id);
+  return { lost, skipped, values };
+}
+
+/** Throwing this error aborts the transaction of a job that has lost its claim. */
+const CLAIM_LOST = new Error('The claim is lost.');
+
+async function inTransaction(
+  database: Database,
+  claim: WaitEndings,
+  work: (session: ClientSession) => Promise<void>,
+): Promise<'lost' | 'skipped' | 'written'> {
+  try {
+    await database.transaction(work, LOCK_WAIT_MS, claim);
+    return 'written';
+  } catch (error) {
+    if (error !== CLAIM_LOST && !isLockTimeout(error)) throw error;
+    return error === CLAIM_LOST ? 'lost' : 'skipped';
+  }
+}
+
+function isPosted(ref: string | undefined): boolean {
+  return ref?.startsWith(IN_INBOX) === true;
 }
 
 function sourceOf({ signal, topic, sinceMs = 0, perTenant }: StoredBranch): string | undefined {
@@ -208,7 +262,7 @@ async function findShared(
   const cutAt = shared[limit - 1]?.topic;
   const byTopic = Map.groupBy(await withOriginals(database, scope, shared), ({ topic }) => topic);
   const listedByTopic = Map.groupBy(shared, ({ topic }) => topic);
-  const takenByJob = new Map<JobDocument, Set<string>>();
+  const takenByJob = new Map<SignalReader, Set<string>>();
   for (const request of requests) {
     const { job, topic, sinceMs: fromMs, count } = request;
     let sent = byTopic.get(topic) ?? [];
@@ -308,18 +362,4 @@ async function withOriginals(
     ...momentOf(at),
     first: momentOf(firstAt.get(identity) ?? at),
   }));
-}
-
-/** Returns the identities of the signals that a job has received. With `among`, other signals may be left out. */
-async function takenSignals(
-  database: Database,
-  { _id, stepLog = [], movedEntries }: JobDocument,
-  among?: readonly ListedSignal[],
-): Promise<Set<string>> {
-  const ids = among
-    ? { $in: among.map(({ identity }) => stepId(_id, 'took', identity)) }
-    : stepRange(_id, 'took');
-  const moved = movedEntries ? await stepsOf(database).distinct('_id', { _id: ids }) : [];
-  const { length } = stepId(_id, 'took', '');
-  return new Set([...moved.map((id) => id.slice(length)), ...stepLog.flatMap(({ took }) => took ?? [])]);
 }

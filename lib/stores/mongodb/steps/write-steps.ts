@@ -3,7 +3,7 @@
  * writes only append to the job's log, and those of many jobs share one `updateMany`. A write that needs the job's waits,
  * or that finds the log full, reads the job first. A large value is stored before the entry that points to it.
  */
-import type { AnyBulkWriteOperation, Document } from 'mongodb';
+import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
@@ -110,6 +110,24 @@ export async function writeLogs(
   return { ...answer, skipped: [...answer.skipped, ...held] };
 }
 
+/**
+ * Writes the log of one job inside a transaction. Returns false if the claim is lost. The log is not moved out of the job,
+ * because the next write outside a transaction does that.
+ */
+export async function writeLogWithin(
+  database: Database,
+  session: ClientSession,
+  write: LogWrite,
+  values: LargeValues,
+): Promise<boolean> {
+  const job = await database.jobs.findOne(fenceOf(write), { projection: { branches: 1 }, session });
+  if (!job) return false;
+  if (values.documents.length > 0) await stepsOf(database).insertMany(values.documents, { session });
+  const fields = editedFields(write, job, newRevision(), database.now);
+  await database.jobs.updateOne({ _id: write.id }, [{ $set: fields }], { session });
+  return true;
+}
+
 /** A write, with the token by which a read can tell that the write has been applied. */
 interface Attempt {
   readonly write: LogWrite;
@@ -208,18 +226,7 @@ async function edit(database: Database, given: readonly Attempt[]): Promise<Unse
         stepLogBytes: { $subtract: ['$stepLogBytes', stepLogBytes] },
         movedEntries: movedEntries + stepLog.length,
       };
-      const branches =
-        write.waits?.length || write.unawait?.length
-          ? branchesAfter(job.branches ?? [], write, now)
-          : undefined;
-      const fields = {
-        ...fieldsOf(write, (valueOf) => ({ $literal: valueOf(write) }), token, now),
-        ...(branches && {
-          branches: branches.length > 0 ? { $literal: branches } : '$$REMOVE',
-          firstTimer: firstTimerOf(branches) ?? '$$REMOVE',
-        }),
-        stepEdit: token,
-      };
+      const fields = editedFields(write, job, token, now);
       const update = [...(full.has(job) ? [{ $set: trim }] : []), { $set: fields }];
       return { updateOne: { filter: { ...fenceOf(write), stepEdit }, update, hint: '_id_' } };
     });
@@ -228,6 +235,20 @@ async function edit(database: Database, given: readonly Attempt[]): Promise<Unse
     attempts = matchedCount === missing.length ? [] : missing.map(({ write }) => ({ write, token }));
   }
   return { lost, skipped: attempts.map(({ write }) => write.id) };
+}
+
+/** Returns the fields that a write sets in a job whose waits have been read. */
+function editedFields(write: LogWrite, job: JobDocument, token: string, now: Date): Document {
+  const branches =
+    write.waits?.length || write.unawait?.length ? branchesAfter(job.branches ?? [], write, now) : undefined;
+  return {
+    ...fieldsOf(write, (valueOf) => ({ $literal: valueOf(write) }), token, now),
+    ...(branches && {
+      branches: branches.length > 0 ? { $literal: branches } : '$$REMOVE',
+      firstTimer: firstTimerOf(branches) ?? '$$REMOVE',
+    }),
+    stepEdit: token,
+  };
 }
 
 async function editApart(

@@ -23,7 +23,7 @@ import type { Call } from '../connections/engine-connections.js';
 import { requireGeneration } from '../sql/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
 import { withReceiptFence } from '../sql/receipt-fence.js';
-import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
+import { insertRow, insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
 import { outputOrders } from '../key-order/stored-orders.js';
 import { permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
@@ -154,6 +154,8 @@ export interface ExchangeShape {
    * timeout or cancel.
    */
   readonly keeping?: boolean;
+  /** True if at least one job has a successor. */
+  readonly continuing?: boolean;
   /**
    * True if the statement waits when another session has locked the row of a finished job. Otherwise it skips that job.
    */
@@ -187,7 +189,7 @@ export function shapeOf({
     !wait &&
     progress.length === 0 &&
     settle.length > 0 &&
-    settle.every(({ outcome }) => outcome === 'succeeded');
+    settle.every(({ outcome, successor }) => outcome === 'succeeded' && !successor);
   // The worker sends an empty request to test whether the database can record outcomes. So an empty request also needs
   // the SQL that records them.
   const records = settle.length + progress.length > 0 || !(claim || check);
@@ -198,6 +200,7 @@ export function shapeOf({
     limits: !succeed && settle.some(({ limits }) => limits),
     steps: !succeed && settle.some(({ steps }) => steps),
     keeping: !succeed && settle.some(({ keepPermitsMs }) => keepPermitsMs),
+    continuing: !succeed && settle.some(({ successor }) => successor),
     wait,
     check: check !== undefined,
     claim,
@@ -332,6 +335,8 @@ export function exchangeParameters(
     outages: () => sparseArray(sent, ({ outage }) => outage),
     turns: () =>
       `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${permitFields(limits, limits)},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
+    successors: () =>
+      `{${sent.flatMap(({ id, successor: next }) => (next ? `"${id}":${insertRow(next.job, 0, `,"chain_id":"${next.chainId}"`)}` : [])).join()}}`,
     only: () => request.only,
     want: () => want + wantAhead,
     free: () => want,

@@ -13,12 +13,13 @@
  */
 
 import type { Settlement } from '../../../store/queue/exchange.js';
-import { columnsWithMetadata, KEPT, KEPT_FOR_REDRIVE } from '../sql/job-columns.js';
+import { columnsWithMetadata, GIVEN, KEPT, KEPT_FOR_REDRIVE, LIMIT_COLUMNS } from '../sql/job-columns.js';
 import { withOutputOrders } from '../sql/stored-extras.js';
 import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
+import { takenKey } from '../steps/waits.js';
 import { failureJobs } from '../sql/failure-jobs.js';
 import { NEVER_DUE, STATUS, UNDO } from '../sql/job-codes.js';
 
@@ -98,7 +99,10 @@ export function settlePart(
     limits,
     steps,
     keeping,
-  }: { wait: boolean; failing: boolean; limits?: boolean; steps?: boolean; keeping?: boolean },
+    continuing,
+  }: { wait: boolean; failing: boolean } & Partial<
+    Record<'limits' | 'steps' | 'keeping' | 'continuing', boolean>
+  >,
   now: string,
 ): string {
   return `sent as materialized (
@@ -126,7 +130,7 @@ ended as (
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
 ${toHistory(schema, now)},
-${failing ? deadLetteredJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${keeping ? keepingPermits(schema, now) : ''}${steps ? waitingAndUndoneJobs(schema, now) : ''}given_back as (
+${failing ? deadLetteredJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${keeping ? keepingPermits(schema, now) : ''}${continuing ? successors(schema, now) : ''}${steps ? waitingAndUndoneJobs(schema, now) : ''}given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          waits = case when j.waits then false else j.waits end,
@@ -218,6 +222,37 @@ left_closed as (
   union all
   select id, claim_seq, executions, @node::text, case kind when ${CANCELED_BY_HANDLER} then 'canceled' else 'undone' end,
          case kind when ${CANCELED_BY_HANDLER} then error end, begun_at, ${now} from undone
+),
+`;
+}
+
+/**
+ * Returns the CTEs that insert the successors of the jobs that have called `ctx.continue`. A successor is inserted after its
+ * job was deleted, so it can take the business key. An insert of another session waits for this commit, and then finds the
+ * successor.
+ */
+function successors(schema: string, now: string): string {
+  return `continuing as materialized (
+  select e.id, @successors::jsonb -> e.id::text as successor from succeeded e where @successors::jsonb -> e.id::text is not null
+),
+continued as (
+  insert into ${schema}.job (${GIVEN}, ${LIMIT_COLUMNS}, id, lane, business_key, status, scheduled_at, created_at, payload)
+  select ${columnsOf('n', `${GIVEN}, ${LIMIT_COLUMNS}`)}, n.id, n.lane, n.business_key,
+         case when n.line is null then ${STATUS.pending} else ${STATUS.waiting} end, ${now}, ${now},
+         case when c.successor -> 'large' is null then c.successor -> 'payload' end
+    from continuing c cross join lateral jsonb_populate_record(null::${schema}.job, c.successor) n
+  returning line, name
+),
+continued_lines as (insert into ${schema}.line_change (line, name) select line, name from continued where line is not null),
+continued_payloads as (
+  insert into ${schema}.job_payload (job_id, payload)
+  select (c.successor ->> 'id')::uuid, c.successor -> 'payload' from continuing c where c.successor -> 'large' is not null
+),
+continued_signals as (
+  insert into ${schema}.signal_taken (chain_id, signal, at)
+  select (c.successor ->> 'chain_id')::uuid, ${takenKey('s.took')}, ${now}
+    from continuing c join ${schema}.step s on s.job_id = any (array[c.id]) where s.took is not null
+      on conflict do nothing
 ),
 `;
 }

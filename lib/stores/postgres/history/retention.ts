@@ -11,6 +11,7 @@ import { faultKindOf, inHalves, mayBeOneRow } from '../../../store/faults/store-
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';
+import { INBOX } from '../sql/job-codes.js';
 import type { PostgresSession } from '../session.js';
 import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { findExpiredDays, type Partition, spanOf } from './expired-days.js';
@@ -143,6 +144,12 @@ export class Retention {
     await round.step('waits without a job', () => this.#sweepOrphans(deleteOrphanedWaits, 0, signal));
     await round.step('signals', () =>
       this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
+    );
+    await round.step('signals in inboxes', () =>
+      this.#inBatches(deleteOldPosts, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
+    );
+    await round.step('notes of received signals', () =>
+      this.#inBatches(deleteOldTakes, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
     );
     await round.step('batches', () => this.#deleteSpentBatches(request.historyMs, signal));
     return failed.length > 0 ? { ...report, failed } : report;
@@ -566,6 +573,31 @@ const deleteFirstSignals: MakeStatement = (schema) => ({
 with first as materialized (select no, at from ${schema}.signal order by no limit ${RETENTION_CHUNK}),
 needed as (select "createdAt" - $2::float8 * interval '1 millisecond' as since from (${oldestJob(schema)}) j),
 gone as (delete from ${schema}.signal where no = any (array(select no from first where at < least(${OLD}, (select since from needed)))) returning 1)
+select count(*)::int as deleted from gone`,
+});
+
+/** Deletes old signals of inboxes that have been read, or that were set aside and have no live job. */
+const deleteOldPosts: MakeStatement = (schema) => ({
+  text: `
+with gone as (
+  delete from ${schema}.inbox where id = any (array(
+    select i.id from ${schema}.inbox i
+     where i.at < ${OLD} and i.state >= ${INBOX.aside} and (i.state = ${INBOX.read} or (select true from ${schema}.job j where j.business_key = i.business_key limit 1) is null)
+     order by i.at limit ${RETENTION_CHUNK} for update skip locked))
+  returning 1
+)
+select count(*)::int as deleted from gone`,
+});
+
+/** Deletes the notes of chains about signals that are no longer stored. A note is younger than its signal. */
+const deleteOldTakes: MakeStatement = (schema) => ({
+  text: `
+with gone as (
+  delete from ${schema}.signal_taken where ctid = any (array(
+    select t.ctid from ${schema}.signal_taken t where t.at < least(${OLD}, (select s.at from ${schema}.signal s order by s.no limit 1))
+     order by t.at limit ${RETENTION_CHUNK}))
+  returning 1
+)
 select count(*)::int as deleted from gone`,
 });
 

@@ -91,12 +91,43 @@ create unlogged table if not exists "ratchet".key_lock (
 -- A tool may make the table logged, and a publication of all tables would then refuse each delete.
 alter table "ratchet".key_lock replica identity full;
 
+create table if not exists "ratchet".inbox (
+  id uuid not null,
+  no bigint not null generated always as identity,
+  inbox uuid not null,
+  name text not null,
+  business_key text not null,
+  signal text collate "C" not null,
+  tenant text collate "C" not null default '',
+  payload json not null,
+  start text,
+  at timestamptz not null,
+  state smallint not null default 0,
+  job_id uuid,
+  offered text,
+  step text collate "C",
+  constraint inbox_pkey primary key (id)
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
+create index if not exists inbox_new on "ratchet".inbox (inbox) where state = 0;
+create index if not exists inbox_active on "ratchet".inbox (inbox, no) where state < 2;
+create index if not exists inbox_unread on "ratchet".inbox (inbox, no) where state < 3;
+create index if not exists inbox_at on "ratchet".inbox (at) where state >= 2;
+create index if not exists inbox_tenant on "ratchet".inbox (tenant) where tenant <> '';
+
+create table if not exists "ratchet".signal_taken (
+  chain_id uuid not null,
+  signal bytea not null,
+  at timestamptz not null,
+  constraint signal_taken_pkey primary key (chain_id, signal)
+);
+create index if not exists signal_taken_at on "ratchet".signal_taken (at);
+
 -- <changed functions and views>
 
 create or replace trigger held_key_kept before delete on "ratchet".idempotency_key
   for each row when (old.expires_at <= now() and old.lasts_while_live is not false) execute function "ratchet".keep_held_key();
 
--- Each role that may enqueue gets the new functions that run as their owner, and each worker gets the new table.
+-- Each role that may enqueue gets the new functions that run as their owner, and each worker gets the new tables.
 create function "ratchet".carry_key_grants() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
 begin
   execute (
@@ -105,7 +136,7 @@ begin
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
       join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
-                   ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
+                   ('DELETE', 'select, insert, update, delete on key_lock, inbox, signal_taken')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
 end

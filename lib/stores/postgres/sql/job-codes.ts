@@ -41,3 +41,9 @@ export const WAITING = `j.status = ${STATUS.waiting}`;
  * represent `infinity`, so a date in the far future is used instead.
  */
 export const NEVER_DUE = `'9999-01-01Z'`;
+
+/**
+ * The values of the column `inbox.state`. The job of a `new` signal has yet to be woken. A signal that is set `aside`
+ * starts no job, and waits for the next job of its key.
+ */
+export const INBOX = { new: 0, known: 1, aside: 2, read: 3 } as const;

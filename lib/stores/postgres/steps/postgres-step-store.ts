@@ -7,6 +7,7 @@ import { removeBatches } from '../history/retention.js';
 import type { PostgresSession } from '../session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './batches.js';
 import { forkSource } from './copied-steps.js';
+import { changeInbox, checkInboxes, countUnread, post } from './inboxes.js';
 import { loadPage, loadRecords, loadResults } from './load-records.js';
 import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './records.js';
 import { isAwaited, isAwaitedPerTenant, isInUse, removeSignalsOf, sendSignal, wake } from './signals.js';
@@ -35,6 +36,11 @@ export function postgresStepStore(session: PostgresSession): Required<StepStore<
     isAwaitedPerTenant: (signal) => isAwaitedPerTenant(session, signal),
     removeTenant: (tenant) => removeSignalsOf(session, tenant),
     isInUse: () => isInUse(session),
+
+    post: (signal, transaction) => post(session, signal, transaction),
+    checkInboxes: (which) => checkInboxes(session, which),
+    changeInbox: (change) => changeInbox(session, change),
+    countUnread: (inbox) => countUnread(session, inbox),
 
     openBatch: (batch, transaction) => openBatch(session, batch, transaction),
     closeBatch: (id, how, transaction) => closeBatch(session, id, how, transaction),

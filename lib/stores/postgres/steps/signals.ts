@@ -3,13 +3,18 @@
  * statement that runs after the signal has committed. Otherwise it could miss a job that started to wait in the
  * meantime.
  */
-import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql/statements.js';
-import { STATUS } from '../sql/job-codes.js';
+import {
+  FIRST_ID,
+  type MakeStatement,
+  type MarkableStatement,
+  type Row,
+  storeClock,
+} from '../sql/statements.js';
+import { INBOX, STATUS } from '../sql/job-codes.js';
 
 /**
  * One call of `wake` processes at most `MAX_SIGNALS` signals, and at most `MAX_JOBS_PER_SIGNAL` jobs for each signal.
@@ -61,6 +66,33 @@ const nextWaiting = (schema: string, condition: string): string => `
         and w.job_id > coalesce(n.after, '${FIRST_ID}') order by w.signal, w.key, w.job_id limit ${MAX_JOBS_PER_SIGNAL})`;
 
 /**
+ * Returns the CTEs that wake the jobs in the CTE `waiting (job_id)`, at the time in `clock`. The CTE `held` lists the jobs
+ * that no other session had locked. `wakeJobs` gives the rules.
+ */
+export const wakingJobs = (schema: string): string => `held as materialized (
+  select j.id, j.status, j.waits and j.scheduled_at > c.now as sleeps, j.lane, j.priority, j.line is null as is_plain
+    from clock c cross join ${schema}.job j where j.id = any (array(select job_id from waiting)) for update of j skip locked
+),
+heads as materialized (
+  select s.lane, s.priority, least(c.now, (
+           select p.scheduled_at from ${schema}.job p where p.status = ${STATUS.pending} and p.crashes < 2 and p.lane = s.lane and p.priority = s.priority
+            order by p.lane, p.priority, p.scheduled_at, p.id limit 1)) as at
+    from clock c cross join (select distinct lane, priority from held where status <> ${STATUS.running} and sleeps) s
+),
+marked as (update ${schema}.job j set woken = true where j.id = any (array(select id from held where status = ${STATUS.running}))),
+woken as (
+  update ${schema}.job j set waits = false, scheduled_at = (select h.at from heads h where h.lane = j.lane and h.priority = j.priority)
+   where j.id = any (array(select id from held where status <> ${STATUS.running} and sleeps))
+)`;
+
+/** SQL for the value that `streamsOf` reads. */
+export const WOKEN_STREAMS = `(select json_agg(json_build_object('lane', h.lane, 'priority', h.priority, 'behind', h.at < c.now)) from heads h cross join clock c)::text`;
+
+export function streamsOf(row: Row | undefined): Woken['streams'] {
+  return JSON.parse((row?.['streams'] ?? '[]') as string) as Woken['streams'];
+}
+
+/**
  * Wakes the jobs that wait for the signals in `signal_news`. `$1` is the clock offset.
  *
  * - A job's row is locked whatever its status, because a running job may be about to suspend. If another session has
@@ -83,21 +115,7 @@ waiting as materialized (
     union all ${nextWaiting(schema, `n.tenant = '' and w.tenant <> ''`)}
     order by job_id limit ${MAX_JOBS_PER_SIGNAL}) w
 ),
-held as materialized (
-  select j.id, j.status, j.waits and j.scheduled_at > c.now as sleeps, j.lane, j.priority, j.line is null as is_plain
-    from clock c cross join ${schema}.job j where j.id = any (array(select job_id from waiting)) for update of j skip locked
-),
-heads as materialized (
-  select s.lane, s.priority, least(c.now, (
-           select p.scheduled_at from ${schema}.job p where p.status = ${STATUS.pending} and p.crashes < 2 and p.lane = s.lane and p.priority = s.priority
-            order by p.lane, p.priority, p.scheduled_at, p.id limit 1)) as at
-    from clock c cross join (select distinct lane, priority from held where status <> ${STATUS.running} and sleeps) s
-),
-marked as (update ${schema}.job j set woken = true where j.id = any (array(select id from held where status = ${STATUS.running}))),
-woken as (
-  update ${schema}.job j set waits = false, scheduled_at = (select h.at from heads h where h.lane = j.lane and h.priority = j.priority)
-   where j.id = any (array(select id from held where status <> ${STATUS.running} and sleeps))
-),
+${wakingJobs(schema)},
 rest as materialized (
   select w.place, max(w.job_id::text)::uuid as last, bool_or(w.is_held) as is_held
     from (select w.*, w.job_id not in (select id from held) and (select true from ${schema}.job j where j.id = w.job_id) is true as is_held
@@ -109,16 +127,15 @@ kept as (
     from rest r where n.ctid = r.place
 ),
 done as (delete from ${schema}.signal_news n where n.ctid = any (array(select place from news where place not in (select place from rest))))
-select (select json_agg(json_build_object('lane', h.lane, 'priority', h.priority, 'behind', h.at < c.now)) from heads h cross join clock c)::text as streams,
+select ${WOKEN_STREAMS} as streams,
        case when exists (select from rest where not is_held) then 'now' when exists (select from rest) then 'soon'
             when (select count(*) from news) = ${MAX_SIGNALS} then 'now' end as again`,
 });
 
 export async function wake(session: PostgresSession): Promise<Woken> {
   const [row] = await session.pinned('record', wakeJobs, [session.offsetMs]);
-  const streams = (row?.['streams'] ?? '[]') as string;
   return {
-    streams: JSON.parse(streams) as { lane: string; priority: PriorityRank; behind: boolean }[],
+    streams: streamsOf(row),
     again: (row?.['again'] ?? undefined) as Woken['again'],
   };
 }
@@ -149,9 +166,15 @@ export async function isAwaitedPerTenant(
 
 const deleteOfTenant: MakeStatement = (schema) => ({
   text: `
-with news as (delete from ${schema}.signal_news where tenant = $1::text)
-delete from ${schema}.signal
- where no = any (array(select no from ${schema}.signal where tenant = $1::text and tenant <> '' and ascii(tenant) <> 31 limit ${MAX_REMOVED})) returning true`,
+with news as (delete from ${schema}.signal_news where tenant = $1::text),
+posted as (
+  delete from ${schema}.inbox where id = any (array(select id from ${schema}.inbox where tenant = $1::text and tenant <> '' limit ${MAX_REMOVED})) returning true
+),
+sent as (
+  delete from ${schema}.signal
+   where no = any (array(select no from ${schema}.signal where tenant = $1::text and tenant <> '' and ascii(tenant) <> 31 limit ${MAX_REMOVED})) returning true
+)
+select * from posted union all select * from sent`,
 });
 
 export async function removeSignalsOf(session: PostgresSession, tenant: string): Promise<number> {
@@ -162,7 +185,7 @@ export async function removeSignalsOf(session: PostgresSession, tenant: string):
 const selectInUse: MakeStatement = (schema) => ({
   text: `
 select (exists (select from ${schema}.step_wait w where w.signal is not null) or exists (select from ${schema}.signal_news)
-     or exists (select from ${schema}.batch b where b.ended_at is null))::text as used`,
+     or exists (select from ${schema}.inbox i where i.state < ${INBOX.aside}) or exists (select from ${schema}.batch b where b.ended_at is null))::text as used`,
 });
 
 export async function isInUse(session: PostgresSession): Promise<boolean> {

@@ -87,6 +87,37 @@ create unlogged table if not exists $schema$.key_lock (
 -- A tool may make the table logged, and a publication of all tables would then refuse each delete.
 alter table $schema$.key_lock replica identity full;
 
+create table if not exists $schema$.inbox (
+  id uuid not null,
+  no bigint not null generated always as identity,
+  inbox uuid not null,
+  name text not null,
+  business_key text not null,
+  signal text collate "C" not null,
+  tenant text collate "C" not null default '',
+  payload json not null,
+  start text,
+  at timestamptz not null,
+  state smallint not null default 0,
+  job_id uuid,
+  offered text,
+  step text collate "C",
+  constraint inbox_pkey primary key (id)
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
+create index if not exists inbox_new on $schema$.inbox (inbox) where state = 0;
+create index if not exists inbox_active on $schema$.inbox (inbox, no) where state < 2;
+create index if not exists inbox_unread on $schema$.inbox (inbox, no) where state < 3;
+create index if not exists inbox_at on $schema$.inbox (at) where state >= 2;
+create index if not exists inbox_tenant on $schema$.inbox (tenant) where tenant <> '';
+
+create table if not exists $schema$.signal_taken (
+  chain_id uuid not null,
+  signal bytea not null,
+  at timestamptz not null,
+  constraint signal_taken_pkey primary key (chain_id, signal)
+);
+create index if not exists signal_taken_at on $schema$.signal_taken (at);
+
 -- A function may call a function that comes later, and may rely on its caller's search path.
 set local check_function_bodies = off;
 
@@ -1573,7 +1604,7 @@ drop function $schema$.carry_grants();
 create or replace trigger held_key_kept before delete on $schema$.idempotency_key
   for each row when (old.expires_at <= now() and old.lasts_while_live is not false) execute function $schema$.keep_held_key();
 
--- Each role that may enqueue gets the new functions that run as their owner, and each worker gets the new table.
+-- Each role that may enqueue gets the new functions that run as their owner, and each worker gets the new tables.
 create function $schema$.carry_key_grants() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
 begin
   execute (
@@ -1582,7 +1613,7 @@ begin
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
       join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
-                   ('DELETE', 'select, insert, update, delete on key_lock')) g (held, what) on g.held = a.privilege_type
+                   ('DELETE', 'select, insert, update, delete on key_lock, inbox, signal_taken')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
 end
