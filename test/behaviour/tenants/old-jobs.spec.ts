@@ -3,9 +3,10 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, RatchetLimits, UnrecoverableError } from 'nestjs-ratchet';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
+import { retain } from '../steps/retain.js';
 
 const storage = new AsyncLocalStorage<unknown>();
 const hooks = {
@@ -125,5 +126,25 @@ describe("a tenant's redrive beside a key holder without a tenant", () => {
       await scheduler.forAllTenants().cancel(id);
       await scheduler.redrive(failed.id);
     });
+  });
+});
+
+describe('a transaction that takes a key which was used a moment ago', () => {
+  itWithTransactions('is not failed by the retention', async () => {
+    const data = await apps.testStore.appData();
+    const { app, scheduler } = await apps.boot({}, { context, worker: false });
+    const Index = defineJob('index', { debounce: { key: () => 'all', period: '1h' } });
+    const enqueueAll = async (transaction?: never) => {
+      await scheduler.enqueue(Bill, '', { ...RETURN, transaction });
+      await scheduler.enqueue(Index, undefined, { transaction });
+    };
+    await as('north', () => enqueueAll());
+    await scheduler.cancel({ name: [Bill, Index] });
+    const { handle: transaction, commit } = await data.begin();
+    await scheduler.enqueue(Bill, 'begins the snapshot', { transaction });
+    await retain(connectionOf(app), 1 / 86_400);
+    await as('north', () => enqueueAll(transaction as never));
+    await commit();
+    expect(await scheduler.count({ status: ['pending', 'waiting'] })).toBe(3);
   });
 });

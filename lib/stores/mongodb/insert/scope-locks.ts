@@ -19,6 +19,14 @@ const LOCK_SUFFIX = ':lock';
 /** An announcement must outlast its transaction, which the server ends after one minute by default. */
 const INTENT_MS = 300_000;
 
+/**
+ * Returns when retention may delete a document that only serves as a lock. The delete would cause a write conflict in a
+ * transaction that takes the lock again, so the lock outlasts every announcement that names it.
+ */
+export function lockExpiry(now: Date): Date {
+  return new Date(now.getTime() + 2 * INTENT_MS);
+}
+
 export interface TakenKey extends Pick<KeyTaker, 'name' | 'tenant'> {
   /** The option `context.tenant` of the caller, if the caller is known to have that option. */
   readonly tenantField?: string | undefined;
@@ -56,7 +64,7 @@ export async function scopeLocksOf(database: Database, keys: readonly TakenKey[]
     ($in) => keysOf(database).find({ bareKey: { $in } }, LATEST),
   );
   const calls = [...intents, ...seen.filter(({ expiresAt }) => expiresAt > now)];
-  return calls.map(({ _id }) => ({ _id: _id + LOCK_SUFFIX, jobId: '', expiresAt: now }));
+  return calls.map(({ _id }) => ({ _id: _id + LOCK_SUFFIX, jobId: '', expiresAt: lockExpiry(now) }));
 }
 
 export function businessKeysOf(takers: readonly KeyTaker[]): TakenKey[] {

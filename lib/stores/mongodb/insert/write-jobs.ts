@@ -21,7 +21,7 @@ import type { Database } from '../database.js';
 import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
-import { scopeLocksOf, type TakenKey } from './scope-locks.js';
+import { lockExpiry, scopeLocksOf, type TakenKey } from './scope-locks.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
 import { scopedKey } from '../../../jobs/rules/tenants.js';
 import { tenantInText } from '../../../jobs/values/job-extras.js';
@@ -79,7 +79,7 @@ export async function writeJobs(
   for (const [_id, { id: jobId, expiresInMs, ...owner }] of keys.taken)
     rows.set(_id, { _id, jobId, ...owner, expiresAt: new Date(now.getTime() + expiresInMs) });
   const lock = (_id: string, jobId: string, tenant: string | undefined): void =>
-    void rows.set(_id, { _id, jobId, tenant, expiresAt: now });
+    void rows.set(_id, { _id, jobId, tenant, expiresAt: lockExpiry(now) });
 
   const create = (job: NewJob, replacedId = ''): void => {
     const replaced = keys.heads.get(replacedId);
