@@ -217,6 +217,7 @@ function Details({ job, explanation }: Found) {
           'Business key': job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey }),
           Tags: job.tags[0] && <Tags tags={job.tags} link={(tag) => linkTo('jobs', { tag: literal(tag) })} />,
           Parent: job.parentId && <JobLink id={job.parentId} />,
+          'Continued as': job.continuedAs && <JobLink id={job.continuedAs} />,
           'Forked from': job.forkedFrom && <JobLink id={job.forkedFrom.id} />,
           'Child jobs': jobs('Search', { parentId: job.id }),
         }}

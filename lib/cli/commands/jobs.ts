@@ -198,6 +198,7 @@ function jobFacts(job: JobInfo): string[] {
     tags: job.tags.join(', ') || undefined,
     ...Object.fromEntries(CONTEXT_ATTRIBUTES.map((name) => [name, jsonCell(job[name])])),
     parent: job.parentId,
+    'continued as': job.continuedAs,
     'forked from': job.forkedFrom && `${job.forkedFrom.id}, at the step ${showValue(job.forkedFrom.step)}`,
     payload: jsonCell(job.payload),
     metadata: jsonCell(job.metadata),

@@ -20,7 +20,7 @@ import type { Replay } from './replay.js';
 /** A warning is logged when a job has this many step records, because they are all read each time the job resumes. */
 const MANY_RECORDS = 1_000;
 const MAX_RECORDS = 10_000;
-const FEWER_RECORDS = 'Use ctx.all, or enqueue another job for the remaining work.';
+const FEWER_RECORDS = 'Use ctx.all, or hand the remaining work to a new job with ctx.continue.';
 
 /** The names of one call from the handler, after validation. */
 export interface CallNames {
