@@ -3077,6 +3077,7 @@ declare
   has_debounce_scopes boolean := false;
   is_replacing boolean;
   looks_first boolean;
+  holds_both boolean;
   twin record;
   replaced job;
   holder_id uuid;
@@ -3200,9 +3201,13 @@ begin
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
                and (t.owner <> own_tenant and not starts_with(t.owner, E'\x1f')) is not true;
             -- If the tenant holds both forms of the key, replacing one job would not free the key.
-            is_running := case when holder_id is null then twin.is_running
-                               else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
+            holds_both := holder_id is not null and twin.tenant is not null and given @> '{"on_conflict":"replace"}';
+            is_running := case when holder_id is null then twin.is_running else is_running or holds_both end;
             if holder_id is null then holder_id := twin.id; holder_tenant := twin.owner; end if;
+          end if;
+          -- A role that only enqueues cannot read the permits, so they have a statement of their own.
+          if is_running and holds_both is not true and given @> '{"on_conflict":"replace"}' then
+            is_running := exists (select from job j where j.id = holder_id and not is_awaiting(j.turns));
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
                         when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)
@@ -3213,7 +3218,7 @@ begin
                         when is_disabled then 'rejected disabled' end;
           exit decision when reply is not null and (looks_first or attempt > 1);
           if reply is null and holder_id is not null then
-            delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
+            delete from job j where j.id = holder_id and (j.status <> 1 or is_awaiting(j.turns)) and j.undo is null returning j.* into replaced;
             continue when not found;
             insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
               parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
@@ -3239,6 +3244,9 @@ begin
     if given ?| '{line,large}' then
       if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
       if given ? 'large' and not given ? 'is_apart' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+    end if;
+    if replaced.line is not null then
+      perform wait_for_job(new_job.id, (replaced.metadata #>> '{ratchet:extras,waitsFor}')::uuid) where is_awaiting(replaced.turns);
     end if;
     -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
     if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
@@ -3362,7 +3370,7 @@ begin
       from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
              where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
            -- The lock keeps a job from starting before it is replaced. A job of another name or tenant must not be locked.
-           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1 and (j.name = s.i ->> 'name') is true
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and (j.status <> 1 or is_awaiting(j.turns)) and (j.name = s.i ->> 'name') is true
                        and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
     if successors is not null then
       replaced_ids := array(select jsonb_object_keys(successors)::uuid);
@@ -3399,7 +3407,7 @@ begin
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply ~ '^held [^ ]+ false$') or own_ids ? split_part(reply, ' ', 2);
       -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
-      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
+      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and (j.status <> 1 or is_awaiting(j.turns)) and j.undo is null
       returning j.id into holder_id;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
       -- The reply "held" has freed the idempotency key.
@@ -3428,6 +3436,8 @@ begin
      where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
+    perform wait_for_job(left(j.business_key, 36)::uuid, (j.metadata #>> '{ratchet:extras,waitsFor}')::uuid)
+       from job j where j.id = any (replaced_ids) and is_awaiting(j.turns);
     with gone as (delete from job j where j.id = any (replaced_ids) returning j.*),
     canceled as (
       insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
@@ -3484,6 +3494,10 @@ returns boolean language sql stable as $ratchet$
      and fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
      and j.turns = permits and j.rate_turns is not distinct from rate_permits
 $ratchet$;
+
+-- True if a job with these permits waits for a job that it has interrupted, as isAwaiting in store/rules/interrupts.ts decides.
+create or replace function "ratchet".is_awaiting(turns text[])
+returns boolean language sql immutable return ((E'#feature\tawaits-predecessor'::text = any (turns)) is true);
 
 -- True if this version of a job's row is still the latest. The function is volatile, so it sees what has been committed since the
 -- caller's statement began. Locking an outdated version would lock the latest one instead, and run a part of the caller's plan again.
@@ -4485,6 +4499,36 @@ begin
 end
 $ratchet$;
 
+-- Reserves a live job for the nodes that have a feature, as reserveFor in jobs/rules/features.ts does. Without keeps_limits,
+-- the job's other permits change as in asSuccessor of store/rules/interrupts.ts. Returns null if the job is not live.
+create or replace function "ratchet".reserve_job(job_id uuid, feature text, keeps_limits boolean)
+returns boolean language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  permit constant text := E'#feature\t' || feature;
+  j record;
+  queue_id uuid;
+begin
+  select o.name, o.version, o.lane, o.priority, o.line, coalesce(o.line_order, 0) as line_order, o.turns, o.rate_turns into j from job o where o.id = job_id;
+  if not found then return null; end if;
+  if not keeps_limits then
+    j.turns := array(select t from unnest(j.turns) with ordinality u (t, n) where starts_with(t, E'#feature\t') or (n = 1 and j.line_order > 0) order by n);
+    j.rate_turns := case when j.line_order > 0 then array_prepend(split_part(j.turns[1], E'\t', 1) || E'\t' || job_id::text, j.turns[2:]) end;
+  end if;
+  if (permit = any (j.turns)) is not true then
+    j.turns := array_append(j.turns, permit);
+    if j.rate_turns is not null then j.rate_turns := array_append(j.rate_turns, permit); end if;
+  end if;
+  -- This is the id that permitFields in sql/stored-permits.ts computes.
+  select case when j.line_order > 0 then j.line else left(encode(sha256(string_agg(convert_to(p.part, 'UTF8'), decode('00', 'hex') order by p.n)), 'hex'), 32)::uuid end
+    into queue_id
+    from unnest(array[j.name, j.version::text, j.lane, j.priority::text, to_json(j.turns)::text, coalesce(to_json(j.rate_turns)::text, 'null')]) with ordinality p (part, n);
+  update job o set turns = j.turns, rate_turns = j.rate_turns, line = queue_id, line_order = j.line_order, status = case when o.status = 0 then 3 else o.status end
+   where o.id = job_id;
+  insert into line_change (line, name) select distinct l, j.name from unnest(array[j.line, queue_id]) l where l is not null;
+  return true;
+end
+$ratchet$;
+
 -- Records in the cursors what an admission has written: the claimed jobs, the key queues "lines", and its rows of "limit_start".
 create or replace function "ratchet".save_cursors(
   inout a "ratchet".admission_state, snapshot pg_snapshot, jobs "ratchet".job[], lines uuid[], start_rows tid[]
@@ -4742,6 +4786,22 @@ returns uuid language sql parallel safe set search_path to pg_catalog, pg_temp a
                  placing substring(int8send((extract(epoch from at) * 1000)::bigint) from 3) from 1 for 6), 52, 1), 53, 1), 'hex')::uuid
 $ratchet$;
 
+-- Makes a new job wait for a job that onConflict "interrupt" has canceled, as asSuccessor in store/rules/interrupts.ts does.
+create or replace function "ratchet".wait_for_job(job_id uuid, awaited_id uuid)
+returns boolean language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  note constant jsonb := jsonb_build_object('waitsFor', awaited_id);
+begin
+  update job j
+     set metadata = case when j.metadata is null then jsonb_build_object('ratchet:extras', note)
+                         when jsonb_typeof(j.metadata) = 'object' and j.metadata <> '{}'
+                           then j.metadata || jsonb_build_object('ratchet:extras', coalesce(j.metadata -> 'ratchet:extras', '{}') || note)
+                         else jsonb_build_object('ratchet:extras', note || jsonb_build_object('metadata', j.metadata)) end
+   where j.id = job_id;
+  return reserve_job(job_id, 'awaits-predecessor', false);
+end
+$ratchet$;
+
 -- Checks the backoff of "enqueue", and returns it as it is stored, with the defaults filled in.
 create or replace function "ratchet"._enqueue_backoff(job text, path text, given jsonb)
 returns jsonb language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
@@ -4906,6 +4966,9 @@ begin
     new_job.backoff := _enqueue_backoff(job_name, 'backoff', nullif(options -> 'backoff', 'null'));
 
     new_job.business_key := _enqueue_text(job_name, 'businessKey', nullif(options -> 'businessKey', 'null'), 200);
+    if options ->> 'onConflict' = 'interrupt' then
+      perform _enqueue_fail(job_name, 'onConflict cannot be "interrupt" in SQL. Use "replace", or enqueue the job from your app.');
+    end if;
     on_conflict := _enqueue_choice(job_name, 'onConflict', nullif(options -> 'onConflict', 'null'), '{reject,return,replace}');
     if on_conflict is not null and new_job.business_key is null then
       perform _enqueue_fail(job_name, 'onConflict needs a businessKey.');
@@ -5027,7 +5090,7 @@ begin
       perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
         case when words[3] = 'other' then format('That job has another name: %s. onConflict returns or replaces only a job of the same name. '
                                                  || 'If the two jobs may be live together, start each key with a prefix for its job.', to_json(array_to_string(words[4:], ' ')))
-             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced. To cancel it anyway, enqueue from your app with onConflict "interrupt".'
              else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
         'BUSINESS_KEY_HELD', 'unique_violation');
     elsif words[2] = 'name' then

@@ -19,6 +19,8 @@ import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
 import { keptFindings } from './kept-findings.js';
 import { nodeFindings } from './node-findings.js';
+import { withPredecessor } from './predecessor-reasons.js';
+import type { PredecessorStore } from '../store/jobs/predecessors.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
 import { forecastRedrive } from './redrive-reasons.js';
 import type { WorkflowStore } from '../store/steps/child-redrives.js';
@@ -56,7 +58,7 @@ export async function explain(
   store: ReasonSource,
   id: string,
   spool?: SpoolSource | null,
-  jobs?: WorkflowStore,
+  jobs?: WorkflowStore & PredecessorStore,
   steps?: () => Promise<readonly StepInfo[]>,
 ): Promise<Explanation> {
   if (spool) return await spool.explain(id, () => explain(store, id, undefined, jobs, steps));
@@ -67,7 +69,8 @@ export async function explain(
       ? await forecastRedrive(jobs, facts.job.id, facts.owesUndo)
       : undefined;
   const records = steps && facts.job.status === 'running' ? await steps() : [];
-  const reason = withRunningStep(reasonFor(facts, redrive), records, facts.now);
+  const own = withRunningStep(reasonFor(facts, redrive), records, facts.now);
+  const reason = await withPredecessor(own, facts, jobs);
   const because = withExpiry(withCancelReason(withSpoolEntry(reason, facts), facts), facts);
   const { job, tenant, forkedFrom } = facts;
   const origin =

@@ -174,6 +174,11 @@ export interface ReasonData extends ObstacleData {
    * start gets another reason.
    */
   limit: Omit<WaitingForLimit, 'reason'> & { cycle?: WaitCycle | undefined };
+  /**
+   * The job waits for the job that it has replaced with `onConflict: 'interrupt'`: for that job's handler until `until` at the
+   * latest, or for its undo.
+   */
+  predecessor: { predecessorId: string; stage: 'handler' | 'undo' | 'undo_failed'; until?: Date | undefined };
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
   /** These nodes take no jobs of this name, because too many of its handlers hang. */

@@ -1,7 +1,7 @@
 /**
  * Explains why a reserved job waits for a node with certain module options (jobs/rules/features.ts). Called by reasons.ts.
  */
-import { AT_MOST_ONCE, TENANT_OPTION } from '../jobs/rules/features.js';
+import { AT_MOST_ONCE, CONTEXT_OPTION, TENANT_OPTION } from '../jobs/rules/features.js';
 import { nodesNamed, quoted } from '../store/findings/words.js';
 import type { Work } from '../store/operations/reason-store.js';
 import type { Because } from './explanation.js';
@@ -45,6 +45,11 @@ function wordsFor(
     return {
       sentence: `No live node can run job ${job}, because the job has a tenant, and the module option \`context.tenant\` is not set on ${nodes}.`,
       fix: 'Set the option `context.tenant` in every worker.',
+    };
+  if (!features.includes(CONTEXT_OPTION))
+    return {
+      sentence: `No live node can run job ${job}, because nestjs-ratchet is too old for \`onConflict: 'interrupt'\` on ${nodes}.`,
+      fix: 'Upgrade nestjs-ratchet in the workers.',
     };
   return {
     sentence:

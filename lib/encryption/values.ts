@@ -14,7 +14,7 @@ import { ratchetError } from '../errors/catalogue.js';
 import { isDecryptionFailure } from '../errors/encryption-error.js';
 import { ERROR_GROUP } from '../jobs/rules/error-group.js';
 import { jsonStartOf, resultGapsOf } from '../jobs/values/gaps.js';
-import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/values/job-extras.js';
+import { EXTRAS_KEY, extrasOf, type JobExtras, withMoreExtras } from '../jobs/values/job-extras.js';
 import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
 import type { KeyRing } from './key-ring.js';
 
@@ -195,7 +195,8 @@ export class ValueReader {
     // The store adds its own keys to the metadata of a schedule's job.
     const added = stored as object;
     if (json === undefined) return { ...added, [EXTRAS_KEY]: { ...readable, metadata: UNREADABLE } };
-    const original: unknown = JSON.parse(json);
+    const { waitsFor } = readable;
+    const original: unknown = JSON.parse(waitsFor === undefined ? json : withMoreExtras(json, { waitsFor }));
     return Object.keys(added).length > 1 ? { ...added, ...(original as object) } : original;
   }
 

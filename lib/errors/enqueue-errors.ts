@@ -69,7 +69,7 @@ function describeFix(
   }
   return running
     ? '. That job cannot be replaced, because it is running or has steps to undo. ' +
-        'Cancel it or let it finish, and enqueue again when it has ended.'
+        "To cancel it anyway, and start your job when it has stopped, set onConflict to 'interrupt'."
     : ". To get that job instead of this error, set onConflict to 'return'. " +
         "To cancel that job and enqueue yours, set onConflict to 'replace'.";
 }

@@ -295,9 +295,9 @@ export class JobSource {
   ): Promise<{ nextInMs: number; mayStart: boolean }> {
     const names = handlers.map(({ name }) => name);
     // A job may have been enqueued with limits that its handler's definition does not have.
+    let [nextInMs, mayStart] = [Infinity, !this.#usesLimits];
     this.#usesLimits ||= (await this.store.limits.waitingNames(names)).length > 0;
-    let [nextInMs, mayStart] = [Infinity, false];
-    if (!this.#usesLimits) return { nextInMs, mayStart };
+    if (!this.#usesLimits) return { nextInMs, mayStart: false };
     const nowMs = (await this.store.jobs.now()).getTime();
     const isAhead = (time: Date): boolean => time.getTime() > nowMs - this.#roundingMs;
     const query = { ids: this.shared?.only, names, lanes: this.lanes };

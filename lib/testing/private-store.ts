@@ -5,6 +5,7 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
+import { announceInterrupts } from '../client/control/cancel-news.js';
 import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/enqueue/intake/intake.js';
 import type { Buffered } from '../client/enqueue/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -256,8 +257,9 @@ export class ImmediateIntake extends Intake {
   }
 
   async #insert(jobs: readonly NewJob[]): Promise<readonly Submitted[]> {
-    const { store, events, clock } = this.parts;
+    const { store, messages, events, clock } = this.parts;
     const inserted = await store.insert(jobs);
+    announceInterrupts(messages, events, inserted);
     emitEnqueued(events, jobs, inserted, clock.now().getTime());
     return this.accept(jobs, inserted);
   }
@@ -280,7 +282,9 @@ export class ImmediateIntake extends Intake {
   async #tryInsert(jobs: readonly NewJob[], mock: MockTransaction): Promise<readonly Inserted[]> {
     // Within one insert, a job cannot replace another. So the earlier jobs that these jobs replace are left out.
     const replacedKeys = new Set(
-      jobs.flatMap((job) => (job.onConflict === 'replace' ? (job.businessKey ?? []) : [])),
+      jobs.flatMap((job) =>
+        job.onConflict === 'replace' || job.onConflict === 'interrupt' ? (job.businessKey ?? []) : [],
+      ),
     );
     const earlier = mock.keyedJobs.filter(({ businessKey = '' }) => !replacedKeys.has(businessKey));
     // A job that the transaction has canceled holds its key until the commit, so the check uses another key in its place.

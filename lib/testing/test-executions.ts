@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers';
 import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { currentJob } from '../jobs/current-job.js';
+import { AWAITS_PREDECESSOR, reservedFor } from '../jobs/rules/features.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../jobs/values/job-extras.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
@@ -116,12 +117,15 @@ export class TestExecutions {
   readonly #running = new Map<string, ActiveExecution>();
   /** The jobs whose handlers still run after a timeout or cancel, and therefore keep their permits. */
   readonly #keeping = new Set<ClaimedJob>();
+  readonly #canceled = new Set<ClaimedJob>();
   /** For each job whose steps are being undone, the error that made the job fail. The key is the job id. */
   readonly #undoCauses = new Map<string, unknown>();
   /** The chunks of the calls of `runNext` and `drain` that are in progress. */
   readonly #gathering = new Set<TestChunks>();
   /** The job name of each execution whose outcome is not recorded yet. */
   readonly #unsettled = new Map<Promise<RanJob>, string>();
+  /** The jobs that have been postponed, because they wait for a job that they have interrupted. */
+  readonly #successors = new Set<string>();
   readonly #gate: ClaimGate;
   readonly #breakers: Breakers;
 
@@ -130,9 +134,9 @@ export class TestExecutions {
     private readonly parts: RatchetTesterParts,
     private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
   ) {
-    const { limits } = parts.source.store;
+    const { jobs, limits } = parts.source.store;
     const logger = parts.events.logger.named('RatchetTester');
-    this.#gate = new ClaimGate({ ...parts, logger });
+    this.#gate = new ClaimGate({ ...parts, logger, jobs });
     this.#breakers = new Breakers({
       events: parts.events,
       store: {
@@ -170,6 +174,11 @@ export class TestExecutions {
     if (!refusal) return 'run';
     const { settlement, error } = await refusal;
     const settled = await this.parts.source.settle(settlement);
+    if (
+      reservedFor(job.permits).includes(AWAITS_PREDECESSOR) &&
+      (settlement.limits?.delayMs ?? settlement.delayMs)
+    )
+      this.#successors.add(job.id);
     if (settlement.outcome !== 'failed') return 'waits';
     return settled === 'lost'
       ? ranJob(job, 'lost')
@@ -271,6 +280,7 @@ export class TestExecutions {
       const { job } = execution;
       if (job.id !== jobId || (claimSeq !== undefined && key !== keyOf(jobId, claimSeq))) continue;
       this.#emitLost(job, 'canceled');
+      this.#canceled.add(job);
       // Ignore errors, because the tester may already be closed. In that case, no job is waiting for the permits.
       this.runExclusive(() => this.#keepPermits(job)).catch(() => undefined);
       execution.abort('canceled');
@@ -380,6 +390,7 @@ export class TestExecutions {
     this.parts.messages.signal({ kind: 'ended', jobId: job.id });
     if (job.parentId ?? job.businessKey ?? settlement.successor)
       await this.parts.steps.recorded(job, settlement);
+    await this.#wakeSuccessors();
     return ranJob(job, outcomeOf(settlement), settlement, error);
   }
 
@@ -391,7 +402,21 @@ export class TestExecutions {
     // Ignore errors below, because the tester may already be closed. In that case, no test needs these writes.
     if (this.#keeping.delete(job))
       await this.runExclusive(() => store.limits.releasePermits([job])).catch(() => undefined);
-    if (late) await this.runExclusive(() => store.queue.recordLate(late)).catch(() => undefined);
+    // Like a real node, note the end of a canceled handler even without a result, because a successor may wait for that.
+    const { id: jobId, claimSeq, businessKey } = job;
+    const isAwaited = this.#canceled.delete(job) && businessKey !== undefined;
+    const note = late ?? (isAwaited && ({ jobId, claimSeq, outcome: 'canceled' } as const));
+    if (!note) return;
+    await this.runExclusive(() => store.queue.recordLate(note)).catch(() => undefined);
+    await this.#wakeSuccessors().catch(() => undefined);
+  }
+
+  /** A real node checks a successor again within moments, but the clock of a test stands still. */
+  async #wakeSuccessors(): Promise<void> {
+    const ids = [...this.#successors];
+    this.#successors.clear();
+    if (ids.length > 0)
+      await this.parts.source.store.jobs.control({ kind: 'reschedule', delayMs: 0 }, { ids });
   }
 
   #emitSettled(

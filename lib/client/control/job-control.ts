@@ -5,7 +5,6 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { WakeupHint } from '../../store/nodes/cluster-coordinator.js';
-import { withTenant } from '../../jobs/values/job-extras.js';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { JobRowHeldError } from '../../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../../errors/enqueue-errors.js';
@@ -48,10 +47,11 @@ import { addUp, type Chunk, chunksOf, type RunChunk } from './bulk-chunks.js';
 import type { Intake } from '../enqueue/intake/intake.js';
 import type { Results } from '../results/result-waiter.js';
 import { changeWithin, isPassed } from '../enqueue/transaction-option.js';
-import { bareKey } from '../../jobs/rules/job-rules.js';
+import { bareKey, FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
 import { keyConflictError } from '../../errors/tenant-error.js';
 import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import { warnIfUnserved } from './ratchet-buckets.js';
+import { announceCancel, type CanceledJob } from './cancel-news.js';
 import type { ActionReach } from './action-reach.js';
 
 export type ControlStore = Pick<
@@ -70,11 +70,6 @@ export type ControlStore = Pick<
   | 'failedWorkflows'
   | 'now'
 >;
-
-/**
- * A job that was just canceled. `claimSeq` is set if the job was running, and identifies the job's claim.
- */
-type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing' | 'tenant' | 'claimSeq'>;
 
 /**
  * How many times an action tries to change a locked job. Each try waits briefly for the lock. A row that is still
@@ -215,6 +210,7 @@ export class JobControl {
     const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
+        this.#announceReserved([redriven]);
         this.messages.newWork(redriven.lane, redriven.priority, { behind: true });
         return;
       case 'not_failed':
@@ -417,6 +413,7 @@ export class JobControl {
 
   #notify(action: ControlAction, changed: readonly ControlledJob[]): void {
     this.#wakeLimits(changed);
+    if (action.kind === 'redrive' || action.kind === 'resume') this.#announceReserved(changed);
     switch (action.kind) {
       case 'cancel':
         for (const job of changed) this.#notifyCanceled(job);
@@ -442,26 +439,20 @@ export class JobControl {
     if (changed.some(({ limited }) => limited)) this.messages.newWork(LIMITS_LANE, rankOf('normal'));
   }
 
+  /** A job with permits may be reserved, and a node without limits has stopped looking for such jobs if none was waiting. */
+  #announceReserved(changed: readonly Pick<ControlledJob, 'limited'>[]): void {
+    if (changed.some(({ limited }) => limited)) this.messages.newWork(FEATURE_LIMIT, rankOf('normal'));
+  }
+
   /** Sends one wakeup for each combination of lane and priority among the changed jobs. */
   #wake(changed: readonly ControlledJob[], hint: WakeupHint): void {
     const streams = new Map(changed.map((job) => [`${job.priority} ${job.lane}`, job] as const));
     for (const { lane, priority } of streams.values()) this.messages.newWork(lane, priority, hint);
   }
 
-  #notifyCanceled({ id: jobId, name, lane, claimSeq, undoing, tenant }: CanceledJob): void {
-    const { messages, events } = this;
-    // If the job's handler runs in this process, it is aborted immediately. Another node learns of the cancel from a
-    // coordinator message, or from a notice that it reads from the database.
-    if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
-    // The canceled job stays live until its compensations have run. The node that finishes them reports the job's end.
-    if (undoing) {
-      events.emit('undoing', withTenant({ jobId, name, lane, cause: 'canceled' }, tenant));
-      return messages.newWork(lane, rankOf('normal'), { behind: true });
-    }
-    this.onCanceled(jobId);
-    if (events.hasListeners('job_canceled')) {
-      events.emit('job_canceled', withTenant({ jobId, name, lane, running: claimSeq !== undefined }, tenant));
-    }
+  #notifyCanceled(job: CanceledJob): void {
+    if (!job.undoing) this.onCanceled(job.id);
+    announceCancel(this.messages, this.events, job);
   }
 }
 

@@ -102,7 +102,7 @@ const ENQUEUE_RULES = {
   expiresIn: JOB_RULES.expiresIn,
   metadata: accept.anything,
   businessKey: JOB_RULES.key,
-  onConflict: accept.oneOf(['reject', 'return', 'replace']),
+  onConflict: accept.oneOf(['reject', 'return', 'replace', 'interrupt']),
   idempotencyKey: readIdempotencyKey,
   limitKey: readLimitKey,
   delay: accept.duration,

@@ -79,6 +79,30 @@ export const ENQUEUE_ERRORS = {
     }),
   },
   /**
+   * A job with `onConflict: 'interrupt'` did not start, because the undo of the job that it interrupted has failed or takes too
+   * long. Repair that job, and then redrive this job. See docs/enqueueing.md#interrupting-a-running-job.
+   */
+  PREDECESSOR_NOT_UNDONE: {
+    name: 'PredecessorNotUndoneError',
+    describe: (
+      jobName: string,
+      predecessorId: string,
+      /** How long the job has waited for an undo that is still in progress. */
+      waited?: string,
+    ) => ({
+      text:
+        `Job "${jobName}" did not start, because it has interrupted job ${predecessorId}, whose undo ` +
+        (waited === undefined
+          ? 'has failed. Redrive that job to finish its undo, or discard it.'
+          : `has not finished within ${waited}. Let that undo finish, or abandon that job.`) +
+        ' Then redrive this job.',
+      fields: {
+        /** The id of the interrupted job. */
+        predecessorId,
+      },
+    }),
+  },
+  /**
    * The enqueue conflicted with another transaction, for example in a deadlock. Repeat your whole transaction.
    *
    * The cause is a serialization failure or a deadlock. If you passed no transaction, the cause can also be a key that

@@ -107,10 +107,12 @@ export interface EnqueueKeys {
    * - `'reject'`: throw a `BusinessKeyHeldError`.
    * - `'return'`: return the handle of the other job, with `created: false`.
    * - `'replace'`: if the other job is pending, cancel it and enqueue this job instead.
+   * - `'interrupt'`: cancel the other job even if it is running, and enqueue this job instead. This job starts when the
+   *   other job's handler has ended and its steps are undone.
    *
    * @defaultValue `'reject'`
    */
-  onConflict?: 'reject' | 'return' | 'replace' | undefined;
+  onConflict?: 'reject' | 'return' | 'replace' | 'interrupt' | undefined;
   /**
    * A key of 1 to 200 characters that makes the enqueue safe to repeat. Until the key expires, another enqueue with the
    * same key returns the first job with `created: false`, even if that job has ended. All job names share one set of keys.

@@ -39,6 +39,8 @@ export function featuresOf(settings: {
     ...(settings.context ? [CONTEXT_OPTION] : []),
     ...(settings.context?.tenant ? [TENANT_OPTION] : []),
     ...(settings.encryption ? [ENCRYPTION_FEATURE] : []),
+    AWAITS_PREDECESSOR,
+    SUPERSEDED,
   ];
 }
 
@@ -50,6 +52,15 @@ export const CONTEXT_OPTION = 'context-option';
 
 /** Works like `CONTEXT_OPTION`, for the module option `context.tenant` and the jobs that have a tenant. */
 export const TENANT_OPTION = 'tenant-option';
+
+/**
+ * A successor of `onConflict: 'interrupt'` is reserved for this feature until its wait is over, because a node of 0.4.0 would
+ * start it at once. No handler is called under a claim with this reservation.
+ */
+export const AWAITS_PREDECESSOR = 'awaits-predecessor';
+
+/** An interrupted job that stays live for its undo is reserved for this feature, because a node of 0.4.0 cannot read its key. */
+export const SUPERSEDED = 'superseded';
 
 /** Adds the permits that reserve a job for the nodes that have all of the features. These permits always come last. */
 export function reserveFor(features: readonly string[], limits: JobPermits | undefined): JobPermits {

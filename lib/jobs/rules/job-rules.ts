@@ -10,6 +10,7 @@ import { wallClockMs } from '../../support/timing/clock.js';
 import { readBackoff } from '../definition/backoff.js';
 import type { PlainAttributes } from '../definition/job-attributes.js';
 import { JOB_PRIORITIES } from '../definition/priority.js';
+import { SUPERSEDED_MARK, withoutSupersededMark } from './superseded-keys.js';
 import { SCOPE_PREFIX, unscoped } from './tenants.js';
 
 /**
@@ -38,6 +39,12 @@ export const DEBOUNCE_SUFFIX = '#debounce';
  */
 export const FEATURE_LIMIT = '#feature';
 
+const readUnscopedKey = accept.textWithoutPrefix(
+  JOB_LIMITS.keyLength,
+  SCOPE_PREFIX,
+  'marks the keys of tenants',
+);
+
 /** The validation rules for the settings that definitions, enqueue options, schedules and filters share. */
 export const JOB_RULES = {
   /** Any lane that may exist. The lane of a new job is read with `readNewLane`. */
@@ -47,7 +54,7 @@ export const JOB_RULES = {
   backoff: readBackoff,
   timeout: accept.positiveDuration,
   expiresIn: accept.positiveDuration,
-  key: accept.textWithoutPrefix(JOB_LIMITS.keyLength, SCOPE_PREFIX, 'marks the keys of tenants'),
+  key: readKey,
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,
   runAt: (input: Input): Date => requireMeantDate(input, readStorableDate(input)),
@@ -55,7 +62,16 @@ export const JOB_RULES = {
 
 /** Returns a stored business key or idempotency key as the app gave it. */
 export function bareKey<Key extends string | null | undefined>(stored: Key): Key {
-  return stored?.startsWith(SCOPE_PREFIX) ? (unscoped(stored).key as Key) : stored;
+  return withoutSupersededMark(stored?.startsWith(SCOPE_PREFIX) ? (unscoped(stored).key as Key) : stored);
+}
+
+function readKey(input: Input): string {
+  const key = readUnscopedKey(input);
+  return key.includes(SUPERSEDED_MARK)
+    ? input.refuse(
+        'cannot contain the text that marks the keys of superseded jobs. Remove the characters U+001E.',
+      )
+    : key;
 }
 
 function readTags(input: Input): readonly string[] {

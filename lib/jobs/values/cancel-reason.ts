@@ -10,6 +10,11 @@ export function cancelText(reason: string): string {
   return PREFIX + reason;
 }
 
+/** The error of a job that `onConflict` has canceled. The SQL of PostgreSQL's inserts contains this text too. */
+export function replacedText(successorId: string): string {
+  return `superseded by ${successorId}`;
+}
+
 /** The suffix sets the text apart from that of a job which `onConflict: 'replace'` has canceled, and which has no reason. */
 export function supersededText(successorId: string): string {
   return `superseded by ${successorId} (debounce)`;

@@ -32,6 +32,8 @@ export interface JobExtras {
   readonly expiresInMs?: number;
   /** Set for the child of a `ctx.call`. The parent needs its result, so `history: 'drop'` does not delete the job. */
   readonly isCalled?: true;
+  /** The id of the interrupted job that this job waits for. The store adds this field, so it is never encrypted. */
+  readonly waitsFor?: string;
   /** The tags that the job passes on to its children. */
   readonly inheritedTags?: readonly string[];
   /** Set if the payload was given without the definition and without a version. It may then be newer than the job's version says. */

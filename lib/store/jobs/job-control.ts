@@ -181,7 +181,12 @@ export type Canceled =
 
 /** The result of redriving one job. `held` means that a live job (`holder`) has the same business key. */
 export type Redriven =
-  | { readonly outcome: 'redriven'; readonly lane: string; readonly priority: PriorityRank }
+  | {
+      readonly outcome: 'redriven';
+      readonly lane: string;
+      readonly priority: PriorityRank;
+      readonly limited?: true;
+    }
   | { readonly outcome: 'not_failed'; readonly status: JobStatus }
   | { readonly outcome: 'held'; readonly holder: string | undefined; readonly businessKey: string }
   | { readonly outcome: 'not_found' };

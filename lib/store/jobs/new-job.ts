@@ -15,6 +15,7 @@ import {
 } from '../../jobs/rules/permits.js';
 import { scopedKey } from '../../jobs/rules/tenants.js';
 import { tenantInText } from '../../jobs/values/job-extras.js';
+import type { ControlledJob } from './job-control.js';
 import type { CopiedSteps } from '../steps/step-store.js';
 
 /** A validated job that is ready to be inserted. */
@@ -239,6 +240,10 @@ export type Inserted =
       readonly replaced?: string;
       /** Set if the replaced job had limits, so another job may be able to start now. */
       readonly replacedLimited?: true;
+      /** The job that `onConflict: 'interrupt'` has taken the key from while that job was running or had steps to undo. */
+      readonly waitsFor?: string;
+      /** Describes the cancel of that job. Absent if its undo had already begun. */
+      readonly interrupted?: ControlledJob;
       readonly announced?: true;
       /** Set if `restore` has put the job into the dead letter, with this error. */
       readonly error?: string;
@@ -257,7 +262,7 @@ export type Inserted =
       readonly holderName?: string;
     }
   /**
-   * A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job.
+   * A live job holds the business key. If `running` is true, only `onConflict: 'interrupt'` can replace that job.
    * With `otherName`, the idempotency key is held instead, under that job name.
    */
   | {

@@ -85,7 +85,7 @@ export interface Settlement {
   readonly keepPermitsMs?: number;
   /**
    * Set if the job is `released` before its handler was called, because it must first wait for these limits. The claim
-   * does not count as an execution.
+   * does not count as an execution. Without any permit, the job has no limits afterwards.
    */
   readonly limits?: JobPermits & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
 }

@@ -16,7 +16,12 @@ import {
   repeatKeyOf,
   scopedKeysOf,
 } from '../jobs/new-job.js';
+import type { ControlledJob } from '../jobs/job-control.js';
+import { replacedText } from '../../jobs/values/cancel-reason.js';
+import { afterAction } from './actions.js';
 import { compareIds } from './claims.js';
+import { isAwaiting } from './interrupts.js';
+import { controlledJobOf } from './views.js';
 import { ended, type JobState } from './job-state.js';
 import { extrasOf, tenantInText } from '../../jobs/values/job-extras.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
@@ -267,7 +272,8 @@ function twinQueuesOf(debounceKey: string, tenant: string): string[] {
  */
 export function twinKeyOf(key: string | undefined, tenant: string | undefined): string | undefined {
   if (key === undefined || tenant === undefined) return undefined;
-  return bareKey(key) === key ? scopedKey(tenant, key) : bareKey(key);
+  const bare = unscoped(key).key;
+  return bare === key ? scopedKey(tenant, key) : bare;
 }
 
 /** Returns the owner of a key, or else the owner of its twin, unless that owner has another job name or tenant. */
@@ -378,8 +384,14 @@ function checkBusinessKey({ id, name, onConflict }: NewJob, found: KeyOwner | Li
   const { id: holder, name: holderName = name } = found;
   if (holderName !== name) return { outcome: 'held', holder, running: false, holderName };
   // Like a running job, a job whose completed steps have compensations cannot be replaced.
-  const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
-  if (stored && onConflict === 'replace' && !running) {
+  const running =
+    !!stored &&
+    ((stored.state.status === 'running' && !isAwaiting(stored.state)) || stored.state.undo !== undefined);
+  // An insert that is repeated after a lost reply can find its own job.
+  const interrupts = onConflict === 'interrupt' && holder !== id;
+  if (stored && interrupts && running)
+    return { outcome: 'created', id, waitsFor: holder, ...interruptedOf(name, stored) };
+  if (stored && (onConflict === 'replace' || interrupts) && !running) {
     return {
       outcome: 'created',
       id,
@@ -389,6 +401,11 @@ function checkBusinessKey({ id, name, onConflict }: NewJob, found: KeyOwner | Li
   }
   if (onConflict !== 'return') return { outcome: 'held', holder, running };
   return { outcome: 'existing', id: holder };
+}
+
+function interruptedOf(name: string, { id, tenant, state }: LiveJob): { interrupted?: ControlledJob } {
+  const cancel = afterAction(state, { kind: 'cancel' }, state.scheduledAt);
+  return cancel ? { interrupted: controlledJobOf({ id, name, tenant }, state, cancel) } : {};
 }
 
 /**
@@ -422,5 +439,5 @@ export function afterDeclaration(job: PlacedJob, state: JobState, rule: QueueRul
 }
 
 export function afterReplacement(job: JobState, successorId: string, now: Date): JobState {
-  return { ...ended(job, 'canceled', now), error: `superseded by ${successorId}` };
+  return { ...ended(job, 'canceled', now), error: replacedText(successorId) };
 }

@@ -36,7 +36,8 @@ export function afterOutcome(
     const executions = before.executions - (before.begunAt ? 1 : 0);
     const delayMs = executions === 0 ? (limits.delayMs ?? 0) : 0;
     const scheduledAt = new Date(before.scheduledAt.getTime() + delayMs);
-    return { state: { ...released(before), claimSeq: before.claimSeq + 1, executions, scheduledAt, limits } };
+    const state = { ...released(before), claimSeq: before.claimSeq + 1, executions, scheduledAt };
+    return { state: { ...state, limits: limits.turns.length > 0 ? limits : undefined } };
   }
   const begunAt = ranMs === undefined ? undefined : new Date(now.getTime() - ranMs);
   const job = started({ ...before, progress }, begunAt);

@@ -9,6 +9,15 @@ import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.
 import { allOrNothing, inDeclaredQueues, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { holdAfterRedrive } from '../../store/rules/dormancy.js';
+import {
+  afterInterrupt,
+  asSuccessor,
+  awaitedIn,
+  isUndoneWithoutKey,
+  isAwaiting,
+} from '../../store/rules/interrupts.js';
+import { undoAfterRedrive } from '../../store/rules/workflows.js';
+import { supersededKey } from '../../jobs/rules/superseded-keys.js';
 import { ended } from '../../store/rules/job-state.js';
 import {
   afterReplacement,
@@ -29,7 +38,7 @@ import { StoreError } from '../../store/faults/store-fault.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
-import { markSupersededBatches } from './steps/workflows.js';
+import { markSupersededBatches, recordsOf } from './steps/workflows.js';
 
 /** @param isDryRun - Only returns the results, and stores nothing. */
 export function insertJobs(
@@ -81,11 +90,31 @@ export function insertJobs(
     if ('mergedDueInMs' in result) results[index] = merge(data, result.id, job, now);
     if (result.outcome !== 'created') continue;
     const replaced = result.replaced && jobs.get(result.replaced);
+    const waited = replaced && isAwaiting(replaced.state);
     if (replaced) jobs.apply(replaced, { state: afterReplacement(replaced.state, job.id, now) });
+    const inherited = replaced && waited ? awaitedIn(replaced.job.metadata) : undefined;
+    const holder = result.waitsFor && jobs.get(result.waitsFor);
+    if (holder) interrupt(data, holder, job.id, now);
     const { acceptedAt = now } = job as Partial<SpooledJob>;
-    jobs.add(job, acceptedAt < now ? acceptedAt : now);
+    jobs.add(asSuccessor(job, result.waitsFor ?? inherited), acceptedAt < now ? acceptedAt : now);
   }
   return withStatuses();
+}
+
+function interrupt(data: MemoryData, job: MemoryJob, successorId: string, now: Date): void {
+  const cancel = afterAction(job.state, { kind: 'cancel' }, now, job.steps?.firstStepAt ?? now);
+  if (cancel) stopHandler(data, job, now);
+  data.jobs.apply(job, afterInterrupt(job.state, cancel, successorId));
+  if (job.isLive) data.jobs.giveUpKey(job);
+}
+
+/** Leaves a notice for the node of a running job that is about to be canceled, and keeps the job's permits for its handler. */
+function stopHandler({ cluster, limits }: MemoryData, job: MemoryJob, now: Date): void {
+  const { bucketId, claimSeq } = job.state;
+  const bucket = bucketId === undefined ? undefined : cluster.buckets.get(bucketId);
+  const owner = bucket && cluster.node(bucket.ref.node);
+  owner?.notices.push({ jobId: job.id, claimSeq: String(claimSeq), reason: 'canceled' });
+  limits.keepPermits(job, owner?.registration.profile?.permitGraceMs, now);
 }
 
 export function restoreJobs(
@@ -158,19 +187,16 @@ export function actOn(
   action: ControlAction,
   now: Date,
 ): ControlledJob | undefined {
-  const { jobs, cluster } = data;
-  const { id, businessKey } = job.job;
-  const { bucketId } = job.state;
-  if (action.kind === 'redrive' && businessKey !== undefined && jobs.holderOf(businessKey, job))
-    return undefined;
+  const { jobs } = data;
+  const { businessKey } = job.job;
+  const takesKey = action.kind === 'redrive' && businessKey !== undefined;
+  const leavesKey = takesKey && isUndoneWithoutKey(job.state, undoAfterRedrive(recordsOf(job)));
+  if (takesKey && jobs.holderOf(leavesKey ? supersededKey(businessKey) : businessKey, job)) return undefined;
   const change = afterAction(job.state, action, now, job.steps?.firstStepAt);
   if (!change) return undefined;
   const controlled = controlledJobOf(withTenant(job.job, tenantInText(job.job.metadata)), job.state, change);
-  const claimSeq = String(job.state.claimSeq);
-  const bucket = bucketId === undefined ? undefined : cluster.buckets.get(bucketId);
-  const owner = action.kind === 'cancel' && bucket ? cluster.node(bucket.ref.node) : undefined;
-  owner?.notices.push({ jobId: id, claimSeq, reason: 'canceled' });
-  data.limits.keepPermits(job, owner?.registration.profile?.permitGraceMs, now);
+  if (action.kind === 'cancel') stopHandler(data, job, now);
+  if (leavesKey) jobs.giveUpKey(job);
   jobs.apply(job, change);
   data.steps.updateAfterAction(job, action.kind, now);
   if (action.kind !== 'redrive') return controlled;

@@ -11,6 +11,7 @@ import { errorGroupOf } from '../../store/rules/error-groups.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
+import { withoutSupersededMark } from '../../jobs/rules/superseded-keys.js';
 import { shownKey } from '../../jobs/rules/permits.js';
 
 /**
@@ -52,7 +53,7 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     isOneOf(job.name, query.names) &&
     isOneOf(state.lane, query.lanes) &&
     isOneOf(state.priority, query.priorities) &&
-    (isOneOf(job.businessKey, query.businessKeys) ||
+    (isOneOf(withoutSupersededMark(job.businessKey), query.businessKeys) ||
       (!!(query.hasScopedKeys ?? query.tenant) && isOneOf(bareKey(job.businessKey), query.businessKeys))) &&
     (query.untagged
       ? (tags.length > 0 && hasTags) ||

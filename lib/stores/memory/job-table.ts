@@ -7,6 +7,7 @@
  */
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import { recurrenceOf } from '../../jobs/definition/recurrence.js';
+import { supersededKey, withoutSupersededMark } from '../../jobs/rules/superseded-keys.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
 import { withTwinGroups } from '../../store/rules/keys.js';
@@ -194,6 +195,15 @@ export class JobTable {
     return this.add(failureJobOf(job.job, state, newId(), handler.lane), state.endedAt);
   }
 
+  /** Leaves the job's business key to its successor. The job gets the plain key back when it ends. */
+  giveUpKey(job: MemoryJob): void {
+    const { businessKey: key = '' } = job.job;
+    Object.assign(job.job, { businessKey: supersededKey(key, (form) => this.#byBusinessKey.has(form)) });
+    if (!job.isLive) return;
+    this.#byBusinessKey.delete(key);
+    this.#byBusinessKey.set(job.job.businessKey ?? '', job);
+  }
+
   claim(job: MemoryJob, bucket: BucketRef, now: Date, { isAhead = false } = {}): ClaimedJob {
     this.apply(job, { state: afterClaim(job.state, bucket, isAhead ? undefined : now) });
     return claimedJobOf(job.job, job.state, now);
@@ -224,7 +234,9 @@ export class JobTable {
 
   #removeFromLive(job: MemoryJob): void {
     this.live.delete(job);
-    if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
+    if (job.job.businessKey === undefined) return;
+    this.#byBusinessKey.delete(job.job.businessKey);
+    Object.assign(job.job, { businessKey: withoutSupersededMark(job.job.businessKey) });
   }
 
   /**

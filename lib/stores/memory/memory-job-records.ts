@@ -147,7 +147,12 @@ export class MemoryJobRecords implements JobRecords {
       if (job.state.status !== 'failed') return { outcome: 'not_failed', status: job.statusAt(now) };
       const { businessKey = '' } = job.job;
       return actOn(this.session.data, job, { kind: 'redrive' }, now)
-        ? { outcome: 'redriven', lane: job.state.lane, priority: job.priority }
+        ? {
+            outcome: 'redriven',
+            lane: job.state.lane,
+            priority: job.priority,
+            ...(job.state.limits && { limited: true }),
+          }
         : { outcome: 'held', holder: this.#jobs.holderOf(businessKey, job)?.id, businessKey };
     });
   }

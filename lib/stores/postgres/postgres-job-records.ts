@@ -10,6 +10,7 @@ import type { StoreTransaction } from '../../store/transactions/sql-transaction.
 import { addTags } from './control/add-tags.js';
 import { pinPayloads } from './control/pin-payloads.js';
 import { discardStep } from './control/discard.js';
+import { insertInterrupting } from './control/interrupts.js';
 import { BulkStep, cancelWithin, countControllable, holdersWithin } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { failedWorkflows } from './control/failed-workflows.js';
@@ -43,7 +44,10 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
         ? await withScopes(session, given, transaction)
         : given;
       const jobs = given.some(hasStatedKey) ? await withQueues(session, scoped, transaction) : scoped;
-      const answers = await session.withPartitions(() => inserter.insert(jobs, transaction), transaction);
+      const insert = jobs.some(({ onConflict }) => onConflict === 'interrupt')
+        ? () => insertInterrupting(session, jobs, transaction, (inside) => inserter.insert(jobs, inside))
+        : () => inserter.insert(jobs, transaction);
+      const answers = await session.withPartitions(insert, transaction);
       session.recentWrites.inserted(jobs, answers, !transaction);
       return answers;
     },

@@ -550,6 +550,7 @@ export class WorkerBucket {
    * when it canceled the job, because it cannot know that the handler was never called.
    */
   #dropCanceled(job: ClaimedJob): void {
+    this.parts.running.lateOutcomes.noteStopped(job, 'released');
     if (job.permits) this.parts.limits.releaseKept(job);
     this.parts.limits.notStarted(job);
   }

@@ -9,7 +9,7 @@ import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
-import type { Settlement } from '../../store/queue/exchange.js';
+import type { ClaimRef, Settlement } from '../../store/queue/exchange.js';
 import { faultKindOf } from '../../store/faults/store-fault.js';
 
 /**
@@ -44,6 +44,22 @@ export class LateOutcomes {
     this.#last = this.#last.then(async () =>
       this.#report(late, !this.#closed && (await this.#write(late)), cause),
     );
+  }
+
+  /**
+   * Notes that no handler runs for a claim that was taken away, although there is no result to keep. Only the successor of a job
+   * with a business key can wait for that.
+   *
+   * @param outcome - `released` if the handler was never called.
+   */
+  noteStopped(
+    { id: jobId, claimSeq, businessKey }: ClaimRef & { readonly businessKey?: string | undefined },
+    outcome: 'released' | 'canceled',
+  ): void {
+    if (businessKey === undefined) return;
+    this.#last = this.#last.then(async () => {
+      if (!this.#closed) await this.#write({ jobId, claimSeq, outcome });
+    });
   }
 
   /** Resolves when all late outcomes that were passed to `record` so far have been processed. */

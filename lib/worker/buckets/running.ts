@@ -255,6 +255,12 @@ export class RunningJobs implements ExecutionListener {
     // handler ran.
     if (execution.commit === 'none' && this.#isHeld(execution)) this.#lose(execution, 'lost');
     if (late) this.#late(execution, late);
+    else if (
+      typeof this.#claims.get(execution) === 'string' &&
+      !this.#isHeld(execution) &&
+      execution.commit !== 'done'
+    )
+      this.parts.lateOutcomes.noteStopped(execution.job, 'canceled');
     this.#handlerEnded(execution);
     this.#claims.delete(execution);
     if (this.#chunks.size === 0 || !this.#leavesChunkRunning(execution)) this.slots.release();

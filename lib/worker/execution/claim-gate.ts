@@ -1,5 +1,5 @@
 /**
- * Decides whether a claimed job runs, is released to wait for permits, is left to other nodes, gives way to a later
+ * Decides whether a claimed job runs, is released to wait for permits or for a job that it has interrupted, is left to other nodes, gives way to a later
  * debounced job, or fails. `WorkerBucket` and the test kit pass each claimed job through this gate before its handler
  * is called.
  *
@@ -11,6 +11,7 @@ import { supersededText } from '../../jobs/values/cancel-reason.js';
 import {
   AT_MOST_ONCE,
   CONTEXT_OPTION,
+  AWAITS_PREDECESSOR,
   hasRealLimit,
   reservedFor,
   reserveFor,
@@ -30,6 +31,7 @@ import {
 import { rankOf } from '../../jobs/definition/priority.js';
 import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { type PayloadDecoder, PinsNotStored } from '../../store/jobs/payload-decoder.js';
+import type { PredecessorStore } from '../../store/jobs/predecessors.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -37,6 +39,7 @@ import type { NodeBasics } from '../basics/node-basics.js';
 import type { Refusal } from '../basics/refusal.js';
 import { unknownOutcomeOf } from './once-guard.js';
 import { ExecutionLog } from './outcome.js';
+import { waitForPredecessor } from './predecessor-wait.js';
 import { decodePayload } from '../../jobs/values/stored-payload.js';
 
 /** A job that cannot be reserved or checked is snoozed for this long. Afterwards any node can claim the job. */
@@ -59,7 +62,8 @@ const LACKS = {
 };
 
 export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'messages'> {
-  readonly settings: Pick<WorkerSettings, 'context' | 'limits'>;
+  readonly settings: Pick<WorkerSettings, 'context' | 'limits' | 'permitGraceMs'>;
+  readonly jobs: PredecessorStore;
   /** Without it, the generated values of a payload are not stored. */
   readonly payloads?: PayloadDecoder;
 }
@@ -87,6 +91,8 @@ export class ClaimGate {
     const hooks = this.parts.settings.context;
     // The tenant comes before the permits, because only a node with the option can build the key functions' context.
     if (extras?.tenant !== undefined && !hooks?.tenant) return this.#leave(job, definition, TENANT_OPTION);
+    if (job.permits && !job.unreadable && reservedFor(job.permits).includes(AWAITS_PREDECESSOR))
+      return this.#awaitPredecessor(job, definition);
     // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
     const isUnreserved = definition.atMostOnce && !reservedFor(job.permits).includes(AT_MOST_ONCE);
     // Such a job has no mark, although it was started before the deploy that added the option, or on a node of 0.4.0.
@@ -96,6 +102,21 @@ export class ClaimGate {
     if (extras?.context !== undefined && !hooks) return this.#leave(job, definition, CONTEXT_OPTION);
     // Without a key, the reason of the cancel could not be encrypted.
     return job.successor && !job.unreadable ? this.#giveWay(job, job.successor) : undefined;
+  }
+
+  /** A successor whose wait is over is released too, with the permits of its definition and without its reservation. */
+  async #awaitPredecessor(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
+    const { jobs, settings } = this.parts;
+    try {
+      const settlement = await waitForPredecessor(job, jobs, settings.permitGraceMs);
+      if (settlement) return { settlement };
+    } catch (error) {
+      return this.#fail(job, error);
+    }
+    const permits = job.permits?.filter(
+      ({ limit, key }) => limit !== FEATURE_LIMIT || key !== AWAITS_PREDECESSOR,
+    );
+    return await this.#sendToWait({ ...job, permits }, definition);
   }
 
   /** Cancels a superseded job. If the search for a successor has failed, the job waits, because it could overwrite newer data. */

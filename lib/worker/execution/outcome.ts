@@ -13,7 +13,7 @@ import { redactErrorText } from '../../errors/secret-text.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import type { RatchetWarningCode } from '../../support/warnings/catalogue.js';
 import type { ResolvedBackoff } from '../../jobs/definition/backoff.js';
-import { cancelText } from '../../jobs/values/cancel-reason.js';
+import { cancelText, replacedText } from '../../jobs/values/cancel-reason.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import {
   DATABASE_FAULT,
@@ -360,6 +360,7 @@ export class SettlementMaker implements StepsOutcome {
           ...this.#claim(),
           outcome: 'failed',
           steps: 'canceled',
+          ...(end.supersededBy !== undefined && { error: replacedText(end.supersededBy) }),
           ...(end.reason !== undefined && { error: this.#clean(cancelText(end.reason)) }),
         };
       case 'failed':

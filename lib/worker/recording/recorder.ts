@@ -271,11 +271,12 @@ export class Recorder extends Loop {
     // permits.
     this.#releaseKept(outcome);
     // The job never started, so there is no lost execution to report.
-    if (!job.started && beganMs === undefined) return;
+    if (!job.started && beganMs === undefined) return lateOutcomes.noteStopped(job, 'released');
     emitLost(events, job, 'claim', bucket.ref);
     // `removeTenant` must also learn of a workflow that has noticed its cancel through a rejected step.
     if (late ?? (settlement.outcome !== 'released' || (!outcome.isHandlerRunning && tenantOf(job.metadata))))
       lateOutcomes.record(late ?? toLateOutcome(settlement), 'lost');
+    else if (!outcome.isHandlerRunning) lateOutcomes.noteStopped(job, 'released');
   }
 
   #releaseKept({ job, isHandlerRunning }: Outcome): void {

@@ -73,7 +73,9 @@ export interface CancelNote {
   readonly isEarly: boolean;
 }
 
-export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
+export type UndoCause =
+  | { readonly canceled: true; readonly supersededBy?: string }
+  | { readonly error: string; readonly crashed?: true };
 
 /** Returns true for Ratchet's internal records, which a handler never asks for. */
 export const isInternal = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');

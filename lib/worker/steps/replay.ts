@@ -55,7 +55,11 @@ export type ReplayEnd =
   /** The handler has called `ctx.cancel`. The job's completed steps will be undone in another execution. */
   | { readonly left: 'canceling'; readonly reason: string }
   /** The job was canceled, and its completed steps have been undone. `reason` is that of `ctx.cancel`. */
-  | { readonly left: 'canceled'; readonly reason?: string | undefined }
+  | {
+      readonly left: 'canceled';
+      readonly reason?: string | undefined;
+      readonly supersededBy?: string | undefined;
+    }
   /**
    * The job fails permanently, and no more of its steps are undone. `cause` is the error for `onError`. It is absent if
    * the hook has already received the error.

@@ -148,7 +148,7 @@ export class Undo {
     await this.#write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
     return 'error' in cause
       ? { left: 'failed', text: cause.error }
-      : { left: 'canceled', reason: records.cancelNote?.reason };
+      : { left: 'canceled', reason: records.cancelNote?.reason, supersededBy: cause.supersededBy };
   }
 
   /**

@@ -354,6 +354,22 @@ export const REASON_CASES: AdviceTable<Reason> = {
   signal: SIGNAL,
   batch: BATCH,
   limit: LIMITED,
+  predecessor: [
+    {
+      of: 'a job that waits for an undo',
+      run: 'explain',
+      data: { stage: 'undo' },
+      async arrange(scene) {
+        const handler: Handler = async (_, ctx) => {
+          await ctx.step('charge', () => 1, { compensate: () => Promise.reject(new Error('No refund.')) });
+          await ctx.sleep('nap', '1d');
+        };
+        const { enqueue } = await scene.worker(handler, { policy: { backoff: IN_AN_HOUR } });
+        const first = await scene.reaches('sleeping', enqueue(null, { businessKey: 'order' }));
+        return { id: await enqueue(null, { businessKey: 'order', onConflict: 'interrupt' }), shows: [first] };
+      },
+    },
+  ],
   paused: [
     {
       of: 'a paused job',

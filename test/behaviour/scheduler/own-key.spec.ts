@@ -22,6 +22,7 @@ async function start(handler: (ctx: JobContext, scheduler: JobScheduler) => unkn
 describe('a job that enqueues its own business key', () => {
   it.each([
     ['return', 'OWN_BUSINESS_KEY'],
+    ['interrupt', 'OWN_BUSINESS_KEY'],
     ['reject', 'BUSINESS_KEY_HELD'],
     ['replace', 'BUSINESS_KEY_HELD'],
   ] as const)('gets an error that names the fix with %s, and saves nothing', async (onConflict, code) => {

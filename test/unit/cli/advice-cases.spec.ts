@@ -23,6 +23,7 @@ const OWNERS: Record<string, string[]> = {
   describeObstacle: ['reason failed'],
   heldByLimit: ['reason limit'],
   withCycle: ['reason batch', 'reason limit'],
+  withPredecessor: ['reason predecessor'],
 };
 
 const FILES = readdirSync(join(ROOT, 'lib'), { recursive: true, encoding: 'utf8' })

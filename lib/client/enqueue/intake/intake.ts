@@ -30,6 +30,7 @@ import { realTime, wallClockMs, within } from '../../../support/timing/clock.js'
 import type { MaybePromise } from '../../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../../store/jobs/job-records.js';
 import { innermost, type JoiningCall, type JoiningWrite, TransactionChoice } from '../transaction-choice.js';
+import { announceInterrupts } from '../../control/cancel-news.js';
 import { explainNotSpooled, type Spool } from '../spool/spool.js';
 import {
   requireAccepted,
@@ -402,8 +403,10 @@ export class Intake {
       this.#noteOvertaking(sent, inserted);
       return inserted;
     };
-    // With `replace`, a call that was passed would cancel the job of the later call.
-    const mayBePassed = jobs.length > 1 && jobs.every(({ onConflict }) => onConflict !== 'replace');
+    // With `replace` or `interrupt`, a call that was passed would cancel the job of the later call.
+    const mayBePassed =
+      jobs.length > 1 &&
+      jobs.every(({ onConflict }) => onConflict !== 'replace' && onConflict !== 'interrupt');
     const stepAside = (): void => void this.#passable.add(newer);
     this.#waiting.enter(jobs);
     try {
@@ -479,6 +482,7 @@ export class Intake {
     // A replaced job may have been the first job of an ordered key, and the next job can be in any lane.
     if (inserted.some((result) => 'replacedLimited' in result))
       this.#messages.newWork(LIMITS_LANE, rankOf('normal'));
+    announceInterrupts(this.#messages, this.#events, inserted);
     emitEnqueued(this.#events, jobs, inserted);
   }
 

@@ -48,7 +48,7 @@ export async function insertJobs(
   // The snapshot of the caller's transaction may be old, so the parents are read outside it.
   if (session)
     return (await areParentsHeld(database, jobs))
-      ? await insertWithin(database, session, jobs, await readKeys(database, session, jobs, true))
+      ? await insertForApp(database, session, jobs)
       : fenced(jobs);
   if (jobs.length === 1 && (await insertAlone(database, first)))
     return [{ outcome: 'created', id: first.id }];
@@ -92,6 +92,21 @@ export async function insertJobs(
     if (keyWaitedMs === undefined || !isLockTimeout(error)) throw error;
     throw new KeyLockedError(CONFLICT_RETRY_MS, error);
   }
+}
+
+/** The app's transaction may stay open for long, so the workers learn which running jobs it holds. */
+async function insertForApp(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly NewJob[],
+): Promise<readonly Inserted[]> {
+  const keys = await readKeys(database, session, jobs, true);
+  const results = await insertWithin(database, session, jobs, keys);
+  const held = results.flatMap(
+    (result) => ('waitsFor' in result && keys.heads.get(result.waitsFor ?? '')) || [],
+  );
+  if (held.length > 0) await database.held.list(held);
+  return results;
 }
 
 /** A healthy process may need seconds to prepare and send the commands of a large insert. */

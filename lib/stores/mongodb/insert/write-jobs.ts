@@ -13,14 +13,15 @@ import {
   mergeGroupOf,
   type NewJob,
 } from '../../../store/jobs/new-job.js';
-import { afterReplacement, type TakenKeys } from '../../../store/rules/keys.js';
+import type { TakenKeys } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
-import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
+import type { JobDocument, KeyDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
-import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
+import { newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
+import { planTakeovers } from './interrupts.js';
 import { lockExpiry, scopeLocksOf, type TakenKey } from './scope-locks.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
 import { scopedKey } from '../../../jobs/rules/tenants.js';
@@ -74,16 +75,14 @@ export async function writeJobs(
 ): Promise<readonly Inserted[]> {
   const { now } = database;
   const created = new Map<string, JobDocument>();
-  const changes = new Map<JobHead, DocumentChange>();
+  const { changes, successors } = await planTakeovers(database, session, jobs, results, keys.heads);
   const rows = new Map<string, KeyDocument>();
   for (const [_id, { id: jobId, expiresInMs, ...owner }] of keys.taken)
     rows.set(_id, { _id, jobId, ...owner, expiresAt: new Date(now.getTime() + expiresInMs) });
   const lock = (_id: string, jobId: string, tenant: string | undefined): void =>
     void rows.set(_id, { _id, jobId, tenant, expiresAt: lockExpiry(now) });
 
-  const create = (job: NewJob, replacedId = ''): void => {
-    const replaced = keys.heads.get(replacedId);
-    if (replaced) changes.set(replaced, { state: afterReplacement(replaced, job.id, now) });
+  const create = (job: NewJob): void => {
     const debounceKey = mergeGroupOf(job);
     const document = documentOf(database, job, now);
     if (debounceKey === undefined) return void created.set(job.id, document);
@@ -119,7 +118,7 @@ export async function writeJobs(
     if (!job || !('id' in result)) return result;
     const tenant = job.idempotencyKey && keys.taken.get(job.idempotencyKey.key)?.tenant;
     if (tenant) lock(TWIN_LOCK_PREFIX + scopedKey(tenant, bareKey(job.idempotencyKey.key)), job.id, tenant);
-    if (result.outcome === 'created') create(job, result.replaced);
+    if (result.outcome === 'created') create(successors.get(job.id) ?? job);
     return 'mergedDueInMs' in result ? merge(job, result.id) : result;
   });
 
@@ -127,7 +126,7 @@ export async function writeJobs(
   await writeKeyRows(database, session, [...rows.values(), ...scopeLocks]);
   // A job that has changed since the transaction read it causes a write conflict, so these updates need no condition.
   const updates = [...changes].map(([job, change]): AnyBulkWriteOperation<JobDocument> => ({
-    updateOne: { filter: { _id: job._id }, update: updateOf(job, change, newRevision()) },
+    updateOne: { filter: { _id: job._id }, update: updateOf(job, change, newRevision(), now) },
   }));
   const documents = [...created.values()];
   const keyed = documents.find(({ heldKey }) => heldKey !== undefined);

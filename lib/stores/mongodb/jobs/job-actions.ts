@@ -14,7 +14,6 @@ import {
   type JobQuery,
   type Redriven,
 } from '../../../store/jobs/job-control.js';
-import { afterAction } from '../../../store/rules/actions.js';
 import { statusAt } from '../../../store/rules/job-state.js';
 import { canceledOf, controlledJobOf } from '../../../store/rules/views.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
@@ -23,16 +22,9 @@ import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
-import { keptSeats } from '../limits/job-fields.js';
 import { changeWorkflows, leftOutAmong, supersededAmong } from '../steps/workflows.js';
-import {
-  type ChangedJob,
-  type ChangeResult,
-  changeWithin,
-  type JobRule,
-  MAX_ATTEMPTS,
-  readHeads,
-} from './change-jobs.js';
+import { type ChangedJob, type ChangeResult, changeWithin, MAX_ATTEMPTS, readHeads } from './change-jobs.js';
+import { ruleOf } from './action-rule.js';
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
@@ -46,22 +38,6 @@ export const MAX_LOCK_WAIT_MS = 2_000;
 const MIN_TIMEOUTS = 3;
 
 type Deferred = NonNullable<ControlCursor['deferred']>;
-
-/** Returns the rule of an action. The cancel of a running job leaves a notice for the job's node in the same write. */
-export function ruleOf(action: ControlAction): JobRule {
-  return (job, now) => {
-    const change = afterAction(job, action, now, job.firstStepAt);
-    const { node: nodeId, bucketId, claimSeq } = job;
-    if (change && action.kind === 'reschedule' && job.debounceKey !== undefined)
-      return { ...change, fields: { supersedableFrom: job.supersedableFrom ?? job.createdAt } };
-    if (!change || nodeId === undefined || bucketId === undefined) return change;
-    // A busy handler writes its job faster than another process can read and write it.
-    const overtaking = { ...change, overtakesHandler: true };
-    if (action.kind !== 'cancel') return overtaking;
-    const notice = { nodeId, bucketId, claimSeq: String(claimSeq) };
-    return { ...overtaking, fields: { notice, ...keptSeats(job, job.seats?.at(-1)?.graceMs, now) } };
-  };
-}
 
 /**
  * Applies an action to those of the jobs that match `filter`.
@@ -138,7 +114,13 @@ export async function cancelWithin(
 export async function redriveJob(database: Database, id: string): Promise<Redriven> {
   const { changed, refused } = await actOnOne(database, id, { kind: 'redrive' });
   const redriven = changed[0]?.before;
-  if (redriven) return { outcome: 'redriven', lane: redriven.lane, priority: redriven.priority };
+  if (redriven)
+    return {
+      outcome: 'redriven',
+      lane: redriven.lane,
+      priority: redriven.priority,
+      ...(redriven.limits && { limited: true }),
+    };
   const businessKey = refused[0]?.businessKey;
   if (businessKey !== undefined) {
     const [holder] = refused.map(await readHoldersFor(database, refused));

@@ -23,6 +23,7 @@ import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from 
 import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';
 import { bareKey } from '../../../jobs/rules/job-rules.js';
+import { withoutSupersededMark } from '../../../jobs/rules/superseded-keys.js';
 
 /** The projection that reads a `JobHead`. */
 export const HEAD = {
@@ -174,6 +175,7 @@ export function updateOf(
   const before: Record<string, unknown> = job;
   const after: Record<string, unknown> = { ...derivedFields(job, state), revision };
   for (const field of STATE_FIELDS) after[field] = state[field];
+  if (!isLive(state)) after['businessKey'] = withoutSupersededMark(job.businessKey);
   if (state.status !== 'running') after['claimToken'] = undefined;
   const isStored = execution !== undefined && state.status !== 'succeeded';
   if (isStored) after['closedCount'] = (job.closedCount ?? 0) + 1;

@@ -14,6 +14,7 @@ import {
 } from '../../../jobs/job-status.js';
 import { type JobQuery, narrowedTo, type TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
+import { withSupersededKeys } from '../../../jobs/rules/superseded-keys.js';
 import { scopedKey, SCOPE_PREFIX } from '../../../jobs/rules/tenants.js';
 
 export type JobFilter = Filter<JobDocument>;
@@ -57,8 +58,9 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
 }
 
 export function keyFilterOf({ businessKeys: keys = [], tenant, hasScopedKeys }: JobQuery): JobFilter {
-  if (tenant) return { businessKey: { $in: keys.flatMap((key) => [key, scopedKey(tenant, key)]) } };
-  const exact = { businessKey: { $in: keys } };
+  const stored = tenant ? keys.flatMap((key) => [key, scopedKey(tenant, key)]) : keys;
+  const exact = { businessKey: { $in: withSupersededKeys(stored) } };
+  if (tenant) return exact;
   return hasScopedKeys ? { $or: [exact, { bareKey: { $in: keys } }] } : exact;
 }
 

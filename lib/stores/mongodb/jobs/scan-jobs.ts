@@ -164,7 +164,7 @@ function orderedIndexOf(query: JobQuery): { readonly range?: JobFilter; readonly
   const { batchId, businessKeys, parentId } = query;
   if (batchId !== undefined) return { range: idsOfBatch(batchId), hint: '_id_' };
   if (businessKeys?.length === 1 && !(query.hasScopedKeys ?? query.tenant))
-    return { range: { businessKey: businessKeys[0] }, hint: 'businessKey' };
+    return { range: keyFilterOf(query), hint: 'businessKey' };
   if (parentId !== undefined) return { range: { parentId: parentId.toLowerCase() }, hint: 'parentId' };
   if (query.tenant !== undefined && !businessKeys) return { range: { tenant: query.tenant }, hint: 'tenant' };
   const statuses = statusesOf(query);

@@ -25,7 +25,7 @@ import {
   type JobRule,
   LOCK_WAIT_MS,
 } from '../jobs/change-jobs.js';
-import { ruleOf } from '../jobs/job-actions.js';
+import { ruleOf } from '../jobs/action-rule.js';
 import { HEAD } from '../jobs/job-document.js';
 import { dormantSince, storedTimes, withRealTimes } from './dormant-document.js';
 import { type ScheduleDocument, schedulesOf, scheduleUpdate } from './schedule-documents.js';

@@ -14,7 +14,7 @@ import type {
 import type { Database } from '../database.js';
 import { requireFittingJobs } from '../insert/job-size.js';
 import { changeWithin } from '../jobs/change-jobs.js';
-import { ruleOf } from '../jobs/job-actions.js';
+import { ruleOf } from '../jobs/action-rule.js';
 import { HEAD } from '../jobs/job-document.js';
 import { declaredAmong, holdJobsWithin } from './dormancy.js';
 import { dormantSince, storedTimes, withRealTimes } from './dormant-document.js';

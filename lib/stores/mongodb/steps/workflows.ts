@@ -13,6 +13,8 @@ import {
   narrowedTo,
   type WorkflowPage,
 } from '../../../store/jobs/job-control.js';
+import { supersededKey } from '../../../jobs/rules/superseded-keys.js';
+import { isUndoneWithoutKey } from '../../../store/rules/interrupts.js';
 import { afterAction } from '../../../store/rules/actions.js';
 import { holdAfterRedrive } from '../../../store/rules/dormancy.js';
 import { batchAfterRedrive } from '../../../store/rules/waits.js';
@@ -103,14 +105,17 @@ async function redriveJobs(
     database,
     jobs.flatMap(({ scheduleId }) => scheduleId ?? []),
   );
+  const leavesKey = (job: JobHead): boolean => isUndoneWithoutKey(job, undoById.get(job._id));
   const redriving: JobRule = (job, now) => {
     const change = rule(job, now);
     if (!change) return undefined;
     const state = { ...change.state, undo: undoById.get(job._id) };
-    if (job.scheduleId === undefined) return { ...change, state };
+    const heldKey = leavesKey(job) ? supersededKey(job.businessKey ?? '') : undefined;
+    const fields = { ...change.fields, ...(heldKey && { businessKey: heldKey, heldKey }) };
+    if (job.scheduleId === undefined) return { ...change, state, fields };
     const scheduleHold = holdAfterRedrive(state, dormantIds.has(job.scheduleId));
     const paused = scheduleHold && afterAction(state, { kind: 'pause' }, now);
-    return { ...change, state, ...paused, fields: { ...change.fields, scheduleHold } };
+    return { ...change, state, ...paused, fields: { ...fields, scheduleHold } };
   };
   const plan = (part: readonly JobHead[] = []): ChangedJob[] =>
     part.flatMap((before) => {
@@ -118,8 +123,8 @@ async function redriveJobs(
       return change ? { before, change } : [];
     });
   // The job of a batch has no business key.
-  const parts = Object.groupBy(jobs, ({ batch, businessKey }) =>
-    batch ? 'children' : businessKey === undefined ? 'plain' : 'keyed',
+  const parts = Object.groupBy(jobs, (job) =>
+    job.batch ? 'children' : job.businessKey === undefined || leavesKey(job) ? 'plain' : 'keyed',
   );
   const children = plan(parts.children);
   const isWritten = children.length === 0 || (await redriveChildren(database, children));

@@ -18,7 +18,7 @@ import { faultKindOf, inHalves, isLockTimeout } from '../../../store/faults/stor
 import { withoutEmpty } from '../../../store/rules/crashes.js';
 import { failureJobs } from '../sql/failure-jobs.js';
 import { ensurePartitions } from '../sql/partitions.js';
-import { KEPT_FOR_REDRIVE, tenantIn } from '../sql/job-columns.js';
+import { KEPT_FOR_REDRIVE, tenantIn, withOwnKey } from '../sql/job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql/statements.js';
 import { notedUndo } from '../steps/records.js';
@@ -423,7 +423,7 @@ taken as materialized (
 ),
 dead as (
   delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo is distinct from ${UNDO.owed}
-  returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, j.scheduled_at, j.claim_seq, t.begun_at,
+  returning ${withOwnKey('j', columnsOf('j', KEPT_FOR_REDRIVE))}, j.scheduled_at, j.claim_seq, t.begun_at,
             j.executions, j.failures, j.crashes, j.progress, j.undo
 ),
 crashed as (

@@ -564,7 +564,7 @@ function decodeActed(rows: readonly Row[]): ActionResult {
   };
 }
 
-function decodeControlled(row: Row): ControlledJob {
+export function decodeControlled(row: Row): ControlledJob {
   const claimSeq = row['claim_seq'] as string | null;
   return {
     id: row['id'] as string,

@@ -9,7 +9,7 @@ import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
 import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
 import { notedKeyQueues } from '../insert/insert-jobs.js';
-import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../sql/job-columns.js';
+import { KEPT, KEPT_FOR_REDRIVE, tenantIn, SUPERSEDED_MARK_SQL, withOwnKey } from '../sql/job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { notedCancels } from '../steps/batches.js';
@@ -22,6 +22,9 @@ import {
   type Row,
   storeClock,
 } from '../sql/statements.js';
+import { hasUnfinishedUndo } from '../sql/step-facts.js';
+import { SUPERSEDED } from '../../../jobs/rules/features.js';
+import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import { notedSuperseded } from './workflows.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 
@@ -36,18 +39,23 @@ import { STATUS, UNDO } from '../sql/job-codes.js';
  * already started is not changed. With `abandon`, both kinds are canceled like any other job.
  *
  * The CTEs read `clock (now)` and `taken`, which must contain whole, locked rows. The result is the CTE `changed`, in
- * which `claim_seq` is set for the jobs that were running.
+ * which `claim_seq` is set for the jobs that were running. With `isInterrupt`, `taken` also has the id of each job's
+ * `successor`, and every running job counts as started, so that its execution shows when the handler has ended.
  */
-export function canceling(schema: string, { abandon = false } = {}): string {
+export function canceling(schema: string, { abandon = false, isInterrupt = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
   // If a node claimed the job in advance, the job has no stored start time. Only its recorded steps show that it has
   // started.
   const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id and s.no >= 0) end`;
+  const error = isInterrupt ? `'superseded by ' || o.successor` : 'o.last_error';
+  const cause = isInterrupt
+    ? `(select json_build_object('canceled', true, 'supersededBy', o.successor) from owned o where o.id = u.id)`
+    : `'{"canceled":true}'::json`;
   return `
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (
   select g.*, ${owes} as owes, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
-    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(g.begun_at, ${firstStep}) end as began) w
+    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(g.begun_at, ${firstStep}${isInterrupt ? ', c.now' : ''}) end as began) w
     left join ${schema}.bucket b on b.id = g.bucket
    where ${owes} is distinct from 2
 ),
@@ -55,17 +63,17 @@ undoing as (
   update ${schema}.job j
      set status = ${STATUS.pending}, pause_requested = false, bucket = null, begun_at = null, claim_seq = j.claim_seq + (o.status = ${STATUS.running})::int,
          scheduled_at = least(j.scheduled_at, o.now), undo = ${UNDO.begun}, failures = 0, crashes = 0, outage_since = null, executions = o.counted,
-         waits = case when j.waits then false else j.waits end
+         waits = case when j.waits then false else j.waits end, last_error = ${error}
     from owned o where j.id = any (array[o.id]) and o.owes = 1
   returning j.id
 ),
-${notedUndo(schema, 'undoing', `'{"canceled":true}'::json`, '(select now from clock)')},
+${notedUndo(schema, 'undoing', cause, '(select now from clock)')},
 ${notedCancels(schema, '(select id, parent_id from owned where owes is null)')},
 history as (
   insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
          executions, failures, crashes, progress, error)
-  select ${columnsOf('o', KEPT)}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = ${STATUS.running})::int, o.node_id, o.began, o.now,
-         o.counted, o.failures, o.crashes, o.progress, o.last_error
+  select ${withOwnKey('o', columnsOf('o', KEPT))}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = ${STATUS.running})::int, o.node_id, o.began, o.now,
+         o.counted, o.failures, o.crashes, o.progress, ${error}
     from owned o where o.owes is null
 ),
 closed as (
@@ -123,13 +131,16 @@ const TAKER = `d.name, d.business_key, ${tenantIn('d')}`;
  */
 export function redriving(schema: string): string {
   const partition = `to_regclass(${quoteLiteral(`${schema}.execution_`)} || to_char(d.ended_at at time zone 'UTC', 'YYYYMMDD'))`;
+  // The rule is that of `isUndoneWithoutKey`.
+  const leavesKey = `E'${FEATURE_LIMIT}\\t${SUPERSEDED}' = any (d.turns) and ${hasUnfinishedUndo(schema, 'd.id')}`;
+  const key = `case when ${leavesKey} then d.business_key || ${SUPERSEDED_MARK_SQL} else d.business_key end`;
   return `
 revived as (
   insert into ${schema}.job (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, executions, progress, last_error, status)
-  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, (select now from clock), d.claim_seq + 1, d.executions, d.progress, d.error,
+  select ${columnsOf('d', KEPT_FOR_REDRIVE).replace('d.business_key', () => key)}, (select now from clock), d.claim_seq + 1, d.executions, d.progress, d.error,
          case when d.line is null then ${STATUS.pending} else ${STATUS.waiting} end
     from (select * from taken order by business_key, id offset 0) d
-   where d.business_key is null or ${schema}.lock_twins(${TAKER}, false)
+   where case when d.business_key is null or ${leavesKey} then true else ${schema}.lock_twins(${TAKER}, false) end
   on conflict do nothing
   returning id, name, version, lane, priority, line
 ),
@@ -158,7 +169,7 @@ with clock as materialized (select ${storeClock('$1')} as now, set_config('lock_
 taken as materialized (
   select d.* from ${schema}.dead_letter d cross join clock where d.id = $2::uuid for update of d
 ),${redriving(schema)}
-select d.lane, d.priority::text as priority, d.business_key, ${schema}.twin_holder(${TAKER})::text as twin, (exists (select from changed))::text as revived from taken d`,
+select d.lane, d.priority::text as priority, d.line::text as line, d.business_key, ${schema}.twin_holder(${TAKER})::text as twin, (exists (select from changed))::text as revived from taken d`,
 });
 
 /**
@@ -227,6 +238,7 @@ export async function redrive(session: PostgresSession, id: string): Promise<Red
       outcome: 'redriven',
       lane: row['lane'] as string,
       priority: Number(row['priority']) as PriorityRank,
+      ...(row['line'] !== null && { limited: true }),
     };
   }
   const businessKey = row['business_key'] as string;

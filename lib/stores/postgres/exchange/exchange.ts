@@ -334,7 +334,7 @@ export function exchangeParameters(
     keepMs: () => sparseArray(sent, ({ keepPermitsMs }) => keepPermitsMs),
     outages: () => sparseArray(sent, ({ outage }) => outage),
     turns: () =>
-      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${permitFields(limits, limits)},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
+      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${limits.turns.length > 0 ? `${permitFields(limits, limits)},` : ''}"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
     successors: () =>
       `{${sent.flatMap(({ id, successor: next }) => (next ? `"${id}":${insertRow(next.job, 0, `,"chain_id":"${next.chainId}"`)}` : [])).join()}}`,
     only: () => request.only,

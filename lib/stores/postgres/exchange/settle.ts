@@ -13,7 +13,14 @@
  */
 
 import type { Settlement } from '../../../store/queue/exchange.js';
-import { columnsWithMetadata, GIVEN, KEPT, KEPT_FOR_REDRIVE, LIMIT_COLUMNS } from '../sql/job-columns.js';
+import {
+  columnsWithMetadata,
+  GIVEN,
+  KEPT,
+  KEPT_FOR_REDRIVE,
+  LIMIT_COLUMNS,
+  withOwnKey,
+} from '../sql/job-columns.js';
 import { withOutputOrders } from '../sql/stored-extras.js';
 import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql/statements.js';
@@ -125,7 +132,7 @@ locked as materialized (
 ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled}, ${CANCELED_BY_HANDLER})
-  returning ${columnsWithMetadata('j', KEPT_FOR_REDRIVE, 'l.metadata')}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
+  returning ${withOwnKey('j', columnsWithMetadata('j', KEPT_FOR_REDRIVE, 'l.metadata'))}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
             coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
@@ -167,7 +174,7 @@ ${unrecorded(schema, 'locked')}`;
 function sentToWait(schema: string): string {
   return `sent_to_wait as (
   update ${schema}.job j
-     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.waiting} end, pause_requested = false, bucket = null, begun_at = null,
+     set status = case when j.pause_requested then ${STATUS.paused} when t.line is null then ${STATUS.pending} else ${STATUS.waiting} end, pause_requested = false, bucket = null, begun_at = null,
          claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
          line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns,
          scheduled_at = j.scheduled_at + case when j.executions = (j.begun_at is not null)::int then t.delay_ms else 0 end * interval '1 millisecond'

@@ -183,6 +183,7 @@ export function insertFirst(
 ): Promise<FirstInsertResult> | undefined {
   // After a test has moved the clock, a partition of the history may have to be created first.
   if (job.batch || job.isBuffered || job.debounce || session.offsetMs !== 0) return undefined;
+  if (job.onConflict === 'interrupt') return undefined;
   // The scope of the job's keys, or the queue of its `orderKey`, must be read first.
   if ((job.isScopeUnknown && tenantInText(job.metadata)) || hasStatedKey(job)) return undefined;
   // Only a reply without `explains` names the writer. A rejected job then gets no reply, and is sent again.
@@ -209,7 +210,8 @@ function encode(
 ): string {
   const { onConflict, keyCheck, receipt, parent } = job;
   let more = flags;
-  if (onConflict) more += `,"on_conflict":"${onConflict}"`;
+  // control/interrupts.ts deals with the holders that the SQL functions cannot replace.
+  if (onConflict) more += `,"on_conflict":"${onConflict === 'interrupt' ? 'replace' : onConflict}"`;
   if (job.isScopeUnknown) more += ',"is_scope_unknown":true';
   if (keyCheck) more += ',"key_check":"all","is_strict":true';
   if (job.idempotencyKey)

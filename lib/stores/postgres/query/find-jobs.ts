@@ -8,6 +8,7 @@ import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
 import { childId, MAX_BATCH_JOBS } from '../../../jobs/definition/batches.js';
 import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
 import { isoText } from '../../../jobs/values/json-writer.js';
+import { withSupersededKeys } from '../../../jobs/rules/superseded-keys.js';
 import { scopedKey } from '../../../jobs/rules/tenants.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { bareKeyIn, SHOWN, tenantIn } from '../sql/job-columns.js';
@@ -116,7 +117,8 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   }
   if (byTags.length > 0) conditions.push(`(${byTags.join(' or ')})`);
   if (query.businessKeys) conditions.push(`${column('business_key')} is not null`);
-  const { businessKeys: keys, tenant } = query;
+  const { businessKeys, tenant } = query;
+  const keys = businessKeys && table === 'live' ? withSupersededKeys(businessKeys) : businessKeys;
   if (tenant !== undefined)
     anyOf(
       'business_key',

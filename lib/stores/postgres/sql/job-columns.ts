@@ -53,6 +53,17 @@ export const tenantIn = (alias: string): string => `(${alias}.metadata #>> '{${E
 export const bareKeyIn = (key: string): string =>
   String.raw`regexp_replace(${key}, E'^\x1ftenant\x1f[^\x1f]*\x1f', '')`;
 
+/** `SUPERSEDED_MARK` as an SQL literal. */
+export const SUPERSEDED_MARK_SQL = String.raw`E'\x1esuperseded\x1e'`;
+
+/** Returns SQL that works like `withoutSupersededMark`. */
+export const ownKeyIn = (key: string): string => `split_part(${key}, ${SUPERSEDED_MARK_SQL}, 1)`;
+
+/** Changes a list of the columns of `row`, so that a superseded job gets its key back as it leaves the live table. */
+export function withOwnKey(row: string, columns: string): string {
+  return columns.replace(`${row}.business_key`, (key) => `${ownKeyIn(key)} as business_key`);
+}
+
 export const columnOf = (name: keyof JobAttributes): string => COLUMNS[name].column;
 
 /** The columns of the plain attributes that `schedule` has too, and that its jobs inherit. */

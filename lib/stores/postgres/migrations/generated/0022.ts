@@ -358,6 +358,9 @@ begin
     new_job.backoff := _enqueue_backoff(job_name, 'backoff', nullif(options -> 'backoff', 'null'));
 
     new_job.business_key := _enqueue_text(job_name, 'businessKey', nullif(options -> 'businessKey', 'null'), 200);
+    if options ->> 'onConflict' = 'interrupt' then
+      perform _enqueue_fail(job_name, 'onConflict cannot be "interrupt" in SQL. Use "replace", or enqueue the job from your app.');
+    end if;
     on_conflict := _enqueue_choice(job_name, 'onConflict', nullif(options -> 'onConflict', 'null'), '{reject,return,replace}');
     if on_conflict is not null and new_job.business_key is null then
       perform _enqueue_fail(job_name, 'onConflict needs a businessKey.');
@@ -479,7 +482,7 @@ begin
       perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
         case when words[3] = 'other' then format('That job has another name: %s. onConflict returns or replaces only a job of the same name. '
                                                  || 'If the two jobs may be live together, start each key with a prefix for its job.', to_json(array_to_string(words[4:], ' ')))
-             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced. To cancel it anyway, enqueue from your app with onConflict "interrupt".'
              else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
         'BUSINESS_KEY_HELD', 'unique_violation');
     elsif words[2] = 'name' then
@@ -688,6 +691,7 @@ declare
   has_debounce_scopes boolean := false;
   is_replacing boolean;
   looks_first boolean;
+  holds_both boolean;
   twin record;
   replaced job;
   holder_id uuid;
@@ -811,9 +815,13 @@ begin
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
                and (t.owner <> own_tenant and not starts_with(t.owner, E'\x1f')) is not true;
             -- If the tenant holds both forms of the key, replacing one job would not free the key.
-            is_running := case when holder_id is null then twin.is_running
-                               else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
+            holds_both := holder_id is not null and twin.tenant is not null and given @> '{"on_conflict":"replace"}';
+            is_running := case when holder_id is null then twin.is_running else is_running or holds_both end;
             if holder_id is null then holder_id := twin.id; holder_tenant := twin.owner; end if;
+          end if;
+          -- A role that only enqueues cannot read the permits, so they have a statement of their own.
+          if is_running and holds_both is not true and given @> '{"on_conflict":"replace"}' then
+            is_running := exists (select from job j where j.id = holder_id and not is_awaiting(j.turns));
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
                         when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)
@@ -824,7 +832,7 @@ begin
                         when is_disabled then 'rejected disabled' end;
           exit decision when reply is not null and (looks_first or attempt > 1);
           if reply is null and holder_id is not null then
-            delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
+            delete from job j where j.id = holder_id and (j.status <> 1 or is_awaiting(j.turns)) and j.undo is null returning j.* into replaced;
             continue when not found;
             insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
               parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
@@ -850,6 +858,9 @@ begin
     if given ?| '{line,large}' then
       if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
       if given ? 'large' and not given ? 'is_apart' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+    end if;
+    if replaced.line is not null then
+      perform wait_for_job(new_job.id, (replaced.metadata #>> '{ratchet:extras,waitsFor}')::uuid) where is_awaiting(replaced.turns);
     end if;
     -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
     if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
@@ -967,7 +978,7 @@ begin
       from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
              where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
            -- The lock keeps a job from starting before it is replaced. A job of another name or tenant must not be locked.
-           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1 and (j.name = s.i ->> 'name') is true
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and (j.status <> 1 or is_awaiting(j.turns)) and (j.name = s.i ->> 'name') is true
                        and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
     if successors is not null then
       replaced_ids := array(select jsonb_object_keys(successors)::uuid);
@@ -1004,7 +1015,7 @@ begin
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply ~ '^held [^ ]+ false$') or own_ids ? split_part(reply, ' ', 2);
       -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
-      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
+      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and (j.status <> 1 or is_awaiting(j.turns)) and j.undo is null
       returning j.id into holder_id;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
       -- The reply "held" has freed the idempotency key.
@@ -1033,6 +1044,8 @@ begin
      where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
+    perform wait_for_job(left(j.business_key, 36)::uuid, (j.metadata #>> '{ratchet:extras,waitsFor}')::uuid)
+       from job j where j.id = any (replaced_ids) and is_awaiting(j.turns);
     with gone as (delete from job j where j.id = any (replaced_ids) returning j.*),
     canceled as (
       insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
@@ -1079,6 +1092,9 @@ begin
   return json_build_object('replies', replies, 'statuses', case when asked_ids <> '{}' then job_statuses(asked_ids, inserted_at) end);
 end
 $ratchet$;
+
+create or replace function $schema$.is_awaiting(turns text[]) returns boolean language sql immutable
+return (E'#feature\tawaits-predecessor' = any (turns)) is true;
 
 create or replace function $schema$.is_debounced_in_scope(bare_keys text[])
 returns boolean language plpgsql stable security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' set jit to 'off' as $ratchet$
@@ -1367,6 +1383,34 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.reserve_job(job_id uuid, feature text, keeps_limits boolean)
+returns boolean language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  permit constant text := E'#feature\t' || feature;
+  j record;
+  queue_id uuid;
+begin
+  select o.name, o.version, o.lane, o.priority, o.line, coalesce(o.line_order, 0) as line_order, o.turns, o.rate_turns into j from job o where o.id = job_id;
+  if not found then return null; end if;
+  if not keeps_limits then
+    j.turns := array(select t from unnest(j.turns) with ordinality u (t, n) where starts_with(t, E'#feature\t') or (n = 1 and j.line_order > 0) order by n);
+    j.rate_turns := case when j.line_order > 0 then array_prepend(split_part(j.turns[1], E'\t', 1) || E'\t' || job_id::text, j.turns[2:]) end;
+  end if;
+  if (permit = any (j.turns)) is not true then
+    j.turns := array_append(j.turns, permit);
+    if j.rate_turns is not null then j.rate_turns := array_append(j.rate_turns, permit); end if;
+  end if;
+  -- This is the id that permitFields in sql/stored-permits.ts computes.
+  select case when j.line_order > 0 then j.line else left(encode(sha256(string_agg(convert_to(p.part, 'UTF8'), decode('00', 'hex') order by p.n)), 'hex'), 32)::uuid end
+    into queue_id
+    from unnest(array[j.name, j.version::text, j.lane, j.priority::text, to_json(j.turns)::text, coalesce(to_json(j.rate_turns)::text, 'null')]) with ordinality p (part, n);
+  update job o set turns = j.turns, rate_turns = j.rate_turns, line = queue_id, line_order = j.line_order, status = case when o.status = 0 then 3 else o.status end
+   where o.id = job_id;
+  insert into line_change (line, name) select distinct l, j.name from unnest(array[j.line, queue_id]) l where l is not null;
+  return true;
+end
+$ratchet$;
+
 create or replace function $schema$.saved_extras(job_id uuid)
 returns jsonb language plpgsql stable strict set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -1448,6 +1492,21 @@ begin
   if extras is null and not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then return declared_tenant(job_id); end if;
   return coalesce(extras ->> 'tenant', nullif(extras -> 'context' ->> (given ->> 'tenant_field'), ''),
                   case when not extras ? 'hasNoTenant' then E'\x1f' || job_id::text || ' ' || (extras ->> 'encrypted') end);
+end
+$ratchet$;
+
+create or replace function $schema$.wait_for_job(job_id uuid, awaited_id uuid)
+returns boolean language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  note constant jsonb := jsonb_build_object('waitsFor', awaited_id);
+begin
+  update job j
+     set metadata = case when j.metadata is null then jsonb_build_object('ratchet:extras', note)
+                         when jsonb_typeof(j.metadata) = 'object' and j.metadata <> '{}'
+                           then j.metadata || jsonb_build_object('ratchet:extras', coalesce(j.metadata -> 'ratchet:extras', '{}') || note)
+                         else jsonb_build_object('ratchet:extras', note || jsonb_build_object('metadata', j.metadata)) end
+   where j.id = job_id;
+  return reserve_job(job_id, 'awaits-predecessor', false);
 end
 $ratchet$;
 
@@ -1594,7 +1653,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,saved_extras,take_key,twin_holder,unstored_tenant,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_awaiting,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,reserve_job,saved_extras,take_key,twin_holder,unstored_tenant,wait_for_job,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;

@@ -65,6 +65,9 @@ begin
     new_job.backoff := _enqueue_backoff(job_name, 'backoff', nullif(options -> 'backoff', 'null'));
 
     new_job.business_key := _enqueue_text(job_name, 'businessKey', nullif(options -> 'businessKey', 'null'), 200);
+    if options ->> 'onConflict' = 'interrupt' then
+      perform _enqueue_fail(job_name, 'onConflict cannot be "interrupt" in SQL. Use "replace", or enqueue the job from your app.');
+    end if;
     on_conflict := _enqueue_choice(job_name, 'onConflict', nullif(options -> 'onConflict', 'null'), '{reject,return,replace}');
     if on_conflict is not null and new_job.business_key is null then
       perform _enqueue_fail(job_name, 'onConflict needs a businessKey.');
@@ -186,7 +189,7 @@ begin
       perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
         case when words[3] = 'other' then format('That job has another name: %s. onConflict returns or replaces only a job of the same name. '
                                                  || 'If the two jobs may be live together, start each key with a prefix for its job.', to_json(array_to_string(words[4:], ' ')))
-             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+             when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced. To cancel it anyway, enqueue from your app with onConflict "interrupt".'
              else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
         'BUSINESS_KEY_HELD', 'unique_violation');
     elsif words[2] = 'name' then

@@ -42,6 +42,7 @@ declare
   has_debounce_scopes boolean := false;
   is_replacing boolean;
   looks_first boolean;
+  holds_both boolean;
   twin record;
   replaced job;
   holder_id uuid;
@@ -165,9 +166,13 @@ begin
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
                and (t.owner <> own_tenant and not starts_with(t.owner, E'\x1f')) is not true;
             -- If the tenant holds both forms of the key, replacing one job would not free the key.
-            is_running := case when holder_id is null then twin.is_running
-                               else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
+            holds_both := holder_id is not null and twin.tenant is not null and given @> '{"on_conflict":"replace"}';
+            is_running := case when holder_id is null then twin.is_running else is_running or holds_both end;
             if holder_id is null then holder_id := twin.id; holder_tenant := twin.owner; end if;
+          end if;
+          -- A role that only enqueues cannot read the permits, so they have a statement of their own.
+          if is_running and holds_both is not true and given @> '{"on_conflict":"replace"}' then
+            is_running := exists (select from job j where j.id = holder_id and not is_awaiting(j.turns));
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
                         when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)
@@ -178,7 +183,7 @@ begin
                         when is_disabled then 'rejected disabled' end;
           exit decision when reply is not null and (looks_first or attempt > 1);
           if reply is null and holder_id is not null then
-            delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
+            delete from job j where j.id = holder_id and (j.status <> 1 or is_awaiting(j.turns)) and j.undo is null returning j.* into replaced;
             continue when not found;
             insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
               parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
@@ -204,6 +209,9 @@ begin
     if given ?| '{line,large}' then
       if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
       if given ? 'large' and not given ? 'is_apart' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+    end if;
+    if replaced.line is not null then
+      perform wait_for_job(new_job.id, (replaced.metadata #>> '{ratchet:extras,waitsFor}')::uuid) where is_awaiting(replaced.turns);
     end if;
     -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
     if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;

@@ -104,7 +104,7 @@ begin
       from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
              where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
            -- The lock keeps a job from starting before it is replaced. A job of another name or tenant must not be locked.
-           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1 and (j.name = s.i ->> 'name') is true
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and (j.status <> 1 or is_awaiting(j.turns)) and (j.name = s.i ->> 'name') is true
                        and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
     if successors is not null then
       replaced_ids := array(select jsonb_object_keys(successors)::uuid);
@@ -141,7 +141,7 @@ begin
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply ~ '^held [^ ]+ false$') or own_ids ? split_part(reply, ' ', 2);
       -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
-      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
+      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and (j.status <> 1 or is_awaiting(j.turns)) and j.undo is null
       returning j.id into holder_id;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
       -- The reply "held" has freed the idempotency key.
@@ -170,6 +170,8 @@ begin
      where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
+    perform wait_for_job(left(j.business_key, 36)::uuid, (j.metadata #>> '{ratchet:extras,waitsFor}')::uuid)
+       from job j where j.id = any (replaced_ids) and is_awaiting(j.turns);
     with gone as (delete from job j where j.id = any (replaced_ids) returning j.*),
     canceled as (
       insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,

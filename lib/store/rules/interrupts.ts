@@ -1,0 +1,69 @@
+/**
+ * Decides what `onConflict: 'interrupt'` does to the holder of a business key and to its successor. The memory store and
+ * MongoDB call these rules in their inserts. PostgreSQL has the same rules in `control/interrupts.ts` and in the SQL functions
+ * `reserve_job` and `wait_for_job`.
+ */
+import { AWAITS_PREDECESSOR, reservedFor, reserveFor, SUPERSEDED } from '../../jobs/rules/features.js';
+import { replacedText } from '../../jobs/values/cancel-reason.js';
+import { extrasOf, withMoreExtras } from '../../jobs/values/job-extras.js';
+import { jsonText } from '../../jobs/values/json-writer.js';
+import type { NewJob } from '../jobs/new-job.js';
+import { parsed } from './claims.js';
+import { isLive, type JobChange, type JobState } from './job-state.js';
+
+/**
+ * Returns the change of an interrupted job. A job that stays live for its undo must also give up its key.
+ *
+ * @param cancel - The change of a cancel, which must count a job in a node's buffer as started. The execution then shows when
+ * the handler has ended. Undefined if the job's undo has already begun.
+ */
+export function afterInterrupt<Change extends JobChange>(
+  job: JobState,
+  cancel: Change | undefined,
+  successorId: string,
+): Change | JobChange {
+  if (!cancel) return { state: asSuperseded(job) };
+  const state = { ...cancel.state, error: replacedText(successorId) };
+  if (!isLive(state)) return { ...cancel, state };
+  const undoCause = jsonText({ canceled: true, supersededBy: successorId });
+  return { ...cancel, state: asSuperseded(state), undoCause };
+}
+
+function asSuperseded(job: JobState): JobState {
+  return isReservedFor(SUPERSEDED, job) ? job : { ...job, limits: reserveFor([SUPERSEDED], job.limits) };
+}
+
+/** True if a redrive only continues the undo of a superseded job, and so leaves the key to the successor. */
+export function isUndoneWithoutKey(job: Pick<JobState, 'limits'>, undo: JobState['undo']): boolean {
+  return undo === 'begun' && isReservedFor(SUPERSEDED, job);
+}
+
+/**
+ * Makes a new job wait for another job. The job gives up its permits until that wait is over, so that the claims which check
+ * the wait use up no rate. An ordered job holds its position with a provisional permit, as a job with an `orderKey` does.
+ */
+export function asSuccessor(job: NewJob, waitsFor: string | undefined): NewJob {
+  if (waitsFor === undefined) return job;
+  const { turns = [], order = 'none' } = job.limits ?? {};
+  const position =
+    order === 'none' ? [] : turns.slice(0, 1).map((permit) => ({ ...permit, rateKey: job.id }));
+  const limits = reserveFor([...reservedFor(turns), AWAITS_PREDECESSOR], { turns: position, order });
+  return { ...job, limits, metadata: withMoreExtras(job.metadata, { waitsFor }) };
+}
+
+/**
+ * True if the job is a successor that still waits. Even if a node has claimed the job to check that wait, its handler is not
+ * running. So it can be replaced, and the new job takes over its wait.
+ */
+export function isAwaiting(job: JobState): boolean {
+  return isReservedFor(AWAITS_PREDECESSOR, job);
+}
+
+/** @param metadata - The job's metadata as JSON text. */
+export function awaitedIn(metadata: string | undefined): string | undefined {
+  return extrasOf(parsed(metadata))?.waitsFor;
+}
+
+function isReservedFor(feature: string, { limits }: Pick<JobState, 'limits'>): boolean {
+  return reservedFor(limits?.turns).includes(feature);
+}

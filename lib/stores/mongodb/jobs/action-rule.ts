@@ -1,0 +1,21 @@
+/** Turns an action such as cancel into a change of a job's document. Actions, schedules and inserts call this file. */
+import type { ControlAction } from '../../../store/jobs/job-control.js';
+import { afterAction } from '../../../store/rules/actions.js';
+import { keptSeats } from '../limits/job-fields.js';
+import type { JobRule } from './change-jobs.js';
+
+/** Returns the rule of an action. The cancel of a running job leaves a notice for the job's node in the same write. */
+export function ruleOf(action: ControlAction): JobRule {
+  return (job, now) => {
+    const change = afterAction(job, action, now, job.firstStepAt);
+    const { node: nodeId, bucketId, claimSeq } = job;
+    if (change && action.kind === 'reschedule' && job.debounceKey !== undefined)
+      return { ...change, fields: { supersedableFrom: job.supersedableFrom ?? job.createdAt } };
+    if (!change || nodeId === undefined || bucketId === undefined) return change;
+    // A busy handler writes its job faster than another process can read and write it.
+    const overtaking = { ...change, overtakesHandler: true };
+    if (action.kind !== 'cancel') return overtaking;
+    const notice = { nodeId, bucketId, claimSeq: String(claimSeq) };
+    return { ...overtaking, fields: { notice, ...keptSeats(job, job.seats?.at(-1)?.graceMs, now) } };
+  };
+}

@@ -1,0 +1,161 @@
+/**
+ * Inserts jobs with `onConflict: 'interrupt'` whose keys are held by jobs that run or must be undone. `postgresJobRecords` calls
+ * this file. The SQL function `insert_job` treats such a job like one with `'replace'`, and names the holder.
+ *
+ * A holder first only gives up its key, which a rejected call can restore without a savepoint. The cancels come last, when the
+ * call is certain. The rules are those of store/rules/interrupts.ts.
+ */
+import { showValue } from '../../../errors/wording.js';
+import { SUPERSEDED } from '../../../jobs/rules/features.js';
+import { bareKey } from '../../../jobs/rules/job-rules.js';
+import { jsonText } from '../../../jobs/values/json-writer.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
+import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { isInside, requireInside, withCommitGuard } from '../callers-transaction.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
+import { bareKeyIn, ownKeyIn, SUPERSEDED_MARK_SQL, tenantIn } from '../sql/job-columns.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
+import { decodeControlled } from './many-jobs.js';
+import { canceling } from './one-job.js';
+
+/** A further round is needed only if another call has taken the key meanwhile, so every round lets one call succeed. */
+const MAX_ROUNDS = 100;
+
+/** `$2` is the mark of the caller's transaction, or null. */
+const IS_OPEN = `($2::text is null or ${isInside('$2')})`;
+
+/** `$1` lists the holders with their keys. A job that has ended or has given up its key since the insert is left out. */
+const giveUpKeys: MakeStatement = (schema) => ({
+  text: `
+with taken as materialized (
+  select j.id from json_to_recordset($1::text::json) h (id uuid, key text) join ${schema}.job j on j.id = any (array[h.id])
+   where (${bareKeyIn('j.business_key')} = h.key) is true and ${IS_OPEN} order by j.id for update of j
+)
+update ${schema}.job j
+   set business_key = (select f.key from generate_series(1, 1000) n, concat(j.business_key, repeat(${SUPERSEDED_MARK_SQL}, n)) f (key)
+                        where (select true from ${schema}.job o where o.business_key = f.key) is null limit 1)
+  from taken t where j.id = any (array[t.id])
+returning j.id::text as id`,
+});
+
+/** Setting `scheduled_at` fires the trigger `line_changed`, so that the job's key queue learns where the row is now. */
+const restoreKeys: MakeStatement = (schema) => ({
+  text: `update ${schema}.job j set business_key = ${ownKeyIn('j.business_key')}, scheduled_at = j.scheduled_at where j.id = any ($1::uuid[])`,
+});
+
+/** `$1` lists the holders with their successors, and `$3` is the clock offset. */
+const cancelHolders: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select ${storeClock('$3')} as now),
+taken as materialized (
+  select j.*, h.successor from json_to_recordset($1::text::json) h (id uuid, successor uuid) join ${schema}.job j on j.id = any (array[h.id])
+   where ${IS_OPEN} for update of j
+),${canceling(schema, { isInterrupt: true })}
+select c.id::text as id, c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
+       c.is_undoing::text as undoing, ${tenantIn('t')} as tenant
+  from taken t join changed c on c.id = t.id`,
+});
+
+const linkSuccessors: MakeStatement = (schema) => ({
+  text: `
+select count(${schema}.reserve_job(h.id, '${SUPERSEDED}', true)), count(${schema}.wait_for_job(h.successor, h.id))
+  from json_to_recordset($1::text::json) h (id uuid, successor uuid) where ${IS_OPEN}`,
+});
+
+/**
+ * Inserts jobs of which some have `onConflict: 'interrupt'`. The usual insert is enough unless a key's holder must be interrupted.
+ *
+ * @param insert - Inserts the jobs, all or none.
+ */
+export async function insertInterrupting(
+  session: PostgresSession,
+  jobs: readonly NewJob[],
+  transaction: StoreTransaction | undefined,
+  insert: (inside: StoreTransaction | undefined) => Promise<readonly Inserted[]>,
+): Promise<readonly Inserted[]> {
+  const results = await insert(transaction);
+  if (!jobs.some((job, at) => mustInterrupt(job, results[at]))) return results;
+  if (!transaction)
+    return await ownTransaction(session, (own) => insertAndInterrupt(session, jobs, own, () => insert(own)));
+  // A large insert would declare a second guard of the same name.
+  const guarded = { ...transaction, unreported: undefined };
+  return await withCommitGuard(session, transaction, () =>
+    insertAndInterrupt(session, jobs, transaction, () =>
+      insert(transaction.unreported ? guarded : transaction),
+    ),
+  );
+}
+
+/** True if the result names a job that this job must interrupt. A job whose insert is repeated may find itself. */
+function mustInterrupt({ id, onConflict }: NewJob, result: Inserted | undefined): boolean {
+  return onConflict === 'interrupt' && result?.outcome === 'held' && result.running && result.holder !== id;
+}
+
+/** Each round starts with the insert, so that its locks on the scopes of keys come before the locks on jobs. */
+async function insertAndInterrupt(
+  session: PostgresSession,
+  jobs: readonly NewJob[],
+  transaction: StoreTransaction,
+  insert: () => Promise<readonly Inserted[]>,
+): Promise<readonly Inserted[]> {
+  /** The successor of each job that has given up its key. */
+  const successors = new Map<string, string>();
+  const restore = async (ids: readonly string[]): Promise<void> => {
+    if (ids.length > 0) await session.app(restoreKeys, [ids], transaction);
+  };
+  for (let round = 0; round < MAX_ROUNDS; round += 1) {
+    const results = await insert();
+    if (results.every((result) => 'id' in result)) {
+      // A call with the same idempotency key may have been committed since the round before.
+      const created = new Set(results.flatMap(({ outcome, id }) => (outcome === 'created' ? id : [])));
+      const spared = [...successors].flatMap(([id, successor]) => (created.has(successor) ? [] : id));
+      await restore(spared);
+      for (const id of spared) successors.delete(id);
+      return await cancelAndLink(session, results, successors, transaction);
+    }
+    const others = results.map((result, at): Inserted => {
+      const job = jobs[at];
+      return job && mustInterrupt(job, result) ? { outcome: 'left_out' } : result;
+    });
+    if (others.some((result) => result.outcome !== 'left_out' && !('id' in result))) {
+      await restore([...successors.keys()]);
+      return others;
+    }
+    const holders = jobs.flatMap((job, at) => {
+      const result = results[at];
+      if (result?.outcome !== 'held') return [];
+      return { id: result.holder, key: bareKey(job.businessKey), successor: job.id };
+    });
+    const rows = await session.app(giveUpKeys, [jsonText(holders), transaction.mark ?? null], transaction);
+    const freed = new Set(rows.map(({ id }) => id));
+    // The first of two jobs with one key takes that key, and the next round rejects the other job.
+    for (const { id = '', successor } of holders) if (freed.delete(id)) successors.set(id, successor);
+  }
+  await restore([...successors.keys()]);
+  const key = showValue(bareKey(jobs.find(({ onConflict }) => onConflict === 'interrupt')?.businessKey), 200);
+  const message = `STORE_FAULT: The job was not enqueued, because other jobs kept taking the business key ${key}. Try again.`;
+  throw new StoreError('rolled_back', message, undefined);
+}
+
+async function cancelAndLink(
+  session: PostgresSession,
+  results: readonly Inserted[],
+  successors: ReadonlyMap<string, string>,
+  transaction: StoreTransaction,
+): Promise<readonly Inserted[]> {
+  if (successors.size === 0) return results;
+  const pairs = [...successors].map(([id, successor]) => ({ id, successor }));
+  const parameters = [jsonText(pairs), transaction.mark ?? null];
+  const rows = await session.app(cancelHolders, [...parameters, session.offsetMs], transaction);
+  if (rows.length === 0) await requireInside(session, transaction);
+  await session.app(linkSuccessors, parameters, transaction);
+  const canceled = new Map(rows.map((row) => [row['id'], decodeControlled(row)]));
+  const predecessors = new Map(pairs.map(({ id, successor }) => [successor, id]));
+  return results.map((result) => {
+    const waitsFor = result.outcome === 'created' && predecessors.get(result.id);
+    if (!waitsFor) return result;
+    const interrupted = canceled.get(waitsFor);
+    return { ...result, waitsFor, ...(interrupted && { interrupted }) };
+  });
+}
