@@ -97,7 +97,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    */
   backoff?: Backoff | undefined;
   /**
-   * The time limit for one execution of a job.
+   * The time limit for one execution of a job. In a handler with steps, it applies separately to each attempt of a step,
+   * and to the code between two steps.
    *
    * A job definition, a schedule or an `enqueue` call can override this.
    *
@@ -223,7 +224,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
    * `0` also turns off claiming in advance, unless a lane sets `bufferSize`. Together with `maxRetries: 0`, it also keeps
-   * trouble of the database from repeating a handler. See docs/handlers.md#forbidding-a-second-run.
+   * trouble of the database from repeating a handler. To protect a single job or step, use `atMostOnce` instead.
    *
    * @defaultValue `3`
    */

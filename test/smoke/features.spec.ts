@@ -239,6 +239,24 @@ describe('on PostgreSQL, a job with steps', () => {
     expect([await (await scheduler.enqueueNamed('fulfil')).result(), ran]).toEqual(['For Ana', ['pay']]);
   });
 
+  it('shows a slow step, and does not repeat it after its timeout if it has atMostOnce', async () => {
+    const Publish = defineJob('publish', { atMostOnce: true });
+    let starts = 0;
+    const post = ({ signal }: { signal: AbortSignal }) =>
+      new Promise((resolve) => (starts++, signal.addEventListener('abort', resolve)));
+    const { scheduler } = await apps.boot({
+      publish: [Publish, () => 'published'],
+      announce: async (_, ctx) => {
+        await ctx.call('publish', Publish, undefined);
+        await ctx.step('post', post, { atMostOnce: true, timeout: 700 });
+      },
+    });
+    const job = await scheduler.enqueueNamed('announce');
+    await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'post'));
+    await expect(job.result()).rejects.toThrow('does not run again because of atMostOnce');
+    expect(starts).toBe(1);
+  });
+
   it('runs again from a step in a fork', async () => {
     let calls = 0;
     const { scheduler } = await apps.boot({

@@ -28,6 +28,8 @@ export function defineMixedApp(
     | 'Relay'
     | 'Failing'
     | 'Hourly'
+    | 'Once'
+    | 'Poster'
     | 'Waiter'
     | 'Recipient',
     Ratchet.JobDefinition<object>

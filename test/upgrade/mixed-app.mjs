@@ -3,6 +3,7 @@
  * its own name, so a test chooses the release that runs a job. The app uses encryption and context, which both releases must write alike.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { once } from 'node:events';
 import { Inject } from '@nestjs/common';
 import { encryption } from './encryption.mjs';
 
@@ -32,6 +33,8 @@ export function defineMixedApp(ratchet, database, release) {
     Hourly: defineJob('mixed.hourly', { ...perTenant, rateLimit: { max: 1, duration: '1h' } }),
     Waiter: defineJob('mixed.waiter'),
     Recipient: defineJob('mixed.recipient'),
+    Once: defineJob('mixed.once', choice({ atMostOnce: true })),
+    Poster: defineJob('mixed.poster'),
   };
   const Approved = defineSignal('mixed.approved', perTenant);
   const Delivered = defineSignal('mixed.delivered', choice(perTenant));
@@ -51,6 +54,14 @@ export function defineMixedApp(ratchet, database, release) {
     Debouncer: async (payload, ctx) => (await ctx.enqueue(jobs.Debounced, payload, { lane: release })).id,
     Scoped: echo,
     Hourly: echo,
+    Once: echo,
+    async Poster(_payload, ctx) {
+      const post = async ({ signal }) => {
+        await note(ctx, 'post');
+        if (release === 'new' && !signal.aborted) await once(signal, 'abort');
+      };
+      await ctx.step('post', post, choice({ atMostOnce: true }));
+    },
     Waiter: ({ key }, ctx) => ctx.waitForSignal('approved', Approved.for(key)),
     Recipient: ({ key }, ctx) => ctx.waitForSignal('delivered', Delivered.for(key)),
     async Caller({ job, options, signal, delivery, key }) {

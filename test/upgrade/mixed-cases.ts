@@ -41,7 +41,12 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
     });
   }
 
-  function bootNew(options: Pick<ratchet.RatchetSettings, 'worker'> = {}) {
+  function bootNew(
+    options: Pick<
+      ratchet.RatchetSettings,
+      'worker' | 'nodeId' | 'lanes' | 'serveLanes' | 'drainTimeout'
+    > = {},
+  ) {
     const imports = [
       ratchet.RatchetModule.forRoot({ ...mixed.options, ...database.ownConnection(), ...options }),
     ];
@@ -308,6 +313,30 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
       expect(await scheduler.get(limited.id)).toMatchObject({ status: 'waiting', executions: 0 });
       await scheduler.cancel(limited.id);
     });
+  });
+
+  it('the old node leaves a job with atMostOnce alone', async () => {
+    const job = await scheduler.enqueue(mixed.jobs.Once, {}, { lane: 'old' });
+    await (await scheduler.enqueue(mixed.jobs.Echo, {}, { lane: 'old' })).result();
+    expect(await scheduler.get(job.id)).toMatchObject({ executions: 0 });
+    await scheduler.move(job.id, { lane: 'new' });
+    await job.result();
+    expect(await callsOf(job.id)).toEqual(['new: echo']);
+  });
+
+  it('the old node does not repeat a step with atMostOnce that a shutdown has interrupted', async () => {
+    const app = await bootNew({
+      nodeId: 'brief',
+      lanes: { brief: {} },
+      serveLanes: ['brief'],
+      drainTimeout: 50,
+    });
+    const job = await scheduler.enqueue(mixed.jobs.Poster, {}, { lane: 'brief' });
+    await until(async () => (await callsOf(job.id)).length > 0);
+    await app.close();
+    await scheduler.move(job.id, { lane: 'old' });
+    await expect(job.result()).rejects.toThrow('does not run again because of atMostOnce');
+    expect(await callsOf(job.id)).toEqual(['new: post']);
   });
 
   // The cases above need the old node, which this case kills.

@@ -6,7 +6,7 @@ import type { BatchCounts, BatchProgress } from '../../jobs/definition/batches.j
 import type { StepInfo, StepKind } from '../../jobs/definition/steps.js';
 import type { JobInfo } from '../../client/job-info.js';
 import type { StepWait } from '../../store/jobs/job-control.js';
-import { NOTES, type WaitBranch } from '../../store/steps/step-store.js';
+import { NOTES, RETRY_WAIT, type WaitBranch } from '../../store/steps/step-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 import type { Redaction } from './redaction.js';
 import { stepOf } from './step-words.js';
@@ -108,7 +108,7 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
   const entry: TimelineEntry = {
     kind: stepOf(name) === name ? kind : 'compensation',
     step: stepOf(name),
-    state: stateOf(record, job),
+    state: stateOf(record, sources),
     beganAt,
     endedAt,
     failures,
@@ -143,12 +143,20 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
   return { ...entry, endedBy: key, value: truncate(redaction.of({ payload }, job.name).payload) };
 }
 
-function stateOf({ name, kind, state, error, compensates }: StepInfo, job: JobInfo): TimelineEntry['state'] {
+function stateOf(record: StepInfo, { job, records }: Sources): TimelineEntry['state'] {
+  const { name, kind, state, error, compensates } = record;
   if (state !== 'open') return state;
   const isPartOfUndo = compensates || kind === 'batch' || stepOf(name) !== name;
   if (job.endedAt || (job.undoing && !isPartOfUndo)) return 'unfinished';
   if (kind === 'wait') return 'waiting';
-  return kind === 'step' && error !== undefined ? 'retrying' : 'running';
+  if (kind !== 'step') return 'running';
+  // A step of a job that is not running waits for its retry, or was interrupted.
+  if (job.status !== 'running') return error === undefined ? 'unfinished' : 'retrying';
+  const isRetryOf = (wait: StepInfo): boolean =>
+    wait.state === 'open' &&
+    wait.name.startsWith(RETRY_WAIT) &&
+    wait.name.replace(/^@retry \d+ /, '') === name;
+  return error !== undefined && records.some(isRetryOf) ? 'retrying' : 'running';
 }
 
 function undoOf({ value, beganAt }: StepInfo, { job, records, redaction }: Sources): TimelineEntry {

@@ -8,7 +8,7 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import type { JobView } from '../jobs/job-control.js';
-import { NOTES, type StepRecord } from '../steps/step-store.js';
+import { NOTES, RUNNING, type StepRecord } from '../steps/step-store.js';
 
 export interface ForkPlan {
   readonly from: StepRecord;
@@ -23,7 +23,7 @@ type Original = Pick<JobView, 'id' | 'status'>;
 /** @throws `STEP_NOT_FOUND`, `FORK_REFUSED` */
 export function planFork(job: Original, records: readonly StepRecord[], fromName: string): ForkPlan {
   const steps = records.filter(({ name }) => !name.startsWith('@')).sort((a, b) => a.no - b.no);
-  const from = steps.find(({ name }) => name === fromName);
+  const from = steps.find(({ name }) => name === fromName) ?? runningStep(records, steps, fromName);
   if (!from) {
     const names = steps.map(({ name }) => name);
     throw ratchetError('STEP_NOT_FOUND', job.id, fromName, names);
@@ -44,6 +44,16 @@ export function planFork(job: Original, records: readonly StepRecord[], fromName
     copied: ended.filter(({ no }) => no <= lastNo),
     unfinished: earlier.filter(({ state, kind }) => state === 'open' && kind !== 'wait'),
   };
+}
+
+/** A step that is only shown as running has no record yet. It would get its number behind all the others. */
+function runningStep(
+  records: readonly StepRecord[],
+  steps: readonly StepRecord[],
+  name: string,
+): StepRecord | undefined {
+  const note = records.find((record) => record.name === RUNNING + name);
+  return note && { ...note, name, kind: 'step', no: (steps.at(-1)?.no ?? 0) + 1 };
 }
 
 /** Returns a function that says why a fork cannot rely on a step, as the rest of a sentence about that step. */

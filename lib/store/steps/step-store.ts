@@ -41,6 +41,9 @@ export const RETRY_WAIT = '@retry ';
 /** While an attempt of a step runs for more than a moment, the job has an open note with this prefix and the step's name. */
 export const RUNNING = '@running ';
 
+/** The note which says that the handler of a job with `atMostOnce` has been started. */
+export const STARTED = '@started';
+
 /** The notes that list a handler's calls to Ratchet outside its steps have this prefix, and then a number. */
 export const ENQUEUED = '@enqueued ';
 

@@ -6,12 +6,10 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { noteRecord } from '../../store/rules/workflows.js';
-import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
+import { NOTES, STARTED, type StepRecord } from '../../store/steps/step-store.js';
 import { HeldUpTime } from '../steps/held-up-time.js';
 import { type JobWrite, LOST } from '../steps/journal.js';
 import type { NodeSteps } from '../steps/node-steps.js';
-
-const MARK = '@started';
 
 export const NO_STEPS_AT_MOST_ONCE =
   'cannot run in a job with atMostOnce, because a handler with steps starts again after each wait or crash. ' +
@@ -49,7 +47,7 @@ export class OnceGuard {
       if (this.parts.isOver()) throw new MarkUnconfirmed();
       this.#state = 'marked';
       const forget = this.#isRedriven ? [NOTES.redriven] : [];
-      await this.#timed(this.#write({ records: [noteRecord(MARK)], forget }));
+      await this.#timed(this.#write({ records: [noteRecord(STARTED)], forget }));
     }));
   }
 
@@ -70,7 +68,7 @@ export class OnceGuard {
    */
   lift(isSnoozed: boolean): Promise<void> | undefined {
     if (this.#state !== (isSnoozed ? 'called' : 'marked')) return undefined;
-    return this.#write({ records: [], forget: [MARK] }).catch(() => undefined);
+    return this.#write({ records: [], forget: [STARTED] }).catch(() => undefined);
   }
 
   async #load(): Promise<void> {
@@ -81,10 +79,10 @@ export class OnceGuard {
       small === 'large' ? ((await steps.store.loadPage(claim, undefined))?.records ?? LOST) : small;
     if (records === LOST) throw new MarkUnconfirmed();
     const names = records.map(({ name }) => name);
-    if (names.some((name) => name !== MARK && name !== NOTES.redriven))
+    if (names.some((name) => name !== STARTED && name !== NOTES.redriven))
       throw ratchetError('STEPS_UNSUPPORTED', 'A job with recorded steps', NO_STEPS_AT_MOST_ONCE);
     this.#isRedriven = names.includes(NOTES.redriven);
-    if (names.includes(MARK) && !this.#isRedriven) throw unknownOutcomeOf(job);
+    if (names.includes(STARTED) && !this.#isRedriven) throw unknownOutcomeOf(job);
   }
 
   async #write(write: JobWrite['write']): Promise<void> {

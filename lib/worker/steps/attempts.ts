@@ -232,6 +232,11 @@ export class Attempts {
       value: encodeStepValue(name, result, this.parts.resultBytes),
       tookMs: tookMs(),
     });
+    // The note beside a mark only stands in for a step that has failed.
+    const ifSucceeded = (): typeof write =>
+      mark && step.compensate
+        ? { ...write, forget: [...(write.forget ?? []), owedNote(record).name] }
+        : write;
     let succeeded: StepRecord;
     let returned: { readonly result: unknown } | undefined;
     this.parts.outcome.stepStarted(name);
@@ -241,7 +246,13 @@ export class Attempts {
         this.#transactions ??= new StepTransactions(this.parts, replay);
         const beforeBegin = mark && (() => mark.write());
         const failed = this.#asFailed(step, record);
-        return await this.#transactions.run({ step: failed, settings, call, write, beforeBegin });
+        return await this.#transactions.run({
+          step: failed,
+          settings,
+          call,
+          write: ifSucceeded(),
+          beforeBegin,
+        });
       }
       const scope: StepScope = { name, isOver: false };
       let entering: Promise<void> | undefined;
@@ -277,12 +288,12 @@ export class Attempts {
         ? this.#recordFailureInTransaction(step, failing, error, write.forget, entered)
         : this.#recordFailure(step, failing, error, write.forget);
     }
-    if (!entered) return replay.writeAnswer(succeeded, write);
+    if (!entered) return replay.writeAnswer(succeeded, ifSucceeded());
     const wroteRows = await entered
       .hasWritten()
       .catch((error: unknown) => (this.#endForBrokenTransaction(error), true));
     // A rollback takes nothing from a step that has written no rows, so a step that cannot run again keeps its result.
-    return replay.writeAnswer({ ...succeeded, wroteRows, needsCommit: wroteRows || !mark }, write);
+    return replay.writeAnswer({ ...succeeded, wroteRows, needsCommit: wroteRows || !mark }, ifSucceeded());
   }
 
   /**

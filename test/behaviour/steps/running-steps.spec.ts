@@ -48,6 +48,19 @@ describe('a step that runs for more than a moment', () => {
     await failureOf(scheduler, job);
   });
 
+  it('can be the step from which a fork runs', async () => {
+    const ended = deferred();
+    const { start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('read', () => did('read'));
+      return ctx.step<unknown>('draft', () => (did('draft'), done.length > 2 ? 'fork' : ended.promise));
+    });
+    const job = await start();
+    await hasRecord(scheduler, job.id, 'draft');
+    const result = await (await scheduler.fork(job.id, { from: 'draft' })).result();
+    ended.resolve();
+    expect([result, done]).toEqual(['fork', ['read', 'draft', 'draft']]);
+  });
+
   it('does not bind the code of the next execution to its name', async () => {
     const first = await bootFlow(apps, (ctx) => ctx.step('old name', ({ signal }) => aborted(signal)), {
       options: { drainTimeout: 50 },

@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import {
@@ -13,6 +14,7 @@ import {
   type StepOptions,
 } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
+import { testKey } from '../../support/encryption-key.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { describeWithTransactions } from '../../support/test-store.js';
@@ -71,6 +73,7 @@ describe('a job with atMostOnce', () => {
     });
     const job = await start();
     expect([await job.result(), await outcomesOf(scheduler, job.id)]).toEqual([[0, true], ['succeeded']]);
+    expect(await scheduler.steps(job.id)).toEqual([]);
   });
 
   it.each(INTERRUPTIONS)('fails after a %s, and runs again only after a redrive', async (how) => {
@@ -236,7 +239,45 @@ describe('a job with atMostOnce', () => {
   });
 });
 
+describe('atMostOnce with encryption and tenants', () => {
+  it.each(['job', 'step'])('keeps the %s from starting again after a shutdown', async (where) => {
+    const done: unknown[] = [];
+    const post = (ctx: JobContext) => (done.push(ctx.tenant), aborted(ctx.signal));
+    const tenants = new AsyncLocalStorage<{ id: string }>();
+    const boot = () =>
+      bootFlow(apps, (ctx) => (where === 'job' ? post(ctx) : ctx.step('post', () => post(ctx), ONCE)), {
+        policy: where === 'job' ? ONCE : {},
+        options: {
+          drainTimeout: 50,
+          encryption: { keys: { first: testKey() } },
+          context: {
+            capture: () => tenants.getStore(),
+            run: (saved, _ctx, next) => tenants.run(saved as { id: string }, next),
+            tenant: 'id',
+          },
+        },
+      });
+    const first = await boot();
+    const { id } = await tenants.run({ id: 'acme' }, first.start);
+    await until(() => done.length > 0);
+    await first.app.close();
+    const { scheduler } = await boot();
+    expect([await failureOf(scheduler, scheduler.handle(id)), done]).toEqual([
+      expect.stringContaining('OUTCOME_UNKNOWN'),
+      ['acme'],
+    ]);
+  });
+});
+
 describe('a step with atMostOnce', () => {
+  it('leaves only its own record if it succeeds', async () => {
+    const options = { ...ONCE, compensateAlways: () => undefined };
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.step('post', () => 1, options));
+    const job = await start();
+    await job.result();
+    expect(await scheduler.steps(job.id)).toMatchObject([{ name: 'post', state: 'succeeded' }]);
+  });
+
   const publish = (ctx: JobContext, did: (what: string) => string, options: StepOptions = {}) =>
     ctx.step('publish', ({ signal }) => (did('publish'), aborted(signal)), { ...ONCE, ...options });
 

@@ -55,6 +55,27 @@ describe('the command line and steps', () => {
     );
   });
 
+  it('shows the step that is running, also in its retry, and calls it unfinished after a shutdown', async () => {
+    const { app, scheduler, start } = await bootFlow(
+      apps,
+      (ctx) =>
+        Promise.all([
+          ctx.step('render', ({ signal }) => aborted(signal)),
+          ctx.step('upload', ({ signal, attempt }) => (attempt === 1 ? fail() : aborted(signal))),
+        ]),
+      { options: { drainTimeout: 50 } },
+    );
+    const { id } = await start();
+    await until(async () => (await scheduler.steps(id)).some(({ name }) => name === 'render'));
+    const steps = await out(`steps ${id}`);
+    expect(steps).toMatch(/step +render +running/);
+    expect(steps).toMatch(/step +upload +running .*1 failed attempt/);
+    expect(steps).not.toContain('@running');
+    expect(await out(`explain ${id}`)).toMatch(/Step "\w+" began .+ ago/);
+    await app.close();
+    expect(await out(`steps ${id}`)).toMatch(/step +render +unfinished/);
+  });
+
   it('reports that a canceled job is undone first, and shows the progress of the undo', async () => {
     const { scheduler, start } = await bootFlow(apps, async (ctx) => {
       await ctx.step('charge', () => 1, { compensate: fail, backoff: IN_AN_HOUR, maxRetries: 3 });

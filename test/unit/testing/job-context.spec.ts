@@ -37,6 +37,20 @@ describe('createJobContext', () => {
     createJobContext(Send, { payload: { to: 1 } });
   });
 
+  it('times out a step, and refuses the steps of a job with atMostOnce', async () => {
+    const ctx = createJobContext(Send, { payload: { to: 'Ana' } });
+    const hang = ({ signal }: { signal: AbortSignal }) =>
+      new Promise((resolve) => signal.addEventListener('abort', resolve));
+    await expect(ctx.step('a', hang, { timeout: 5 })).rejects.toMatchObject({
+      failure: { code: 'STEP_TIMEOUT' },
+    });
+    await expect(ctx.step('b', hang, { timeout: 5, atMostOnce: true })).rejects.toMatchObject({
+      failure: { code: 'OUTCOME_UNKNOWN' },
+    });
+    const once = createJobContext(defineJob('post', { atMostOnce: true }));
+    await expect(once.step('a', () => 1)).rejects.toMatchObject({ code: 'STEPS_UNSUPPORTED' });
+  });
+
   it('fits every kind of handler', () => {
     const [transaction, scheduledFor] = [{ insert: 1 }, new Date(5)];
     const ctx = createJobContext({ transaction, scheduleId: 'nightly', scheduledFor, missed: 2 });

@@ -92,6 +92,15 @@ describe('the finding job_stuck', () => {
     expect(await found(scheduler, 'job_stuck')).toEqual([]);
   }, 120_000);
 
+  it('leaves out a job while it is in a step that has a timeout', async () => {
+    const { scheduler } = await apps.boot({
+      render: (_, ctx) => ctx.step('render', hang, { timeout: '5h' }),
+    });
+    await scheduler.enqueueNamed('render', {});
+    await passMinutes(64);
+    expect(await found(scheduler, 'job_stuck')).toEqual([]);
+  }, 120_000);
+
   it('names a sleeping job that makes its schedule skip, even if the earlier skips are deleted', async () => {
     const job = defineJob('nap');
     const { app, scheduler } = await apps.boot({ nap: [job, (_, ctx) => ctx.sleep('nap', '1d')] });

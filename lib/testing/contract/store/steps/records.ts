@@ -199,6 +199,26 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(await scene.steps.steps(kept.id)).toMatchObject([{ name: 'a' }]);
   });
 
+  it('watched lists the open records in the order in which they began, and changes its mark with them', async (scene) => {
+    const job = await scene.node.claimOne();
+    let mark: string | undefined;
+    const openAfter = async (change: Parameters<typeof write>[2]): Promise<unknown> => {
+      await write(scene, job, change);
+      const [live] = (await scene.jobs.watched([job.id], true, new Map([[job.id, mark]]))).live;
+      expect(live?.mark === mark && mark !== undefined).toBe(false);
+      mark = live?.mark;
+      return (live?.openRecords ?? []).map(({ kind, name }) => `${kind} ${name}`);
+    };
+    const note = step('@running a', 0, { kind: 'note', state: 'open' });
+    expect(await openAfter({ records: [step('done', 1), step('z', 2, { state: 'open' })] })).toEqual([
+      'step z',
+    ]);
+    scene.travel(MINUTE_MS);
+    expect(await openAfter({ records: [note] })).toEqual(['step z', 'note @running a']);
+    expect(await openAfter({ forget: [note.name] })).toEqual(['step z']);
+    expect(await openAfter({ records: [step('z', 2)] })).toEqual([]);
+  });
+
   it('retain deletes records with their job, and keeps those of live and failed jobs', async (scene) => {
     const { node, steps } = scene;
     const all = [await node.claimOne(), await node.claimOne(), await node.claimOne()] as const;
