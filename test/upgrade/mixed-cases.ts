@@ -165,6 +165,16 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
     ]);
   });
 
+  it('the old node runs a fork, and undoes only the steps that the fork has not copied', async () => {
+    const { id } = await scheduler.enqueue(mixed.jobs.Relay, {}, { lane: 'old' });
+    await until(async () => (await scheduler.get(id))?.status === 'waiting');
+    await scheduler.abandon(id);
+    const job = await scheduler.fork(id, { from: 'baton 0' });
+    for (const baton of ['first', 'second']) await scheduler.signal(mixed.Baton, baton, { key: job.id });
+    await expect(job.result()).rejects.toThrow('failed on purpose');
+    expect(await callsOf(job.id)).toEqual(['old: leg 1', 'old: leg 2', 'old: undo old 2', 'old: undo old 1']);
+  });
+
   describe.each([
     ['old', 'new'],
     ['new', 'old'],

@@ -36,14 +36,12 @@ export async function previewFork(
   { store, steps }: ForkServices,
   action: ForkAction,
 ): Promise<{ sentence: string }> {
-  const { job, source, plan } = await readOriginal({ store }, steps, action.id, action.from);
-  const later = source.records.filter(({ name, no }) => no >= plan.from.no && !name.startsWith('@'));
-  const again = [...plan.unfinished, ...later.toSorted((a, b) => a.no - b.no)];
+  const { job, plan } = await readOriginal({ store }, steps, action.id, action.from);
   const original = job.endedAt ? 'is not changed' : 'is not changed, and continues beside the new job';
   return {
     sentence:
       `Would fork ${targetOf(action)}. A new job copies ${counted(plan.copied.length, 'step')}, ` +
-      `and runs ${namesOf(again)} again, with new idempotency keys. The original ${original}.`,
+      `and runs ${namesOf(plan.again)} again, with new idempotency keys. The original ${original}.`,
   };
 }
 

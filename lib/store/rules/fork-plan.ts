@@ -9,21 +9,22 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import type { JobView } from '../jobs/job-control.js';
 import { NOTES, RUNNING, type StepRecord } from '../steps/step-store.js';
+import { isOnceMark } from './shown-steps.js';
 
 export interface ForkPlan {
   readonly from: StepRecord;
   /** The handler's records that the fork takes over, in the order of their numbers. */
   readonly copied: readonly StepRecord[];
-  /** The steps and batches that began before `from`, but have no result. The fork runs those too. */
-  readonly unfinished: readonly StepRecord[];
+  /** The records that the fork runs again: the earlier steps and batches without a result, `from`, and the later records. */
+  readonly again: readonly StepRecord[];
 }
 
 type Original = Pick<JobView, 'id' | 'status'>;
 
 /** @throws `STEP_NOT_FOUND`, `FORK_REFUSED` */
 export function planFork(job: Original, records: readonly StepRecord[], fromName: string): ForkPlan {
-  const steps = records.filter(({ name }) => !name.startsWith('@')).sort((a, b) => a.no - b.no);
-  const from = steps.find(({ name }) => name === fromName) ?? runningStep(records, steps, fromName);
+  const steps = stepsIn(records);
+  const from = steps.find(({ name }) => name === fromName);
   if (!from) {
     const names = steps.map(({ name }) => name);
     throw ratchetError('STEP_NOT_FOUND', job.id, fromName, names);
@@ -42,18 +43,23 @@ export function planFork(job: Original, records: readonly StepRecord[], fromName
   return {
     from,
     copied: ended.filter(({ no }) => no <= lastNo),
-    unfinished: earlier.filter(({ state, kind }) => state === 'open' && kind !== 'wait'),
+    again: steps.filter(({ no, state, kind }) => no >= from.no || (state === 'open' && kind !== 'wait')),
   };
 }
 
-/** A step that is only shown as running has no record yet. It would get its number behind all the others. */
-function runningStep(
-  records: readonly StepRecord[],
-  steps: readonly StepRecord[],
-  name: string,
-): StepRecord | undefined {
-  const note = records.find((record) => record.name === RUNNING + name);
-  return note && { ...note, name, kind: 'step', no: (steps.at(-1)?.no ?? 0) + 1 };
+/**
+ * Returns the handler's records by their numbers. A running step may have only a note, which has no number. Such a step
+ * comes last, because no record can depend on it.
+ */
+function stepsIn(records: readonly StepRecord[]): StepRecord[] {
+  const names = new Set(records.map(({ name }) => name));
+  const nextNo = records.reduce((last, { no }) => Math.max(last, no), 0) + 1;
+  const steps = records.flatMap((record): StepRecord | [] => {
+    if (!record.name.startsWith(RUNNING)) return record.name.startsWith('@') ? [] : record;
+    const name = record.name.slice(RUNNING.length);
+    return names.has(name) || name.startsWith('@') ? [] : { ...record, name, no: nextNo, kind: 'step' };
+  });
+  return steps.sort((a, b) => a.no - b.no);
 }
 
 /** Returns a function that says why a fork cannot rely on a step, as the rest of a sentence about that step. */
@@ -73,6 +79,8 @@ function obstaclesIn(
     // A fork has to run an open step anyway, unless later steps have used a result that was rolled back.
     if (state === 'open' && answerNo === undefined) return undefined;
     if (names.has(`${NOTES.undo} ${name}`)) return 'was undone';
+    // The copy of the mark would fail the step in the fork, although the original may be about to record its success.
+    if (isOnceMark(step) && job.status === 'running') return 'has atMostOnce, and is still running';
     // As in a replay, a rollback does not matter if the step wrote nothing and the handler went on to a wait.
     if (state === 'open' || (state === 'succeeded' && isRolledBack && (wroteRows || no > lastWaitNo)))
       return 'ran in a transaction that has not committed';

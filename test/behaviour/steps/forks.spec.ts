@@ -12,7 +12,9 @@ import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
+import { bootAccounts } from './accounts.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
+import { bootTenantApp, CLS } from './tenant-app.js';
 
 const apps = new HandlerApps();
 const Mail = defineJob<string>('mail', { lane: 'unserved' });
@@ -103,6 +105,26 @@ describe('a fork', () => {
     expect(done.toSorted()).toEqual(['hung', 'last', 'quick']);
     mayEnd.resolve();
     await original.result();
+  });
+
+  it('never starts an earlier step with atMostOnce, and is refused while that step runs', async () => {
+    const [began, mayEnd] = [deferred(), deferred()];
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      const publish = () => (did('publish'), began.resolve(), mayEnd.promise);
+      const outcome = ctx.step('publish', publish, { atMostOnce: true }).catch(String);
+      return (await Promise.all([outcome, ctx.step('log', () => 1)]))[0];
+    });
+    const original = await start();
+    await began.promise;
+    await until(async () => (await scheduler.steps(original.id)).some(({ name }) => name === 'log'));
+    const refusal = await scheduler.fork(original.id, { from: 'log' }).catch(String);
+    await scheduler.cancel(original.id);
+    mayEnd.resolve();
+    expect(refusal).toMatch(/FORK_REFUSED.*"publish" has atMostOnce/);
+    expect(await (await scheduler.fork(original.id, { from: 'log' })).result()).toContain('OUTCOME_UNKNOWN');
+    expect(done).toEqual(['publish']);
+    await (await scheduler.fork(original.id, { from: 'publish' })).result();
+    expect(done).toEqual(['publish', 'publish']);
   });
 
   it('has new idempotency keys, and leaves the keys of a live original alone', async () => {
@@ -279,6 +301,22 @@ describe('the job of a fork', () => {
     expect([later.created, (await client.get(fork.id))?.payload]).toEqual([true, 'old']);
   });
 
+  it("keeps a copied event of the original's business key, but gets no further one, also after ctx.continue", async () => {
+    const { scheduler, send, handled, hasHandled } = await bootAccounts(apps, {
+      idle: '1h',
+      continueAfter: 1,
+    });
+    const original = await send(1);
+    await until(async () => (await scheduler.get(original.id))?.status === 'succeeded');
+    await scheduler.fork(original.id, { from: 'handle 0' });
+    await until(async () => (await scheduler.count({ status: 'waiting' })) === 2);
+    const [successor] = (await scheduler.find({}, { limit: 1 })).jobs;
+    expect([successor?.businessKey, successor?.forkedFrom]).toEqual([undefined, undefined]);
+    await send(2);
+    await hasHandled(3);
+    expect([handled, (await scheduler.get(successor?.id ?? ''))?.status]).toEqual([[1, 1, 2], 'waiting']);
+  });
+
   it('knows the run of its schedule, but is not a job of that schedule', async () => {
     const Nightly = defineJob('nightly');
     const run = (_: unknown, ctx: JobContext) =>
@@ -311,6 +349,35 @@ describe('scheduler.fork', () => {
     for (const options of [undefined, {}, 'a', { from: 1 }, { from: '@undo' }, { from: 'a', step: 'b' }])
       await expect(scheduler.fork(original.id, options as never)).rejects.toThrow('INVALID_STEP');
     expect(await scheduler.count()).toBe(2);
+  });
+
+  it("finds a job with history: 'drop' only until that job has succeeded", async () => {
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => [await ctx.step('a', () => ctx.jobId), await ctx.waitForSignal('answer', Answered)],
+      { policy: { history: 'drop' } },
+    );
+    const original = await start();
+    await hasLeft(scheduler, original);
+    await scheduler.fork(original.id, { from: 'answer' });
+    await scheduler.signal(Answered, { by: 'ann' });
+    await until(async () => (await scheduler.count()) === 0);
+    await expect(scheduler.fork(original.id, { from: 'answer' })).rejects.toThrow('JOB_NOT_FOUND');
+  });
+
+  itWithTransactions('is refused after a step whose transaction was rolled back', async () => {
+    const { start, scheduler } = await bootTenantApp(apps, CLS, async (ctx, { inTransaction, insert }) => {
+      await inTransaction(async () => {
+        await ctx.step('a', () => insert('a'));
+        await ctx.step('b', () => insert('b'));
+        throw new UnrecoverableError('no');
+      });
+    });
+    const original = await start();
+    await failureOf(scheduler, original);
+    await expect(scheduler.fork(original.id, { from: 'b' })).rejects.toThrow(
+      /FORK_REFUSED.*"a" ran in a transaction/,
+    );
   });
 
   it('is not repeated by the replay of a workflow that has called it', async () => {
