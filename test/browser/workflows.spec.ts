@@ -50,6 +50,25 @@ async function confirm(opener: Locator, preview: RegExp, shot: string): Promise<
   await dialog.waitFor({ state: 'detached' });
 }
 
+describe('a call in the timeline', () => {
+  it('shows the result, and leads to the child', async () => {
+    const Parse = defineJob<undefined, string>('document.parse');
+    const { scheduler, go } = await boot({
+      upload: (_, ctx) => ctx.call('read', Parse),
+      parse: [Parse, () => 'eleven pages'],
+    });
+    const parent = await scheduler.enqueueNamed('upload');
+    await parent.result();
+    const [call] = await scheduler.steps(parent.id);
+    await go(`job?id=${parent.id}`);
+    const entry = page.locator('.call-entry');
+    expect(await entry.innerText()).toContain('eleven pages');
+    expect(await entry.getByRole('link', { name: 'document.parse' }).getAttribute('href')).toContain(
+      call!.child!.id,
+    );
+  });
+});
+
 describe('a failed fan-out', () => {
   const Render = defineJob<number>('page.render');
 

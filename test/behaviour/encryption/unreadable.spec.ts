@@ -118,7 +118,7 @@ describe('a claimed job whose key is missing', () => {
     expect(opened).toEqual([]);
   });
 
-  it('is delayed if it opts out, but its ctx.enqueue, step or ctx.all needs the key', async () => {
+  it('is delayed if it opts out, but its ctx.enqueue, step, ctx.call or ctx.all needs the key', async () => {
     const { scheduler } = await client();
     const kms = FakeKms.down();
     const breaker = { failures: 1, window: '1m', hold: '1h' } as const;
@@ -126,17 +126,38 @@ describe('a claimed job whose key is missing', () => {
     const parent = async (how: string, ctx: JobContext): Promise<void> => {
       const enqueue = async () => (await ctx.enqueue(Echo, 'child')).id;
       if (how === 'all') await ctx.all('all', Echo, ['child']);
+      else if (how === 'call') await ctx.call('call', Echo, 'child');
       else await (how === 'step' ? ctx.step('enqueue', enqueue) : enqueue());
     };
     await apps.boot({ parent: [Parent, parent], echo: [Echo, echo] }, { encryption: kms });
     const ids: string[] = [];
-    for (const how of ['enqueue', 'step', 'all']) ids.push((await scheduler.enqueue(Parent, how)).id);
+    for (const how of ['enqueue', 'step', 'call', 'all']) ids.push((await scheduler.enqueue(Parent, how)).id);
     for (const id of ids) await untilDelayed(scheduler, id);
 
     kms.restore();
     await hurry(scheduler, ids);
     await expectNoFailures(scheduler, ids);
-    expect(await scheduler.count({ name: 'echo' })).toBe(3);
+    expect(await scheduler.count({ name: 'echo' })).toBe(4);
+  });
+
+  it('is delayed if it opts out, but the result of its ctx.call needs the key', async () => {
+    const kms = new FakeKms();
+    const Parent = defineJob('parent', { ...ONCE, encrypted: false });
+    const parent = [Parent, (_: unknown, ctx: JobContext) => ctx.call('call', Echo, 'secret')] as const;
+    const first = await apps.boot({ parent }, { encryption: kms });
+    const { id } = await first.scheduler.enqueue(Parent);
+    await until(async () => (await first.scheduler.get(id))?.status === 'waiting');
+    await first.app.close();
+    const second = await apps.boot({ echo: [Echo, echo] }, { encryption: kms });
+    await until(async () => (await second.scheduler.count({ status: 'succeeded' })) === 1);
+
+    const down = FakeKms.down();
+    await apps.boot({ parent }, { encryption: down });
+    await untilDelayed(second.scheduler, id);
+    down.restore();
+    await hurry(second.scheduler, [id]);
+    await expectNoFailures(second.scheduler, [id]);
+    expect(await second.scheduler.handle(id).result()).toBe('secret');
   });
 
   it('is delayed if only its steps, its undo or the job of its failure handler need the key', async () => {

@@ -76,6 +76,26 @@ describe('the command line and steps', () => {
     expect(await out(`steps ${id}`)).toMatch(/step +render +unfinished/);
   });
 
+  it('names the child of a call, and hides its result like that of a step', async () => {
+    const Parse = defineJob<undefined, string>('parse');
+    const { scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.call('first', Parse);
+        await ctx.call('second', Parse, undefined, { delay: '1h' });
+      },
+      { more: { parse: [Parse, () => 'private'] } },
+    );
+    const job = await start();
+    await until(async () => (await scheduler.count({ name: Parse })) === 2);
+    await until(async () => (await scheduler.get(job.id))?.status === 'waiting');
+    const [first, second] = (await scheduler.steps(job.id)).flatMap(({ child }) => child?.id ?? []);
+    const explained = await out(`explain ${job.id}`);
+    expect(explained).toContain(`for its child job "parse" (${second})`);
+    expect(explained).toMatch(new RegExp(`call +first +succeeded .* job "parse" ${first}; .*hidden without`));
+    expect(explained + (await out(`steps ${job.id} --json`))).not.toContain('private');
+  });
+
   it('reports that a canceled job is undone first, and shows the progress of the undo', async () => {
     const { scheduler, start } = await bootFlow(apps, async (ctx) => {
       await ctx.step('charge', () => 1, { compensate: fail, backoff: IN_AN_HOUR, maxRetries: 3 });

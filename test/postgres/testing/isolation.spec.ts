@@ -55,7 +55,8 @@ describe('manualRatchet on a shared database', () => {
     await scheduler.enqueue(Greet, payload, { maxRetries: 0 });
     const ran = await tester.drain({ within: '1d' });
     expect(ran.map(({ name }) => name)).toEqual(['family', 'greet', 'family', 'greet#failed']);
-    expect((await tester.now()).getTime() - (await other.tester.now()).getTime()).toBeLessThan(3_600_000);
+    const aheadMs = Number(await tester.now()) - Number(await other.tester.now());
+    expect(Math.round(aheadMs / 3_600_000)).toBe(24);
     expect(await scheduler.count({ status: 'pending' })).toBe(501);
   });
 

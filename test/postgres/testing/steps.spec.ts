@@ -134,13 +134,13 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     ]);
   });
 
-  it('does not advance the clock for a wait without a timer, and names the awaited signal', async () => {
+  it('never ends a wait without a timer, and names the awaited signal', async () => {
     const { tester, drain } = await boot(kit, (ctx) => ctx.waitForSignal('delivery', Delivered.for('9')));
     const before = (await tester.now()).getTime();
 
     expect(await drain('36000d')).toBe('waited');
 
-    expect((await tester.now()).getTime() - before).toBeLessThan(3_600_000);
+    expect(Math.round(((await tester.now()).getTime() - before) / 86_400_000)).toBe(36_000);
     await expect(tester.runNext()).rejects.toThrow('waits at "delivery" for signal "delivered", key "9"');
   });
 

@@ -67,6 +67,7 @@ class Jobs {
     const calls: Record<string, () => Promise<unknown>> = {
       'the injected JobScheduler': () => this.scheduler.enqueue(Charge),
       'ctx.enqueue': () => ctx.enqueue(Mail),
+      'ctx.call': () => ctx.call('mail', Mail),
       'ctx.all': () => ctx.all('mails', Mail, [undefined]),
       'ctx.waitForSignal': () => ctx.waitForSignal('ping', Ping),
       'ctx.waitForAny': () => ctx.waitForAny('any', { approved: Approved.for('1') }),
@@ -202,13 +203,17 @@ describe('an app with several instances', () => {
     expect(await billing.cancel({ name: Charge })).toMatchObject({ changed: 1 });
   });
 
-  it.each(['the injected JobScheduler', 'ctx.enqueue', 'ctx.all', 'ctx.waitForSignal', 'ctx.waitForAny'])(
-    'fails a handler that crosses instances with %s',
-    async (call) => {
-      const handle = await jobs.billing.enqueue(Mistake, { call }, { maxRetries: 0 });
-      await expect(handle.result()).rejects.toThrow(/WRONG_INSTANCE/);
-    },
-  );
+  it.each([
+    'the injected JobScheduler',
+    'ctx.enqueue',
+    'ctx.call',
+    'ctx.all',
+    'ctx.waitForSignal',
+    'ctx.waitForAny',
+  ])('fails a handler that crosses instances with %s', async (call) => {
+    const handle = await jobs.billing.enqueue(Mistake, { call }, { maxRetries: 0 });
+    await expect(handle.result()).rejects.toThrow(/WRONG_INSTANCE/);
+  });
 
   it('delivers a signal to the waiting job when both are routed by the same key', async () => {
     const { name, scheduler } = instances.pick('shards', 'acme');

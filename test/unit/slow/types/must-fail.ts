@@ -542,6 +542,10 @@ export async function steps(ctx: JobContext, scheduler: JobScheduler): Promise<u
   await scheduler.signal(Paid, { cents: '5' });
   // @ts-expect-error a child with another payload
   await ctx.all('labels', Label, [{ sku: 5 }]);
+  // @ts-expect-error a call with another payload
+  await ctx.call('label', Label, { sku: 5 });
+  // @ts-expect-error a call takes no key
+  await ctx.call('label', Label, { sku: 'tea' }, { businessKey: 'tea' });
   // @ts-expect-error a transaction in a step that has none
   await ctx.step('reserve', (step) => String(step.transaction));
   // @ts-expect-error a Date comes back as a string

@@ -58,6 +58,7 @@ export async function everyReaderGetsTheStoredType(id: string, ctx: JobContext):
   isStored(await scheduler.handle(Bill, id).result());
   isStored(await scheduler.handle<Invoice>(id).result());
   isStored(await (await ctx.enqueue(Bill, 1)).result());
+  isStored(await ctx.call('bill', Bill, 1, { delay: '1h', formerly: 'invoice' }));
 
   const isStoredOrMissing = is<StoredInvoice | undefined>();
   const batch = await scheduler.enqueueBatch(Bill, [1]);
