@@ -124,6 +124,26 @@ describe("onConflict: 'interrupt'", () => {
     mayEnd.resolve();
   });
 
+  it('does not wait for a job that a node has claimed for its buffer', async () => {
+    const mayEnd = deferred();
+    const done: string[] = [];
+    const answer = async (name: string) => (name === 'busy' ? await mayEnd.promise : done.push(name));
+    const { scheduler } = await apps.boot({ answer }, { concurrency: 1 });
+    const quick = await Promise.all(
+      Array.from({ length: 50 }, () => scheduler.enqueueNamed('answer', 'quick')),
+    );
+    await Promise.all(quick.map(outcomeOf));
+    const [, a] = await scheduler.enqueueMany(defineJob<string>('answer'), [
+      { payload: 'busy' },
+      { payload: 'a', options: KEY },
+    ]);
+    await until(async () => (await scheduler.get(a!.id))?.status === 'running');
+    const b = await scheduler.enqueueNamed('answer', 'b', INTERRUPT);
+    mayEnd.resolve();
+    await b.result({ timeout: '10s' });
+    expect(done.slice(quick.length)).toEqual(['b']);
+  });
+
   it('waits for a step that ignores its signal', async () => {
     const mayEnd = deferred();
     const { done, interrupt } = await running((ctx, did) =>

@@ -11,7 +11,7 @@ import { afterReplacement } from '../../../store/rules/keys.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { ruleOf } from '../jobs/action-rule.js';
-import type { DocumentChange } from '../jobs/job-document.js';
+import { type DocumentChange, supersededFields } from '../jobs/job-document.js';
 
 export interface Takeovers {
   /** The changes of the jobs that lose their keys. */
@@ -67,5 +67,5 @@ async function interruptOf(
   const options = { projection: { _id: 1 }, hint: 'heldKey', session };
   while (await database.jobs.findOne({ heldKey: { $exists: true, $eq: heldKey } }, options))
     heldKey = supersededKey(heldKey);
-  return { ...change, fields: { ...change.fields, businessKey: heldKey, heldKey } };
+  return { ...change, fields: { ...change.fields, ...supersededFields(holder, heldKey) } };
 }

@@ -23,6 +23,7 @@ import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from 
 import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';
 import { bareKey } from '../../../jobs/rules/job-rules.js';
+import { unscoped } from '../../../jobs/rules/tenants.js';
 import { withoutSupersededMark } from '../../../jobs/rules/superseded-keys.js';
 
 /** The projection that reads a `JobHead`. */
@@ -175,7 +176,8 @@ export function updateOf(
   const before: Record<string, unknown> = job;
   const after: Record<string, unknown> = { ...derivedFields(job, state), revision };
   for (const field of STATE_FIELDS) after[field] = state[field];
-  if (!isLive(state)) after['businessKey'] = withoutSupersededMark(job.businessKey);
+  if (!isLive(state))
+    for (const field of ['businessKey', 'bareKey'] as const) after[field] = withoutSupersededMark(job[field]);
   if (state.status !== 'running') after['claimToken'] = undefined;
   const isStored = execution !== undefined && state.status !== 'succeeded';
   if (isStored) after['closedCount'] = (job.closedCount ?? 0) + 1;
@@ -214,6 +216,11 @@ export function updateOf(
     ...(removed.length > 0 && { $unset: Object.fromEntries(removed.map(([field]) => [field, true])) }),
     ...(Object.keys(pushed).length > 0 && { $push: pushed }),
   } as UpdateFilter<JobDocument>;
+}
+
+/** Returns the fields with which a live job stores a `supersededKey`. The keys of tenants have a unique index of their own. */
+export function supersededFields(job: JobHead, key: string): Partial<JobDocument> {
+  return { businessKey: key, heldKey: key, ...(job.bareKey !== undefined && { bareKey: unscoped(key).key }) };
 }
 
 function derivedFields(job: Pick<JobDocument, 'businessKey' | 'scheduleId'>, state: JobState): DerivedFields {

@@ -61,7 +61,7 @@ export function keyFilterOf({ businessKeys: keys = [], tenant, hasScopedKeys }: 
   const stored = tenant ? keys.flatMap((key) => [key, scopedKey(tenant, key)]) : keys;
   const exact = { businessKey: { $in: withSupersededKeys(stored) } };
   if (tenant) return exact;
-  return hasScopedKeys ? { $or: [exact, { bareKey: { $in: keys } }] } : exact;
+  return hasScopedKeys ? { $or: [exact, { bareKey: { $in: withSupersededKeys(keys) } }] } : exact;
 }
 
 /** Returns the statuses that a matching job can have. */

@@ -44,7 +44,7 @@ import {
   LOCK_WAIT_MS,
   updateAllWithin,
 } from '../jobs/change-jobs.js';
-import { newRevision } from '../jobs/job-document.js';
+import { newRevision, supersededFields } from '../jobs/job-document.js';
 import { allOf, filterOf, type JobFilter } from '../jobs/job-filter.js';
 import { redriveKeyed } from '../jobs/redrive-keyed.js';
 import { scanJobs } from '../jobs/scan-jobs.js';
@@ -111,7 +111,7 @@ async function redriveJobs(
     if (!change) return undefined;
     const state = { ...change.state, undo: undoById.get(job._id) };
     const heldKey = leavesKey(job) ? supersededKey(job.businessKey ?? '') : undefined;
-    const fields = { ...change.fields, ...(heldKey && { businessKey: heldKey, heldKey }) };
+    const fields = { ...change.fields, ...(heldKey && supersededFields(job, heldKey)) };
     if (job.scheduleId === undefined) return { ...change, state, fields };
     const scheduleHold = holdAfterRedrive(state, dormantIds.has(job.scheduleId));
     const paused = scheduleHold && afterAction(state, { kind: 'pause' }, now);
