@@ -73,6 +73,10 @@ const OTHERS = {
   delay: { value: 'DURATION', help: 'how long the job waits before it is due, such as 10m' },
   runAt: { value: 'TIME', help: 'when the job is due, such as 2026-11-30T14:00 (UTC)' },
   idempotencyKey: { value: 'KEY', isExact: true, help: 'create no job if this key was already used' },
+  onConflict: {
+    value: 'HOW',
+    help: 'with --business-key: reject (default), replace or interrupt the live job',
+  },
   orderKey: { value: 'KEY', isExact: true, help: "the key of the job's debounce or ordered limit" },
   overlap: {
     value: 'MODE',

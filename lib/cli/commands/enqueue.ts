@@ -48,7 +48,16 @@ export const enqueue: Command = {
   usages: [['NAME', 'enqueue one job; for example report.build --payload \'{"month":"2026-11"}\'']],
   flags: [
     ...(Object.keys(OWN_FLAGS) as FlagName[]),
-    ...(['payloadFile', 'payloadVersion', 'delay', 'runAt', 'idempotencyKey', 'orderKey', 'pick'] as const),
+    ...([
+      'payloadFile',
+      'payloadVersion',
+      'delay',
+      'runAt',
+      'idempotencyKey',
+      'onConflict',
+      'orderKey',
+      'pick',
+    ] as const),
   ],
   ownFlags: OWN_FLAGS,
   maxWords: 1,
@@ -64,6 +73,7 @@ export const enqueue: Command = {
       runAt: flags.read('runAt', readRunAt),
       idempotencyKey: flags.text('idempotencyKey'),
       businessKey: flags.text('businessKey'),
+      onConflict: flags.read('onConflict', accept.oneOf(['reject', 'replace', 'interrupt'])),
       orderKey: flags.text('orderKey'),
       tags: flags.texts('tag').flatMap(splitList),
     };

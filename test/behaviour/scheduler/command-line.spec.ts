@@ -178,6 +178,14 @@ describe('the command enqueue', () => {
     expect(await scheduler.count({})).toBe(1);
   });
 
+  it('replaces the holder of a business key with --on-conflict', async () => {
+    const { scheduler } = await boot();
+    const first = await done('enqueue report --delay 1h --business-key b');
+    await done('enqueue report --delay 1h --business-key b --on-conflict interrupt');
+    expect(await scheduler.get(String(first['jobId']))).toMatchObject({ status: 'canceled' });
+    await fails('enqueue report --business-key b --on-conflict ignore', 2, 'interrupt');
+  });
+
   it('stores no payload in an encrypted database without the keys', async () => {
     const { app, scheduler, resultOf } = await boot({ encryption });
     await fails('enqueue report --payload "zebra" --yes', 4, '--config');
