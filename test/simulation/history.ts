@@ -285,6 +285,21 @@ export interface DraftHistory {
   readonly undone: (DraftResult & { readonly jobId: string })[];
 }
 
+/** The enqueue of one message of an event `chat`. */
+export interface ChatMessage extends Span, Pick<Request, 'outcome'> {
+  readonly key: string;
+  readonly no: number;
+}
+
+/** What the job of a message has done. */
+export interface ChatWork extends Span, Pick<ChatMessage, 'key' | 'no'> {
+  readonly kind: 'answer' | 'undo';
+  readonly node: string;
+  /** The value of `ctx.businessKey`. */
+  readonly seenKey: string | undefined;
+  readonly wasCanceled?: boolean;
+}
+
 export interface OrderJob {
   readonly id: string;
   /** The call that has created the job. */
@@ -321,6 +336,7 @@ export class History {
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
   readonly digest: DigestHistory = { declarations: [], startsMs: [] };
   readonly drafts: DraftHistory = { forks: new Map(), refusals: new Set(), received: [], undone: [] };
+  readonly chats = { messages: [] as ChatMessage[], works: [] as ChatWork[] };
   readonly orders: OrderCall[] = [];
   readonly orderJobs = new Map<string, OrderJob>();
   readonly archivedIds = new Set<string>();

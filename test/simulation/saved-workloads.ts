@@ -73,6 +73,7 @@ export function pathsOf({
   reports,
   removals,
   orders,
+  chats,
   drafts,
 }: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
@@ -101,6 +102,7 @@ export function pathsOf({
     ...(drafts.forks.size > 0 ? ['fork'] : []),
     ...drafts.undone.flatMap(({ jobId }) => (drafts.forks.has(jobId) ? 'fork undone' : [])),
     ...[...drafts.refusals].map((code) => `fork answered ${code}`),
+    ...chats.works.map(({ kind, wasCanceled }) => `chat ${wasCanceled ? 'canceled' : kind}`),
     ...removals.map(({ spared = 0 }) => `removal spared ${spared}`),
     ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),

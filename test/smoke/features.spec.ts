@@ -135,6 +135,24 @@ describe('on PostgreSQL, a job', () => {
     expect(await scheduler.count()).toBe(3);
   });
 
+  it('interrupts the running job of its business key, and starts after that handler', async () => {
+    const done: string[] = [];
+    const answer = async (name: string, { signal }: JobContext): Promise<void> => {
+      done.push(name);
+      if (name === 'old')
+        done.push(await new Promise((resolve) => (signal.onabort = () => resolve('aborted'))));
+    };
+    const { scheduler } = await apps.boot({ answer });
+    const options = { businessKey: 'chat', onConflict: 'interrupt' } as const;
+    await scheduler.enqueueNamed('answer', 'old', options);
+    await until(() => done.length > 0);
+    await expect(
+      apps.database.query(`select ratchet.enqueue('answer', options => '${JSON.stringify(options)}')`),
+    ).rejects.toThrow('from your app');
+    await (await scheduler.enqueueNamed('answer', 'new', options)).result();
+    expect(done).toEqual(['old', 'aborted', 'new']);
+  });
+
   it('gives way to a later debounced job when it is resumed', async () => {
     const Index = defineJob<number>('index', {
       debounce: { period: 1 },

@@ -165,6 +165,20 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
     ]);
   });
 
+  it('the old node runs neither the undo of an interrupted job nor its waiting successor', async () => {
+    const options = { lane: 'old', businessKey: 'interrupted', onConflict: 'interrupt' } as const;
+    const old = await scheduler.enqueue(mixed.jobs.Relay, {}, options);
+    await until(async () => (await scheduler.get(old.id))?.status === 'waiting');
+    const next = await scheduler.enqueue(mixed.jobs.Relay, {}, options);
+    await (await scheduler.enqueue(mixed.jobs.Echo, {}, { lane: 'old', priority: 'lowest' })).result();
+    expect(await callsOf(old.id, next.id)).toEqual(['old: leg 0']);
+
+    await scheduler.move({ id: [old.id, next.id] }, { lane: 'new' });
+    await until(async () => (await scheduler.get(next.id))?.status === 'waiting');
+    expect(await callsOf(old.id, next.id)).toEqual(['old: leg 0', 'new: undo old 0', 'new: leg 0']);
+    await scheduler.abandon(next.id);
+  });
+
   it('the old node runs a fork, and undoes only the steps that the fork has not copied', async () => {
     const { id } = await scheduler.enqueue(mixed.jobs.Relay, {}, { lane: 'old' });
     await until(async () => (await scheduler.get(id))?.status === 'waiting');

@@ -33,6 +33,7 @@ import { describeActions, describeStatistics, describeTallies } from './store/st
 import { describeBatches } from './store/steps/batches.js';
 import { describeForks } from './store/steps/forks.js';
 import { describeRecords } from './store/steps/records.js';
+import { describeInterrupts } from './store/steps/interrupts.js';
 import { describeUndo } from './store/steps/undo.js';
 import { describeInboxes } from './store/steps/inboxes.js';
 import { describeSignals, describeWaits } from './store/steps/waits.js';
@@ -100,6 +101,7 @@ export function describeStoreContract(
     describeCases(suite, 'steps: signals', describeSignals);
     describeCases(suite, 'steps: batches', describeBatches);
     describeCases(suite, 'steps: undo', describeUndo);
+    describeCases(suite, 'steps: interrupts', describeInterrupts);
     describeCases(suite, 'steps: forks', describeForks);
     describeCases(suite, 'steps: retention', describeRetention);
     describeCases(suite, 'steps: wait graph', describeWaitGraph);

@@ -7,6 +7,7 @@ import { BATCH_RULES } from './batches.js';
 import { BREAKER_REPORT_RULES } from './breaker-reports.js';
 import { BREAKER_RULES } from './breakers.js';
 import { CALL_RULES } from './calls.js';
+import { CHAT_RULES } from './chats.js';
 import { DATA_RULES } from './data.js';
 import { DORMANCY_RULES } from './dormancy.js';
 import { DRAFT_RULES } from './drafts.js';
@@ -42,6 +43,7 @@ const RULES: Rules = {
   ...KEY_RULES,
   ...ORDER_RULES,
   ...SUCCESSOR_RULES,
+  ...CHAT_RULES,
   ...ACTION_RULES,
   ...NODE_RULES,
   ...HUNG_HANDLER_RULES,

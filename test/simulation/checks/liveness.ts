@@ -4,6 +4,7 @@ import { MAX_POLL_MS } from '../cluster/cluster.js';
 import { firstAbortMsOf, type Disturbance, overlaps, type Span } from '../history.js';
 import { type NodePlan } from '../workload/workload.js';
 import { isExpiry } from './endings.js';
+import { chatSlotsOn } from './chats.js';
 import { isHeldBack, type Stay } from './excuses.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 import { mayBeStopped } from './hung-handlers.js';
@@ -253,7 +254,8 @@ function hasFreeSlot(
     return new Set(slots).size + others.filter((other) => other !== job && isInLane(other)).length;
   };
   const digestSlots = isBusyWithDigests(facts, fromMs, toMs) ? 1 : 0;
-  return slotsIn() + digestSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
+  const sideSlots = digestSlots + chatSlotsOn(facts, id, fromMs, toMs);
+  return slotsIn() + sideSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
 }
 
 /** A job of the decorated schedule takes no time, but a backlog of them uses a slot from one round trip to the next. */

@@ -16,6 +16,7 @@ import { Random } from '../../support/random.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Absence, type Disturbance, type History } from '../history.js';
 import { type Fault, isSideJob, type NodePlan, SHOPS, type Workload } from '../workload/workload.js';
+import { chatProvider } from './chats.js';
 import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
 import { draftProvider } from './drafts.js';
@@ -344,6 +345,8 @@ export class Cluster {
       : [];
     if (handlers && this.workload.events.some(({ kind }) => kind === 'draft'))
       providers.push(draftProvider(this.history));
+    if (handlers && process && this.workload.events.some(({ kind }) => kind === 'chat'))
+      providers.push(chatProvider(this.history, process.node));
     class App {}
     Module({ imports: [RatchetModule.forRoot(options)], providers })(App);
     const app = await NestFactory.createApplicationContext(App, {

@@ -18,6 +18,7 @@ import {
   SHOPS,
   type Workload,
 } from '../workload/workload.js';
+import { sendChat } from './chats.js';
 import { type Cluster } from './cluster.js';
 import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
 import { type Observer } from './observer.js';
@@ -61,6 +62,8 @@ export class Operator {
         return sendOrder(this.cluster.appOf(action.shop ?? SHOPS[0]).app, this.history, action);
       case 'draft':
         return sendDraft(() => this.cluster.appOf().app, this.history, action);
+      case 'chat':
+        return sendChat(() => this.cluster.appOf().app, this.history, action);
       case 'redrive':
         return this.#redrive(action);
       case 'signal':

@@ -23,6 +23,7 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
     enqueue: true,
     schedule: true,
     order: true,
+    chat: true,
     draft: true,
     signal: true,
     cancel: true,

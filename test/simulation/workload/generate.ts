@@ -3,6 +3,7 @@
  * every feature, frequent events such as cancels would hide the states that need a quiet while to arise.
  */
 import { Random } from '../../support/random.js';
+import { addChats } from './chats.js';
 import { addDecorator, hasDecorator } from './decorator.js';
 import { generateDefinitions } from './generate-definitions.js';
 import { generateEvents } from './generate-events.js';
@@ -96,7 +97,9 @@ export function generateWorkload(seed: number): Workload {
     nodes: choose.some(1, 3, (index) => generateNode(choose, index, lanes)),
     ...generateDefinitions(choose, lanes),
   };
-  const workload = varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose);
+  const workload = addChats(
+    varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose),
+  );
   const decorated = hasDecorator(seed) ? addDecorator(workload, choose) : workload;
   return hasOrders(seed)
     ? addOrders(decorated, choose)

@@ -25,9 +25,12 @@ export const SHOPS = ['shop1', 'shop2'] as const;
 export const DRAFT = 'draft';
 export const DRAFT_STEPS = ['outline', 'reserve', 'think', 'write', 'review', 'send'] as const;
 
+/** The name of the jobs of the events `chat`. Only the rules about interrupts see these jobs. */
+export const CHAT = 'chat';
+
 /** True for the jobs that have rules of their own, and no plan. */
 export function isSideJob(name: string): boolean {
-  return [LEFTOVER, DIGEST, DRAFT, ...ORDER_NAMES].includes(name);
+  return [LEFTOVER, DIGEST, CHAT, DRAFT, ...ORDER_NAMES].includes(name);
 }
 
 export interface DecoratorPlan {
@@ -290,11 +293,25 @@ export interface DraftEvent {
   }[];
 }
 
+/** Enqueues a job for each message, all with one business key. */
+export interface ChatEvent {
+  readonly kind: 'chat';
+  readonly key: string;
+  /** `afterMs` counts from the answer to the previous call. */
+  readonly messages: readonly {
+    readonly afterMs: number;
+    readonly onConflict: 'interrupt' | 'replace';
+    readonly hasUndo?: boolean;
+    readonly ignoresSignal?: boolean;
+  }[];
+}
+
 /** An event with `forMs` is taken back after that time. */
 export type Action =
   | EnqueueEvent
   | ScheduleEvent
   | OrderEvent
+  | ChatEvent
   | DraftEvent
   | { readonly kind: 'signal'; readonly label: string; readonly id: string }
   | { readonly kind: 'cancel'; readonly label: string }
