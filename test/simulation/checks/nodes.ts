@@ -96,10 +96,15 @@ export const NODE_RULES: Rules = {
   *'the most urgent job is claimed first'(facts) {
     if (!facts.isVirtual) return;
     const { samples } = facts.history;
-    // Limits and chunks have orders of their own, and so has a job that was in two crashes.
+    // Limits and chunks have orders of their own, and so has a job that was in two crashes. A job with atMostOnce waits
+    // for a permit like a job under a limit.
     const jobs = facts.jobs.filter(
       ({ limits, definition, priority }) =>
-        limits.length === 0 && !definition.chunk && !definition.debounce && priority,
+        limits.length === 0 &&
+        !definition.atMostOnce &&
+        !definition.chunk &&
+        !definition.debounce &&
+        priority,
     );
     const levelOf = (job: Job, { dueMs }: JobSnapshot, atMs: number): number =>
       priorityRank(job.priority!) +
