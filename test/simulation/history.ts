@@ -280,6 +280,7 @@ export interface DraftHistory {
   /** The forks whose call was answered, by their id. */
   readonly forks: Map<string, { readonly originalId: string; readonly from: string }>;
   readonly refusals: Set<string>;
+  readonly executions: Span[];
   /** The results that the handler or a compensation of the job `jobId` has got. */
   readonly received: (DraftResult & { readonly jobId: string })[];
   readonly undone: (DraftResult & { readonly jobId: string })[];
@@ -335,7 +336,13 @@ export class History {
   readonly reports: Report[] = [];
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
   readonly digest: DigestHistory = { declarations: [], startsMs: [] };
-  readonly drafts: DraftHistory = { forks: new Map(), refusals: new Set(), received: [], undone: [] };
+  readonly drafts: DraftHistory = {
+    forks: new Map(),
+    refusals: new Set(),
+    received: [],
+    undone: [],
+    executions: [],
+  };
   readonly chats = { messages: [] as ChatMessage[], works: [] as ChatWork[] };
   readonly orders: OrderCall[] = [];
   readonly orderJobs = new Map<string, OrderJob>();

@@ -254,7 +254,8 @@ function hasFreeSlot(
     return new Set(slots).size + others.filter((other) => other !== job && isInLane(other)).length;
   };
   const digestSlots = isBusyWithDigests(facts, fromMs, toMs) ? 1 : 0;
-  const sideSlots = digestSlots + chatSlotsOn(facts, id, fromMs, toMs);
+  const draftSlots = facts.history.drafts.executions.filter((span) => overlaps(span, fromMs, toMs)).length;
+  const sideSlots = digestSlots + draftSlots + chatSlotsOn(facts, id, fromMs, toMs);
   return slotsIn() + sideSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
 }
 
@@ -265,7 +266,7 @@ function isBusyWithDigests({ history, workload }: Facts, fromMs: number, toMs: n
   return startsMs.length > 0 && gapsMs.every((gapMs) => gapMs <= 5 * workload.settings.latencyMs);
 }
 
-/** Lists the times in which the job took a slot of the node although no handler was called: to expire, or for an undo. */
+/** Lists the times in which the job took a slot of the node although no handler was called: to expire, for an undo, or for its mark. */
 function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
   const expiries = job.endings
     .filter((ending) => isExpiry(ending) && ending.executions.at(-1)?.node?.split('.')[0] === node)
@@ -293,5 +294,9 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
     .filter((each) => ['undone', 'failed'].includes(each.outcome) && each.node?.split('.')[0] === node)
     .filter(({ claimSeq }) => !job.calls.some((call) => call.claimSeq === claimSeq))
     .map(({ endedMs }) => ({ fromMs: endedMs - 10 * facts.workload.settings.latencyMs, toMs: endedMs }));
-  return [...expiries, ...undoWaits, ...emptyUndos];
+  // Before its handler, a job with atMostOnce loads any records and writes its mark. Each may wait for an earlier request.
+  const marks = job.calls
+    .filter((call) => job.definition.atMostOnce && call.node === node)
+    .map(({ fromMs }) => ({ fromMs: fromMs - 8 * facts.workload.settings.latencyMs, toMs: fromMs }));
+  return [...expiries, ...undoWaits, ...emptyUndos, ...marks];
 }

@@ -73,7 +73,12 @@ export const TIME_RULES: Rules = {
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
       // The time in which Ratchet waits for a recorded step does not count. A replay may wait twice: before and after it
       // gives up the recorded order of results.
-      const limitMs = timeoutMs + REACTION_MS + (call.misfit ? 2 * STEP_WAIT_MS : 0);
+      const waitedMs = REACTION_MS + (call.misfit ? 2 * STEP_WAIT_MS : 0);
+      // A wait that has lost its race restarts the clock when it ends, and leaves no mark in the call.
+      const races = has(job.definition, 'racesWaits')
+        ? parts?.filter((part) => part.kind === 'signal' && part.timeoutMs !== undefined)
+        : [];
+      const limitMs = timeoutMs * (1 + (races?.length ?? 0)) + waitedMs;
       if (ranMs > limitMs && facts.isCalm(fromMs, fromMs + ranMs, call.node))
         yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);
       const isInStep = ({ at, fromMs, toMs, timedOutMs = Infinity }: Work): boolean =>

@@ -9,12 +9,16 @@ import { FAULTS } from './service.js';
 const REFUSALS = ['FORK_REFUSED', 'STEP_NOT_FOUND', 'JOB_NOT_FOUND'];
 const Draft = defineJob<Pick<DraftEvent, 'commits' | 'fails'>>(DRAFT);
 
-/** The steps take no time, so they hold no slot that the rules about other jobs count on. */
-export function draftProvider({ drafts }: History): Provider {
+/** The steps take no time, but a draft holds its slot while they are recorded. */
+export function draftProvider(history: History): Provider {
+  const { drafts } = history;
   class DraftHandler {
     @Job(Draft)
     async draft({ commits, fails }: Pick<DraftEvent, 'commits' | 'fails'>, ctx: JobContext): Promise<void> {
       const { jobId } = ctx;
+      const span = { fromMs: history.nowMs, toMs: history.nowMs };
+      drafts.executions.push(span);
+      ctx.defer(() => void (span.toMs = history.nowMs));
       const step = async (name: string, hasCompensation: boolean): Promise<void> => {
         const compensate = (result: DraftResult): void => void drafts.undone.push({ jobId, ...result });
         const run = (): DraftResult => ({ step: name, madeBy: jobId });
