@@ -37,7 +37,7 @@ export class InboxKeeper {
 
   /** Never rejects. After an error the inbox stays as it is, so the next sweep returns it again. */
   async handle(unheld: UnheldInbox): Promise<void> {
-    const { inbox, newest, name: jobName, jobId, backlog } = unheld;
+    const { inbox, newest, name: jobName, jobId, backlog, offered } = unheld;
     const key = bareKey(unheld.businessKey);
     try {
       const fate = fateOfSignals(
@@ -47,7 +47,7 @@ export class InboxKeeper {
       if (fate === 'start') {
         const startedId = await this.#start(unheld);
         if (startedId) await this.store.changeInbox({ inbox, newest, startedId, offered: backlog });
-      } else await this.store.changeInbox({ inbox, newest });
+      } else await this.store.changeInbox({ inbox, newest, jobId, offered });
       if (fate === 'ignored') this.logger.warn('SIGNALS_IGNORED', { jobName, key });
     } catch (error) {
       this.logger.warn('SIGNALS_WITHOUT_JOB', { jobName, key, error });

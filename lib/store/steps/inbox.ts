@@ -53,13 +53,17 @@ export interface UnheldInbox extends Pick<InboxSignal, 'name' | 'businessKey' | 
   readonly unreadable?: Error;
 }
 
-/** Says what has become of an `UnheldInbox`. The change leaves out the signals that came after `newest`. */
-export type InboxChange = Pick<UnheldInbox, 'inbox' | 'newest'> &
-  (
-    | { readonly startedId: string; readonly offered: string }
-    /** The unread signals are set aside: they start no job, but the key's next job reads them. */
-    | { readonly startedId?: undefined }
-  );
+/** Says what has become of the unread signals of an inbox. A change with `newest` leaves out the signals that came later. */
+export type InboxChange =
+  /** A job was started for an `UnheldInbox`. */
+  | (Pick<UnheldInbox, 'inbox' | 'newest'> & { readonly startedId: string; readonly offered: string })
+  /**
+   * The signals of an `UnheldInbox` are set aside: they start no job, but the key's next job reads them. The signal `newest`
+   * is not set aside if its `jobId` or `offered` has changed, because a job has then taken over the inbox.
+   */
+  | Pick<UnheldInbox, 'inbox' | 'newest' | 'jobId' | 'offered'>
+  /** A job that was redriven becomes the `jobId` of the newest unread signal, which is no longer set aside. */
+  | { readonly inbox: string; readonly redrivenId: string; readonly offered: string };
 
 /** Returns the id of an inbox, which is a UUID. */
 export function inboxOf(name: string, businessKey: string): string {

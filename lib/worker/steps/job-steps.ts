@@ -24,6 +24,7 @@ import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
 import { RecordedCalls } from './recorded-calls.js';
 import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
+import { adoptInbox } from './redriven-inbox.js';
 import { RepeatableCalls } from './repeatable-calls.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
@@ -391,7 +392,7 @@ export class JobSteps {
     await replay.busy(async () => {
       replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
-      if (redrive) await replay.write(redrive);
+      if (redrive) await adoptInbox(this.parts, replay).then(() => replay.write(redrive));
       await this.#attempts.closeInterrupted();
       if (replay.records.get(`${ENQUEUED}0`)) await this.calls.load();
       await this.#batches.restoreResults();

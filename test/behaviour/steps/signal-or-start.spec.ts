@@ -181,6 +181,26 @@ describe('scheduler.signalOrStart', () => {
       expect(handled).toEqual([1, 2, 3]);
     });
 
+    it('starts a job for them when a redriven job succeeds without another wait', async () => {
+      const last = gate();
+      let isBroken = true;
+      const onLast = async () => {
+        await last.pass();
+        if (isBroken) throw new Error('broken');
+      };
+      const { app, scheduler, send, handled, hasHandled } = await bootAccounts(apps, { onLast });
+      const job = await send(1);
+      await last.reached;
+      await send(2);
+      last.open();
+      await expect(job.result()).rejects.toThrow('broken');
+      await until(async () => !(await connectionOf(app).steps.isInUse()));
+      isBroken = false;
+      await scheduler.redrive(job.id);
+      await hasHandled(2);
+      expect(handled).toEqual([1, 2]);
+    });
+
     it('starts no job after a cancel, and the next signal starts a job for all of them', async () => {
       const { scheduler, job, send, handled, hasHandled, isSetAside, step } = await inFirstStep();
       await scheduler.cancel(job.id);

@@ -78,8 +78,7 @@ export class InboxTable {
     unread.splice(unread.indexOf(signal), 1);
     const newest = unread.at(-1);
     if (!newest) this.#unread.delete(signal.inbox);
-    else if (newest.state === 'aside' || newest.jobId !== id)
-      Object.assign(newest, { state: newest.state === 'new' ? 'new' : 'known', jobId: id });
+    else adopt(newest, id);
     return signal;
   }
 
@@ -103,9 +102,13 @@ export class InboxTable {
 
   change(change: InboxChange): void {
     const unread = this.#unread.get(change.inbox) ?? [];
-    const signals = unread.slice(0, unread.findIndex(({ identity }) => identity === change.newest) + 1);
-    if (change.startedId === undefined) for (const signal of signals) signal.state = 'aside';
-    else Object.assign(signals.at(-1) ?? {}, { jobId: change.startedId, offered: change.offered });
+    const newest = unread.findLast(({ identity }) => 'redrivenId' in change || identity === change.newest);
+    if (!newest) return;
+    const { offered } = change;
+    if ('redrivenId' in change) adopt(newest, change.redrivenId).offered = offered;
+    else if ('startedId' in change) Object.assign(newest, { jobId: change.startedId, offered });
+    else if (newest.jobId === change.jobId && newest.offered === offered)
+      for (const signal of unread.slice(0, unread.indexOf(newest) + 1)) signal.state = 'aside';
   }
 
   countUnread(inbox: string): number {
@@ -131,6 +134,10 @@ export class InboxTable {
         (signal.state === 'read' || (signal.state === 'aside' && !this.holderOf(signal))),
     );
   }
+}
+
+function adopt(newest: PostedSignal, jobId: string): PostedSignal {
+  return Object.assign(newest, { state: newest.state === 'new' ? 'new' : 'known', jobId });
 }
 
 function isActive({ state }: PostedSignal): boolean {

@@ -108,14 +108,27 @@ export async function checkInboxes(database: Database, which: InboxesToCheck): P
 }
 
 export async function changeInbox(database: Database, change: InboxChange): Promise<void> {
-  const { inbox: active, newest: _id } = change;
-  if (change.startedId !== undefined) {
-    const update = { $set: { jobId: change.startedId, offered: change.offered } };
+  const { inbox: active, offered } = change;
+  if ('redrivenId' in change) {
+    const update = { $set: { jobId: change.redrivenId, active, offered } };
+    const options = { projection: { _id: 1 }, sort: NEWEST_FIRST, hint: 'unread' };
+    const newest = await inboxesOf(database).findOne({ unread: active }, options);
+    if (newest) await inboxesOf(database).updateOne({ _id: newest._id, unread: active }, update);
+    return;
+  }
+  const { newest: _id } = change;
+  if ('startedId' in change) {
+    const update = { $set: { jobId: change.startedId, offered } };
     return await writeBriefly(database, [{ updateOne: { filter: { _id, active }, update } }]);
   }
   const newest = await inboxesOf(database).findOne({ _id, active }, { projection: OLDEST_FIRST });
   if (!newest) return;
-  const filter = { active, $or: [{ at: { $lt: newest.at } }, { at: newest.at, no: { $lte: newest.no } }] };
+  const absent = { $exists: false };
+  const unchanged = { _id, jobId: change.jobId ?? absent, offered: offered ?? absent };
+  const filter = {
+    active,
+    $or: [{ at: { $lt: newest.at } }, { at: newest.at, no: { $lt: newest.no } }, unchanged],
+  };
   await writeBriefly(database, [
     { updateMany: { filter, update: { $unset: { active: true, isNew: true } } } },
   ]);

@@ -141,20 +141,39 @@ export async function checkInboxes(session: PostgresSession, which: InboxesToChe
   };
 }
 
-/** Parameters: `$1` inbox, `$2` its newest signal, `$3` the started job, or null to set the signals aside, and `$4` the backlog. */
-const updateInbox: MakeStatement = (schema) => ({
+/** Parameters: `$1` the newest signal, `$2` the started job, and `$3` the backlog. */
+const noteStart: MakeStatement = (schema) => ({
   text: `
-update ${schema}.inbox i
-   set state = case when $3::uuid is null then ${INBOX.aside} else i.state end, job_id = coalesce($3::uuid, i.job_id), offered = $4::text
+update ${schema}.inbox i set job_id = $2::uuid, offered = $3::text
+ where i.id = (select n.id from ${schema}.inbox n where n.id = $1::uuid and n.state < ${INBOX.aside} for update skip locked)`,
+});
+
+/** Parameters: `$1` inbox, `$2` its newest signal, and `$3` and `$4` the job and the backlog that this signal must still have. */
+const setAside: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.inbox i set state = ${INBOX.aside}, offered = null
  where i.id = any (array(
    select i.id from ${schema}.inbox i, (select n.no from ${schema}.inbox n where n.id = $2::uuid and n.state < ${INBOX.read}) n
-    where i.inbox = $1::uuid and i.state < ${INBOX.aside} and i.no between case when $3::uuid is null then 0 else n.no end and n.no
+    where i.inbox = $1::uuid and i.state < ${INBOX.aside} and i.no <= n.no
+      and (i.no < n.no or (i.job_id is not distinct from $3::uuid and i.offered is not distinct from $4::text))
       for update of i skip locked))`,
 });
 
+/** Parameters: `$1` inbox, `$2` the redriven job, and `$3` the new value of `offered`. */
+const noteRedrive: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.inbox i set state = least(i.state, ${INBOX.known}), job_id = $2::uuid, offered = $3::text
+ where i.state < ${INBOX.read} and i.id = (
+   select n.id from ${schema}.inbox n where n.inbox = $1::uuid and n.state < ${INBOX.read} order by n.inbox desc, n.no desc limit 1)`,
+});
+
 export async function changeInbox(session: PostgresSession, change: InboxChange): Promise<void> {
-  const started = change.startedId === undefined ? [null, null] : [change.startedId, change.offered];
-  await session.pinned('service', updateInbox, [change.inbox, change.newest, ...started]);
+  const { inbox, offered = null } = change;
+  if ('redrivenId' in change)
+    await session.pinned('service', noteRedrive, [inbox, change.redrivenId, offered]);
+  else if ('startedId' in change)
+    await session.pinned('service', noteStart, [change.newest, change.startedId, offered]);
+  else await session.pinned('service', setAside, [inbox, change.newest, change.jobId ?? null, offered]);
 }
 
 const selectUnread: MakeStatement = (schema) => ({

@@ -105,7 +105,7 @@ export function describeInboxes({ it, expect }: Cases): void {
     const [startedId, offered] = [uuidv7(), required((await unheld())[0], 'an inbox').backlog];
     await steps.changeInbox({ ...which, startedId, offered });
     expect(await unheld()).toMatchObject([{ jobId: startedId, offered, backlog: offered }]);
-    await steps.changeInbox(which);
+    await steps.changeInbox({ ...which, jobId: startedId, offered });
     expect([await unheld(), await steps.isInUse(), await steps.countUnread(INBOX)]).toEqual([[], false, 2]);
     const next = await reader(scene);
     await take(scene, next, (await unreadBy(scene, next))[0]);
@@ -113,6 +113,20 @@ export function describeInboxes({ it, expect }: Cases): void {
     expect((await unheld()).map(({ jobId, backlog }) => [jobId, backlog === offered])).toEqual([
       [next.id, false],
     ]);
+  });
+
+  it('changeInbox gives the signals to a redriven job, and no older decision sets them aside again', async (scene) => {
+    const { steps } = scene;
+    const job = await reader(scene);
+    await scene.node.settle(job, FAILED);
+    for (const cents of [1, 2]) await steps.post(posted(cents, { to: { id: job.id } }));
+    const unheld = async () => (await steps.checkInboxes({ after: undefined })).unheld;
+    const { inbox, newest, jobId, offered } = required((await unheld())[0], 'an inbox');
+    await steps.changeInbox({ inbox, newest, jobId, offered });
+    expect(await unheld()).toEqual([]);
+    await steps.changeInbox({ inbox, redrivenId: job.id, offered: 'claim 2' });
+    await steps.changeInbox({ inbox, newest, jobId: job.id, offered });
+    expect(await unheld()).toMatchObject([{ newest, jobId: job.id, offered: 'claim 2' }]);
   });
 
   it('a successor takes the business key, and gets only the signals that its chain has not received', async (scene) => {
