@@ -14,6 +14,7 @@ import {
 } from '../../lib/index.js';
 import { type BreakerChange, type BreakerReport } from '../../lib/store/limits/limit-store.js';
 import { realTime } from '../../lib/support/timing/clock.js';
+import { AccountHistory } from './account-history.js';
 import { type Action, type Fault, type JobPlan, type OrderEvent } from './workload/workload.js';
 
 export interface Span {
@@ -344,6 +345,7 @@ export class History {
     executions: [],
   };
   readonly chats = { messages: [] as ChatMessage[], works: [] as ChatWork[] };
+  readonly accounts = new AccountHistory();
   readonly orders: OrderCall[] = [];
   readonly orderJobs = new Map<string, OrderJob>();
   readonly archivedIds = new Set<string>();

@@ -1,4 +1,5 @@
 /** Describes a failed run for a person: the broken rule, the definitions involved, and a timeline of the jobs involved. */
+import { accountLines } from './account-history.js';
 import { type Finding } from './checks/index.js';
 import {
   type Call,
@@ -57,6 +58,7 @@ function timelineOf(history: History, jobs: readonly JobHistory[]): Line[] {
       .map((each) => reportLine(history, each)),
     ...history.requests.filter(concerns).map((request) => requestLine(history, request)),
     ...(jobs.length === history.jobs.size ? history.orders.map((call) => orderLine(history, call)) : []),
+    ...(jobs.length === history.jobs.size ? accountLines(history.accounts) : []),
     ...jobs.flatMap((job) => jobLines(history, job)),
   ];
 }

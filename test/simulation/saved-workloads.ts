@@ -6,6 +6,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
+import { accountPaths } from './account-history.js';
 import { hasTimedOut, type History } from './history.js';
 import { type DefinitionPlan, type Event, type Settings, type Workload } from './workload/workload.js';
 
@@ -75,6 +76,7 @@ export function pathsOf({
   orders,
   chats,
   drafts,
+  accounts,
 }: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
@@ -103,6 +105,7 @@ export function pathsOf({
     ...drafts.undone.flatMap(({ jobId }) => (drafts.forks.has(jobId) ? 'fork undone' : [])),
     ...[...drafts.refusals].map((code) => `fork answered ${code}`),
     ...chats.works.map(({ kind, wasCanceled }) => `chat ${wasCanceled ? 'canceled' : kind}`),
+    ...accountPaths(accounts),
     ...removals.map(({ spared = 0 }) => `removal spared ${spared}`),
     ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),

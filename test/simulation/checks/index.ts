@@ -1,6 +1,7 @@
 /** Judges the history of a run by all rules. */
 import { type History } from '../history.js';
 import { type Workload } from '../workload/workload.js';
+import { ACCOUNT_RULES } from './accounts.js';
 import { ACTION_RULES } from './actions.js';
 import { AT_MOST_ONCE_RULES } from './at-most-once.js';
 import { BATCH_RULES } from './batches.js';
@@ -57,6 +58,7 @@ const RULES: Rules = {
   ...CALL_RULES,
   ...UNDO_RULES,
   ...DRAFT_RULES,
+  ...ACCOUNT_RULES,
   ...REPAIR_RULES,
   ...HABIT_RULES,
   ...SCHEDULE_RULES,

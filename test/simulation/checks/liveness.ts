@@ -255,7 +255,12 @@ function hasFreeSlot(
   };
   const digestSlots = isBusyWithDigests(facts, fromMs, toMs) ? 1 : 0;
   const draftSlots = facts.history.drafts.executions.filter((span) => overlaps(span, fromMs, toMs)).length;
-  const sideSlots = digestSlots + draftSlots + chatSlotsOn(facts, id, fromMs, toMs);
+  // The claim, the load of the steps and the outcome of an account's job each take a round trip.
+  const marginMs = 10 * facts.workload.settings.latencyMs;
+  const accountSlots = facts.history.accounts.slots.filter(
+    (slot) => slot.node === id && overlaps(slot, fromMs - marginMs, toMs + marginMs),
+  ).length;
+  const sideSlots = digestSlots + draftSlots + accountSlots + chatSlotsOn(facts, id, fromMs, toMs);
   return slotsIn() + sideSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
 }
 

@@ -16,6 +16,7 @@ import { Random } from '../../support/random.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Absence, type Disturbance, type History } from '../history.js';
 import { type Fault, isSideJob, type NodePlan, SHOPS, type Workload } from '../workload/workload.js';
+import { accountProvider } from './accounts.js';
 import { chatProvider } from './chats.js';
 import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
@@ -347,6 +348,8 @@ export class Cluster {
       providers.push(draftProvider(this.history));
     if (handlers && process && this.workload.events.some(({ kind }) => kind === 'chat'))
       providers.push(chatProvider(this.history, process.node));
+    if (handlers && process && this.workload.settings.accounts)
+      providers.push(accountProvider(this.workload.settings, this.world, process));
     class App {}
     Module({ imports: [RatchetModule.forRoot(options)], providers })(App);
     const app = await NestFactory.createApplicationContext(App, {

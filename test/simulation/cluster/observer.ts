@@ -5,6 +5,7 @@ import { realTime } from '../../../lib/support/timing/clock.js';
 import { retry } from '../../../lib/support/timing/retry.js';
 import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
 import { isSideJob, LEFTOVER, type Workload } from '../workload/workload.js';
+import { noteAccountJobs } from './accounts.js';
 import { noteDigestAtEnd } from './decorated-schedule.js';
 import { type Payload } from './definitions.js';
 import { oldNameOf } from './renames.js';
@@ -102,6 +103,7 @@ export class Observer {
       });
       found.push(...page.jobs.filter(({ name }) => !isSideJob(name)));
       for (const job of page.jobs) noteOrderJob(this.history, job);
+      await noteAccountJobs(this.#scheduler, this.history, page.jobs);
       if (found.length > 1_000)
         throw new Error('The run has more than 1000 jobs, which no workload explains.');
       cursor = page.cursor;

@@ -18,6 +18,7 @@ import {
   SHOPS,
   type Workload,
 } from '../workload/workload.js';
+import { AccountCalls } from './account-calls.js';
 import { sendChat } from './chats.js';
 import { type Cluster } from './cluster.js';
 import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
@@ -41,6 +42,8 @@ const REJECTIONS = [
 type Send = (app: INestApplicationContext, request: Request) => Promise<unknown>;
 
 export class Operator {
+  readonly accounts: AccountCalls;
+
   #cancels = 0;
 
   #lastSignalNumber = 0;
@@ -50,7 +53,9 @@ export class Operator {
     private readonly history: History,
     private readonly cluster: Cluster,
     private readonly observer: Observer,
-  ) {}
+  ) {
+    this.accounts = new AccountCalls(workload.settings, history, cluster, observer);
+  }
 
   async act(action: Action): Promise<unknown> {
     switch (action.kind) {
@@ -64,6 +69,8 @@ export class Operator {
         return sendDraft(() => this.cluster.appOf().app, this.history, action);
       case 'chat':
         return sendChat(() => this.cluster.appOf().app, this.history, action);
+      case 'account':
+        return this.accounts.act(action);
       case 'redrive':
         return this.#redrive(action);
       case 'signal':

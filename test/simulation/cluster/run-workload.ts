@@ -99,6 +99,7 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
       return emptySamples > 5;
     }, true);
     await cluster.settle();
+    if (workload.settings.accounts) await operator.accounts.finish(stage.sampleMs, stage.patienceMs);
     // A repetition shows whether retention has deleted a key that a live job still holds.
     if (workload.settings.retention)
       for (const event of workload.events) if (event.kind === 'order') await operator.act(event);

@@ -18,8 +18,11 @@ const FIRST_SEED = Number(process.env['RATCHET_SIMULATION_FROM'] ?? 1);
 const COUNT = Number(process.env['RATCHET_SIMULATION_COUNT'] ?? 12);
 /** PostgreSQL has a statement of its own for many successes, which only a flood reaches. */
 const HAS_FLOOD = STORE_ENTRY.name === 'PostgreSQL' && !process.env['RATCHET_SIMULATION_FROM'];
+/** These seeds have accounts, with sends in transactions. */
+const ACCOUNT_SEEDS = [600_008, 600_116];
 const SEEDS = [
   ...Array.from({ length: COUNT }, (_, index) => FIRST_SEED + index),
+  ...(process.env['RATCHET_SIMULATION_FROM'] ? [] : ACCOUNT_SEEDS),
   ...(HAS_FLOOD ? FLOOD_SEEDS.slice(-1) : []),
 ];
 /** On PostgreSQL, every third seed runs a second time, with the cursors that admissions use behind an old snapshot. */

@@ -25,6 +25,7 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
     order: true,
     chat: true,
     draft: true,
+    account: true,
     signal: true,
     cancel: true,
     pause: true,
@@ -115,7 +116,7 @@ function checkWorkload(file: string, workload: Workload): void {
     requireOneOf('the kind of an event', Object.keys(EVENT_KINDS), event.kind);
     if (!Number.isFinite(event.atMs))
       throw new Error(`${file}: atMs must be a number, but the event is ${JSON.stringify(event)}.`);
-    if ('node' in event && event.kind !== 'enqueue')
+    if ('node' in event && event.kind !== 'enqueue' && event.kind !== 'account')
       requireOneOf('the node of a fault', processes, event.node);
     if ('definition' in event) requireOneOf('the definition of an event', names, event.definition);
   }

@@ -3,6 +3,7 @@
  * every feature, frequent events such as cancels would hide the states that need a quiet while to arise.
  */
 import { Random } from '../../support/random.js';
+import { addAccounts, hasAccounts } from './accounts.js';
 import { addChats } from './chats.js';
 import { addDecorator, hasDecorator } from './decorator.js';
 import { generateDefinitions } from './generate-definitions.js';
@@ -101,11 +102,9 @@ export function generateWorkload(seed: number): Workload {
     varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose),
   );
   const decorated = hasDecorator(seed) ? addDecorator(workload, choose) : workload;
-  return hasOrders(seed)
-    ? addOrders(decorated, choose)
-    : hasDrafts(seed)
-      ? addDrafts(decorated, choose)
-      : decorated;
+  if (hasOrders(seed)) return addOrders(decorated, choose);
+  if (hasDrafts(seed)) return addDrafts(decorated, choose);
+  return hasAccounts(seed) ? addAccounts(decorated, choose) : decorated;
 }
 
 /** Speeds up the service if all jobs together would need more than `MAX_WORK_MS`, as the children of many batches can. */

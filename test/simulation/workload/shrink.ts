@@ -29,6 +29,10 @@ const OPTIONAL_FIELDS = [
     'mailSlots',
     'doublesBackoff',
     'hangs',
+    'repeatsAfterMs',
+    'failsJob',
+    'failedCloses',
+    'continuesAfter',
   ],
 ];
 
@@ -112,7 +116,12 @@ function withoutUnused(workload: Workload): Workload {
     events: workload.events.filter((event) => {
       if (event.kind === 'setLimit') return limitNamed(event.limit)?.concurrency;
       if ('limit' in event) return limitNamed(event.limit);
-      return event.kind === 'enqueue' || !('node' in event) || processes.includes(event.node);
+      return (
+        event.kind === 'enqueue' ||
+        event.kind === 'account' ||
+        !('node' in event) ||
+        processes.includes(event.node)
+      );
     }),
   };
 }

@@ -5,6 +5,7 @@
  * Every duration is in a field whose name ends in `Ms`, so that `scaleWorkload` finds it.
  */
 import { type JobPriority } from '../../../lib/index.js';
+import type { AccountEvent, AccountPlan } from './accounts.js';
 
 /** The definition of the jobs that handlers enqueue without a key. */
 export const NOTICE = 'notice';
@@ -25,12 +26,15 @@ export const SHOPS = ['shop1', 'shop2'] as const;
 export const DRAFT = 'draft';
 export const DRAFT_STEPS = ['outline', 'reserve', 'think', 'write', 'review', 'send'] as const;
 
+/** The name of the jobs of the events `account`. Only the rules about accounts see these jobs. */
+export const ACCOUNT = 'account';
+
 /** The name of the jobs of the events `chat`. Only the rules about interrupts see these jobs. */
 export const CHAT = 'chat';
 
 /** True for the jobs that have rules of their own, and no plan. */
 export function isSideJob(name: string): boolean {
-  return [LEFTOVER, DIGEST, CHAT, DRAFT, ...ORDER_NAMES].includes(name);
+  return [LEFTOVER, DIGEST, CHAT, DRAFT, ACCOUNT, ...ORDER_NAMES].includes(name);
 }
 
 export interface DecoratorPlan {
@@ -67,6 +71,7 @@ export interface Settings {
   readonly tenancy?: 'sharedKeys' | 'perTenant';
   readonly isEncrypted?: boolean;
   readonly decorator?: DecoratorPlan;
+  readonly accounts?: readonly AccountPlan[];
   /** The option `idempotencyExpiry` of the shops. Only a workload with this field has shops. */
   readonly orderPeriodMs?: number;
   /** Each node starts without handlers, and then registers them one by one with `RatchetHandlers`. */
@@ -313,6 +318,7 @@ export type Action =
   | OrderEvent
   | ChatEvent
   | DraftEvent
+  | AccountEvent
   | { readonly kind: 'signal'; readonly label: string; readonly id: string }
   | { readonly kind: 'cancel'; readonly label: string }
   | { readonly kind: 'pause'; readonly label: string; readonly forMs: number }
