@@ -224,7 +224,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
    * `0` also turns off claiming in advance, unless a lane sets `bufferSize`. Together with `maxRetries: 0`, it also keeps
-   * trouble of the database from repeating a handler. To protect a single job or step, use `atMostOnce` instead.
+   * trouble of the database from repeating a handler: the job then fails, and logs `JOB_NOT_POSTPONED`. To protect a single job or step, use `atMostOnce` instead.
    *
    * @defaultValue `3`
    */

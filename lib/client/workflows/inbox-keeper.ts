@@ -4,6 +4,7 @@
  */
 import type { JobStatus } from '../../jobs/job-status.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
+import { successorIn } from '../../jobs/values/continuation.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { UnheldInbox } from '../../store/steps/inbox.js';
@@ -40,10 +41,7 @@ export class InboxKeeper {
     const { inbox, newest, name: jobName, jobId, backlog, offered } = unheld;
     const key = bareKey(unheld.businessKey);
     try {
-      const fate = fateOfSignals(
-        unheld,
-        jobId === undefined ? undefined : (await this.jobs.get(jobId))?.status,
-      );
+      const fate = fateOfSignals(unheld, await this.#statusOf(jobId));
       if (fate === 'start') {
         const startedId = await this.#start(unheld);
         if (startedId) await this.store.changeInbox({ inbox, newest, startedId, offered: backlog });
@@ -52,6 +50,16 @@ export class InboxKeeper {
     } catch (error) {
       this.logger.warn('SIGNALS_WITHOUT_JOB', { jobName, key, error });
     }
+  }
+
+  /** A successor can end before any check has seen it, so the last job of the chain counts. */
+  async #statusOf(firstId: string | undefined): Promise<JobStatus | undefined> {
+    let status: JobStatus | undefined;
+    for (let id = firstId; id !== undefined;) {
+      const job = await this.jobs.get(id);
+      [status, id] = [job?.status, successorIn(job?.result)];
+    }
+    return status;
   }
 
   /** Returns undefined if another job has taken the key meanwhile. */

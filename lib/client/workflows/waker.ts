@@ -120,7 +120,7 @@ export class Waker extends Loop {
     if (parentId) this.childEnded(id);
     if (successor) this.successors.announce(successor);
     if (businessKey === undefined || (outcome !== 'succeeded' && outcome !== 'failed')) return;
-    if (extrasOf(metadata)?.hasInbox) this.posted(inboxOf(name, businessKey));
+    if (successor ?? extrasOf(metadata)?.hasInbox) this.posted(inboxOf(name, businessKey));
   }
 
   /** Call this after a signal in this inbox was committed. */

@@ -66,7 +66,7 @@ export interface EnqueueOverrides extends PlainAttributes {
   /** The delay before a retry. @defaultValue the definition's `backoff` at the time of the failure */
   backoff?: Backoff | undefined;
   /**
-   * The longest time that one execution may run. @defaultValue the definition's `timeout` at the time of the execution
+   * How long the handler may run, or each attempt of its steps. @defaultValue the definition's `timeout` at the time of the execution
    */
   timeout?: Duration | undefined;
   /**

@@ -119,7 +119,8 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    */
   atMostOnce?: boolean | undefined;
   /**
-   * How long the handler may run, or else each attempt of a step, and the code between two steps.
+   * How long the handler may run. With steps, the limit applies separately to each attempt of a step, and to the code
+   * between two steps.
    *
    * @see docs/handlers.md#retries-and-timeouts
    * @defaultValue the module option `timeout`, which is unset by default
@@ -570,7 +571,8 @@ export abstract class JobContext<out P = unknown> {
    *
    * The promise never resolves, so `finally` blocks do not run. An invalid payload fails the execution, as an error of the handler does.
    *
-   * @throws `STEPS_UNSUPPORTED` inside a step, and in the job of a schedule, of a batch, of `ctx.call` or of a failure handler.
+   * @throws `STEPS_UNSUPPORTED` inside a step, wherever steps are not available, and in the job of a schedule, of a batch, of
+   * `ctx.call` or of a failure handler.
    *
    * @example
    * if (handled === 500) return ctx.continue({ accountId, balance });

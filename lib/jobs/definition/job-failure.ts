@@ -30,7 +30,7 @@ export interface JobFailurePolicy {
   maxRetries?: number | undefined;
   /** The delay before a retry. @defaultValue the module option `backoff` */
   backoff?: Backoff | undefined;
-  /** The longest time that one execution may run. @defaultValue the module option `timeout` */
+  /** How long the handler may run, or each attempt of its steps. @defaultValue the module option `timeout` */
   timeout?: Duration | undefined;
   /**
    * Stores the lines of `ctx.logger` with the job. Read them with `scheduler.logs(id)`.

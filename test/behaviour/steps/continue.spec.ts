@@ -5,7 +5,7 @@ import { createJobContext } from 'nestjs-ratchet/testing';
 import { z } from 'zod';
 import { testKey } from '../../support/encryption-key.js';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 import { bootAccounts, Event, KEY, upTo } from './accounts.js';
 import { failureOf } from './support.js';
@@ -70,6 +70,33 @@ describe('ctx.continue', () => {
     for await (const { data } of scheduler.watch(first.id))
       expect(data).toMatchObject({ continuedAs: middle!.id });
     expect(enqueued).toEqual([first.id, middle!.id, last!.id]);
+  });
+
+  it('keeps the unread signals for the redrive of a successor that fails at once', async () => {
+    const seen: unknown[] = [];
+    let isBroken = true;
+    const handler = async (round: number, ctx: JobContext) => {
+      if (round === 1 && isBroken) throw new Error('broken');
+      const event = await ctx.waitForSignal('wait', Event);
+      await ctx.step('handle', () => seen.push([round, event]));
+      return round === 0 ? ctx.continue(1) : 'done';
+    };
+    const sender = await apps.boot({}, { worker: false });
+    const first = await sender.scheduler.enqueue(Count, 0, { businessKey: KEY });
+    for (const event of [1, 2])
+      await sender.scheduler.signalOrStart(Event, event, { job: Count, payload: 0, businessKey: KEY });
+    const { app, scheduler } = await apps.boot({ count: [Count, handler] });
+    await expect(first.result()).rejects.toThrow('broken');
+    await until(async () => !(await connectionOf(app).steps.isInUse()));
+    isBroken = false;
+    await scheduler.redrive({ status: 'failed' });
+    expect([await first.result(), seen]).toEqual([
+      'done',
+      [
+        [0, 1],
+        [1, 2],
+      ],
+    ]);
   });
 
   it('never frees the business key between two jobs', async () => {
