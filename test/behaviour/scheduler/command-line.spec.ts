@@ -182,7 +182,7 @@ describe('the command enqueue', () => {
     const { scheduler } = await boot();
     const first = await done('enqueue report --delay 1h --business-key b');
     await done('enqueue report --delay 1h --business-key b --on-conflict interrupt');
-    expect(await scheduler.get(String(first['jobId']))).toMatchObject({ status: 'canceled' });
+    expect(await scheduler.get(first.jobId)).toMatchObject({ status: 'canceled' });
     await fails('enqueue report --business-key b --on-conflict ignore', 2, 'interrupt');
   });
 

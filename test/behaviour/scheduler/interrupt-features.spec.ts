@@ -145,7 +145,7 @@ describe("onConflict: 'interrupt'", () => {
     const mayUndo = deferred();
     const began = deferred();
     const handler = async (name: string, ctx: JobContext) => {
-      if (name !== 'old') return void (await ctx.sleep('nap', '1h'));
+      if (name !== 'old') return await ctx.sleep('nap', '1h');
       await ctx.step('draft', () => undefined, { compensate: () => (began.resolve(), mayUndo.promise) });
       throw new UnrecoverableError('no answer');
     };

@@ -75,7 +75,7 @@ export async function insertInterrupting(
   insert: (inside: StoreTransaction | undefined) => Promise<readonly Inserted[]>,
 ): Promise<readonly Inserted[]> {
   const results = await insert(transaction);
-  if (!jobs.some((job, at) => mustInterrupt(job, results[at]))) return results;
+  if (!jobs.some((job, at) => holderToInterrupt(job, results[at]))) return results;
   if (!transaction)
     return await ownTransaction(session, (own) => insertAndInterrupt(session, jobs, own, () => insert(own)));
   // A large insert would declare a second guard of the same name.
@@ -87,9 +87,10 @@ export async function insertInterrupting(
   );
 }
 
-/** True if the result names a job that this job must interrupt. A job whose insert is repeated may find itself. */
-function mustInterrupt({ id, onConflict }: NewJob, result: Inserted | undefined): boolean {
-  return onConflict === 'interrupt' && result?.outcome === 'held' && result.running && result.holder !== id;
+/** Returns the job that this job must interrupt, if the result names one. A job whose insert is repeated may find itself. */
+function holderToInterrupt({ id, onConflict }: NewJob, result: Inserted | undefined): string | undefined {
+  const isRunning = onConflict === 'interrupt' && result?.outcome === 'held' && result.running;
+  return isRunning && result.holder !== id ? result.holder : undefined;
 }
 
 /** Each round starts with the insert, so that its locks on the scopes of keys come before the locks on jobs. */
@@ -114,23 +115,18 @@ async function insertAndInterrupt(
       for (const id of spared) successors.delete(id);
       return await cancelAndLink(session, results, successors, transaction);
     }
-    const others = results.map((result, at): Inserted => {
-      const job = jobs[at];
-      return job && mustInterrupt(job, result) ? { outcome: 'left_out' } : result;
-    });
-    if (others.some((result) => result.outcome !== 'left_out' && !('id' in result))) {
-      await restore([...successors.keys()]);
-      return others;
-    }
     const holders = jobs.flatMap((job, at) => {
-      const result = results[at];
-      if (result?.outcome !== 'held') return [];
-      return { id: result.holder, key: bareKey(job.businessKey), successor: job.id };
+      const id = holderToInterrupt(job, results[at]);
+      return id === undefined ? [] : { id, key: bareKey(job.businessKey), successor: job.id };
     });
+    if (holders.length === 0) {
+      await restore([...successors.keys()]);
+      return results;
+    }
     const rows = await session.app(giveUpKeys, [jsonText(holders), transaction.mark ?? null], transaction);
     const freed = new Set(rows.map(({ id }) => id));
     // The first of two jobs with one key takes that key, and the next round rejects the other job.
-    for (const { id = '', successor } of holders) if (freed.delete(id)) successors.set(id, successor);
+    for (const { id, successor } of holders) if (freed.delete(id)) successors.set(id, successor);
   }
   await restore([...successors.keys()]);
   const key = showValue(bareKey(jobs.find(({ onConflict }) => onConflict === 'interrupt')?.businessKey), 200);
@@ -153,6 +149,9 @@ async function cancelAndLink(
   const canceled = new Map(rows.map((row) => [row['id'], decodeControlled(row)]));
   const predecessors = new Map(pairs.map(({ id, successor }) => [successor, id]));
   return results.map((result) => {
+    // Another job of the call may have found an interrupted job by its idempotency key.
+    const found = result.outcome === 'existing' && result.status && canceled.get(result.id);
+    if (found) return { ...result, status: found.undoing ? 'pending' : 'canceled' };
     const waitsFor = result.outcome === 'created' && predecessors.get(result.id);
     if (!waitsFor) return result;
     const interrupted = canceled.get(waitsFor);

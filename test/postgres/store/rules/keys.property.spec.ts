@@ -20,7 +20,7 @@ const job = fc.record({
   keyCheck: sometimes('strict'),
   lastsWhileLive: fc.boolean(),
   businessKey: sometimes('a', 'b', 'c'),
-  onConflict: sometimes('return', 'return', 'replace', 'replace'),
+  onConflict: sometimes('return', 'return', 'replace', 'replace', 'interrupt'),
   debounceKey: sometimes(undefined, 'd', 'e'),
   hasOtherName: rarely,
   isDisabled: fc.nat(15).map((number) => number === 0),
@@ -42,7 +42,7 @@ type Step = typeof steps extends fc.Arbitrary<infer Value> ? Value : never;
 
 function newJob(
   play: Play,
-  { way, isScoped, isOldBuild, tenants }: Step,
+  { way, isScoped, isOldBuild, tenants, jobs }: Step,
   [given, no]: Step['jobs'][number],
 ): NewJob {
   const tenant = tenants[no % tenants.length] ?? (isScoped ? 'acme' : undefined);
@@ -50,7 +50,12 @@ function newJob(
   // If another name holds a key while the tenant holds its twin, PostgreSQL's index forbids a replacement that the rules allow.
   // So only the key c is shared between names, and no tenant replaces its job.
   const businessKey = given.businessKey && (given.hasOtherName ? 'c' : given.businessKey);
-  const onConflict = businessKey === 'c' && tenant && given.onConflict ? 'return' : given.onConflict;
+  // PostgreSQL frees an interrupted job's key for the whole call, so it blames other jobs if that call has the key twice.
+  const isShared = jobs.some(
+    ([one]) => one !== given && one.businessKey && (one.hasOtherName ? 'c' : one.businessKey) === businessKey,
+  );
+  const wanted = (isSql || isShared) && given.onConflict === 'interrupt' ? 'replace' : given.onConflict;
+  const onConflict = businessKey === 'c' && tenant && wanted ? 'return' : wanted;
   const keyOf = (key: string) => (isScoped && tenant ? scopedKey(tenant, play.name(key)) : play.name(key));
   const debounceKey = given.businessKey || isSql ? undefined : given.debounceKey;
   const turns = [{ limit: play.name('job#debounce'), key: debounceKey ?? '', rateKey: debounceKey ?? '' }];
@@ -157,6 +162,8 @@ async function run(play: Play, history: Step[]): Promise<void> {
         ...result,
         ...(end > 0 && { status: undefined }),
         ...('mergedDueInMs' in result && { mergedDueInMs: Math.round(result.mergedDueInMs! / MINUTE_MS) }),
+        // The rules also know the tenant of an old job from its context.
+        ...('interrupted' in result && { interrupted: { ...result.interrupted, tenant: undefined } }),
         ...('nodes' in result && { nodes: result.nodes.length }),
       }));
       // A disabled priority hides the other rejections, and whether its job is new can depend on a rejected job.
@@ -198,6 +205,7 @@ itAgreesWithPostgres(
     for (const history of played) text += JSON.stringify(await linesOf(history));
     const rare = [
       'replaced',
+      'waitsFor',
       'mergedDueInMs',
       'otherName',
       'holderName',
