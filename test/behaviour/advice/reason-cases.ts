@@ -200,6 +200,18 @@ const BATCH: AdviceCase[] = [
     },
   },
   {
+    of: 'a parent that waits for several children',
+    run: 'explain',
+    data: { counts: { total: 2, live: 2, failed: 0, canceled: 0 } },
+    async arrange(scene) {
+      const { enqueue } = await scene.worker((_, ctx) => ctx.all('pages', Child, [null, null]), {
+        more: { child: [Child, scene.hang] },
+      });
+      const id = await scene.reaches('batch', enqueue());
+      return { id, shows: [`parent    ${id}`] };
+    },
+  },
+  {
     of: 'a finished batch whose node cannot write',
     run: 'diagnose',
     data: { fix: expect.stringContaining('WAITS_NOT_WOKEN') },

@@ -3,6 +3,7 @@ import { pathToFileURL } from 'node:url';
 import { describe, expect, it } from '@jest/globals';
 import { Injectable, type Type } from '@nestjs/common';
 import {
+  type BusinessKeyHeldError,
   type ChunkItem,
   defineJob,
   defineSignal,
@@ -62,10 +63,12 @@ describe('removeTenant in a job of that tenant', () => {
       concurrency: 1,
       rateLimit: { max: 5, duration: '1h' },
     });
-    const key = { businessKey: 'close', onConflict: 'return' } as const;
+    const key = { businessKey: 'close' };
     const limited = async () => ({
       ...(await remove()),
-      holder: (await acme().enqueue(Limited, undefined, key)).id,
+      holder: await acme()
+        .enqueue(Limited, undefined, key)
+        .catch((error: BusinessKeyHeldError) => error.holder),
     });
     await boot({ limited: [Limited, limited] });
     const job = await acme().enqueue(Limited, undefined, key);

@@ -158,7 +158,7 @@ describe('JobScheduler.enqueue', () => {
     [
       'an unknown onConflict',
       { businessKey: 'k', onConflict: 'ignore' },
-      "must be 'reject', 'return' or 'replace'",
+      "must be 'reject', 'return', 'replace' or 'interrupt'",
     ],
     ['onConflict without businessKey', { onConflict: 'return' }, 'onConflict "return" needs a businessKey'],
     ['a string as options', 'high', /options must be .*, but it is the string "high"/],
