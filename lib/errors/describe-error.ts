@@ -6,6 +6,7 @@
 import { withoutUrlCredentials } from './credentials.js';
 import { RATCHET_ERROR_MARK } from './ratchet-error.js';
 import { redactAndCut, redactErrorText, redactMessage, redactTokens } from './secret-text.js';
+import { CODE_LINE, failureIn } from './stored-error.js';
 import { showValue } from './wording.js';
 
 /** The name, message, code and stack of a thrown value. */
@@ -19,6 +20,9 @@ export interface ErrorDescription {
 
 /** Messages and stacks are cut at this length. Longer ones usually contain dumped data, and are expensive to copy. */
 const MAX_TEXT_LENGTH = 20_000;
+
+/** After a longer message and stack, the line with the code could be cut off when the error is stored. */
+const MAX_LENGTH_BEFORE_CODE = 2_500;
 
 /** The length at which a thrown object without a message is cut. */
 const MAX_OBJECT_LENGTH = 200;
@@ -108,7 +112,9 @@ export function errorText(error: unknown): string {
   const headline = `${name}: ${message}`;
   // The stack holds the original message. If the message was changed later, put the current message before the stack.
   const head = stack === undefined ? headline : stack.includes(message) ? stack : `${headline}\n${stack}`;
-  const lines = [code === undefined || head.includes(code) ? head : `[${code}] ${head}`];
+  const lines = [
+    code === undefined ? head : withCode(head, code, propertyOf(error, RATCHET_ERROR_MARK) === true),
+  ];
   const seen = new Set<unknown>([error]);
   let cause = propertyOf(error, 'cause');
   for (let depth = 0; depth < 5 && cause !== undefined && !seen.has(cause); depth++) {
@@ -122,6 +128,13 @@ export function errorText(error: unknown): string {
     if (errors.length > 5) lines.push(`  and ${errors.length - 5} more`);
   }
   return lines.join('\n');
+}
+
+/** Makes sure that `failureIn` finds the code. The first line is the title in lists, so it does not repeat a code. */
+function withCode(head: string, code: string, isRatchets: boolean): string {
+  if (!head.includes(code)) return `[${code}] ${head}`;
+  if (isRatchets || failureIn(head).code === code) return head;
+  return head.length > MAX_LENGTH_BEFORE_CODE ? `[${code}] ${head}` : head + CODE_LINE + code;
 }
 
 /** A failed step keeps its frames, because the stack of the error around it does not lead into the step. */

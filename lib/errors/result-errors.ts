@@ -7,6 +7,7 @@
  */
 import { RatchetError } from './ratchet-error.js';
 import { failedStepPrefix } from './step-errors.js';
+import { failureIn } from './stored-error.js';
 import { counted, showValue } from './wording.js';
 
 /** The details of a job that failed permanently, as stored in the dead letter. */
@@ -24,7 +25,7 @@ export interface JobFailureFacts {
 }
 
 /**
- * The job failed permanently, and is in the dead letter. The property `error` describes the failure.
+ * The job failed permanently, and is in the dead letter. The properties `failure` and `error` describe the failure.
  *
  * `handle.result()` and `ctx.call` reject with this error, and an `@OnJobFailure` method receives it.
  */
@@ -34,6 +35,8 @@ export class JobFailedError extends RatchetError {
   readonly jobName: string;
   /** The last error of the job as a string, including the stack. */
   readonly error: string;
+  /** The parts of `error` that you can compare. If a step has failed the job, they describe that step's own error. */
+  readonly failure: { readonly name: string; readonly message: string; readonly code?: string };
   /** The number of executions that were started, including those that failed or crashed. */
   readonly executions: number;
   /** The number of executions in which the handler threw or timed out. */
@@ -59,6 +62,7 @@ export class JobFailedError extends RatchetError {
     this.jobId = jobId;
     this.jobName = jobName;
     this.error = error;
+    this.failure = failureIn(error);
     this.executions = executions;
     this.failures = failures;
     this.crashes = crashes;
@@ -75,7 +79,7 @@ export class JobCanceledError extends RatchetError {
   constructor(
     readonly jobId: string,
     readonly jobName: string,
-    /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `undefined` if the job was canceled from outside. */
+    /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>` if a later job has replaced this job. `undefined` if the job was canceled from outside. */
     readonly reason?: string | undefined,
     step?: string,
   ) {
