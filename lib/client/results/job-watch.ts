@@ -15,7 +15,7 @@ import type { StoredResult } from '../../jobs/values/recorded.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';
-import { currentStep } from '../../store/rules/shown-steps.js';
+import { calledChildOf, currentStep } from '../../store/rules/shown-steps.js';
 import { defined } from '../../support/collections/defined.js';
 import { Waiters, isolated } from '../../support/timing/clock.js';
 import type { Awaiter } from './awaited-jobs.js';
@@ -41,6 +41,8 @@ export interface JobState<Result = unknown> {
    * parallel ones, this is the latest. A compensation has the name `@undo <step>`.
    */
   readonly step?: string;
+  /** The id of the child job, if `step` is a `ctx.call`. Watch that job for its progress. */
+  readonly childId?: string;
   /** The first line of the job's last error, without the stack trace. */
   readonly error?: string;
   /**
@@ -118,8 +120,10 @@ export class Watcher implements Awaiter {
   update(job: LiveJob | undefined, batch: WatchedBatch | undefined): void {
     this.#last = job ?? this.#last;
     if (!this.#last) return;
-    const step = currentStep(this.#last.status, this.#last.openRecords ?? []);
-    this.#emit({ ...this.#last, ...defined({ batch, step }) }, false);
+    const { status, openRecords = [] } = this.#last;
+    const step = currentStep(status, openRecords);
+    const childId = calledChildOf(step, openRecords);
+    this.#emit({ ...this.#last, ...defined({ batch, step, childId }) }, false);
   }
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
@@ -159,6 +163,7 @@ export class Watcher implements Awaiter {
       progress,
       batch,
       step,
+      childId,
       error,
       result,
       resultGaps,
@@ -178,6 +183,7 @@ export class Watcher implements Awaiter {
       progress,
       batch,
       step,
+      childId,
       error: headline,
       ...(continuedAs ? { continuedAs } : { result }),
     });

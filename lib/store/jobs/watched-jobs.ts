@@ -17,8 +17,11 @@ export interface LiveJob extends Pick<JobView, 'id' | 'name' | 'status' | 'progr
   readonly mark?: string;
   /** The ids of the job's batches that have not ended, oldest first. The `mark` must change when this list changes. */
   readonly openBatchIds?: readonly string[] | undefined;
-  /** The job's step records with the state `open`, in the order in which they began. The `mark` must change with this list. */
-  readonly openRecords?: readonly Pick<StepRecord, 'name' | 'kind'>[] | undefined;
+  /**
+   * The job's step records with the state `open`, in the order in which they began. Only the kind `batch` has its `value`.
+   * The `mark` must change with this list.
+   */
+  readonly openRecords?: readonly Pick<StepRecord, 'name' | 'kind' | 'value'>[] | undefined;
 }
 
 /**

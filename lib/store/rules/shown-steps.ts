@@ -2,8 +2,10 @@
  * Turns a job's stored records into the steps that users see, and finds the step that a job is in. `JobScheduler.steps`,
  * `explain` and `watch` call these rules.
  */
+import { childId } from '../../jobs/definition/batches.js';
 import type { StepInfo } from '../../jobs/definition/steps.js';
 import type { JobStatus } from '../../jobs/job-status.js';
+import { callValueOf } from '../steps/call-records.js';
 import { RUNNING, type StepRecord } from '../steps/step-store.js';
 
 /** True for the mark of a step with `atMostOnce`, which stands until the step's outcome is known. Every real failure is counted. */
@@ -27,7 +29,12 @@ export function withRunningSteps(records: readonly StepInfo[]): StepInfo[] {
   });
 }
 
-export type OpenRecord = Pick<StepRecord, 'name' | 'kind'>;
+export type OpenRecord = Pick<StepRecord, 'name' | 'kind' | 'value'>;
+
+/** Returns what `LiveJob.openRecords` says about a record. */
+export function openRecordOf({ name, kind, value }: OpenRecord): OpenRecord {
+  return kind === 'batch' && value !== undefined ? { name, kind, value } : { name, kind };
+}
 
 /** Matches what precedes the step's name in the internal records of a running attempt, a retry and the end of a batch. */
 const OF_STEP = /^@(?:running|retry \d+|end) /;
@@ -46,4 +53,11 @@ export function currentStep(status: JobStatus, open: readonly OpenRecord[]): str
       : (open.findLast(({ kind }) => kind === 'wait') ??
         open.findLast((one) => one.kind !== 'note' || isNote(one)));
   return record?.name.replace(OF_STEP, '');
+}
+
+/** Returns the id of the child, if the step is a `ctx.call`. The child exists once the job has begun to wait for its end. */
+export function calledChildOf(step: string | undefined, open: readonly OpenRecord[]): string | undefined {
+  const record = open.find(({ name }) => name === step);
+  const call = record && open.some(({ name }) => name === `@end ${step}`) ? callValueOf(record) : undefined;
+  return call && childId(call.batchId, 0);
 }

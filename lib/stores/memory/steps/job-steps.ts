@@ -3,6 +3,7 @@
  * Each wait is stored as a list of branches, one for each event that can end it: a signal, a timer or the end of a
  * batch.
  */
+import { type OpenRecord, openRecordOf } from '../../../store/rules/shown-steps.js';
 import { compareBranches, replacesRecord } from '../../../store/rules/waits.js';
 import { noteRecord } from '../../../store/rules/workflows.js';
 import { copyOf, isCopied, recordsToCopy } from '../../../store/steps/copied-steps.js';
@@ -58,11 +59,11 @@ export class JobSteps {
     return [...this.stored.values()].map(({ record }) => record);
   }
 
-  get openRecords(): Pick<StepRecord, 'name' | 'kind'>[] {
+  get openRecords(): OpenRecord[] {
     return [...this.stored.values()]
       .filter(({ record }) => record.state === 'open')
       .sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime())
-      .map(({ record: { name, kind } }) => ({ name, kind }));
+      .map(({ record }) => openRecordOf(record));
   }
 
   get branches(): StoredBranch[] {

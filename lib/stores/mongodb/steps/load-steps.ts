@@ -6,6 +6,7 @@
 import type { StepInfo } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
+import { type OpenRecord, openRecordOf } from '../../../store/rules/shown-steps.js';
 import type { RecordPage, StepRecord, StepStore } from '../../../store/steps/step-store.js';
 import { pick } from '../../../support/collections/pick.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
@@ -119,23 +120,20 @@ export async function listSteps(database: Database, jobId: string, results = Inf
 export async function openRecordsOf(
   database: Database,
   ids: readonly string[],
-): Promise<Map<string, Pick<StepRecord, 'name' | 'kind'>[]>> {
+): Promise<Map<string, OpenRecord[]>> {
   const jobs = ids.length > 0 ? await findByIds(database.jobs, [...ids], { projection: LOGGED_JOB }) : [];
   const moved = jobs.flatMap(({ _id, movedEntries }) =>
     movedEntries ? { _id: stepRange(_id, 'record') } : [],
   );
   const documents =
     moved.length > 0 ? await stepsOf(database).find({ $or: moved, 'record.state': 'open' }).toArray() : [];
-  const open = new Map<string, Pick<StepRecord, 'name' | 'kind'>[]>();
+  const open = new Map<string, OpenRecord[]>();
   for (const job of jobs) {
     const own = documents.filter(({ _id }) => _id.startsWith(job._id));
     const records = [...(await applyLog(database, job, own)).values()]
       .filter((record): record is StoredRecord => record?.state === 'open')
       .sort(inOrderOfBeginning);
-    open.set(
-      job._id,
-      records.map(({ name, kind }) => ({ name, kind })),
-    );
+    open.set(job._id, records.map(openRecordOf));
   }
   return open;
 }

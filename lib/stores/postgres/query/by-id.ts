@@ -253,7 +253,8 @@ select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) 
       select ${liveStatus('j', askedAt('$6'))} as status, case when j.undo is not null then (
         select array_agg(b.id order by b.id) from ${schema}.batch b where b.parent_id = j.id and b.ended_at is null) end as batches,
         case when j.version > ${HASHED_KEYS_MARK} then (
-        select json_agg(json_build_object('name', r.name, 'kind', r.kind) order by r.began_at, r.no)
+        select json_agg(json_strip_nulls(json_build_object('name', r.name, 'kind', r.kind, 'value', case when r.kind = 'batch' then r.value::text end))
+                        order by r.began_at, r.no)
           from ${schema}.step r where r.job_id = j.id and r.state = 'open') end as records offset 0) s
    where j.id = a.id and concat(j.xmin, s.status, s.batches, hashtextextended(s.records::text, 0)) is distinct from a.mark offset 0
 ) l`,
