@@ -13,7 +13,7 @@ import { bareKey } from '../jobs/rules/job-rules.js';
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority' | 'resultGaps'> {
   readonly priority: JobPriority;
-  /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `error` shows it too. */
+  /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>` if a later job has replaced this job. `error` shows it too. */
   readonly cancelReason?: string;
   /** The id of the job's successor, if the handler has called `ctx.continue`. The job then has no `result`. */
   readonly continuedAs?: string;

@@ -27,7 +27,10 @@ export async function withPredecessor(
   if (until) {
     const left = roundedDuration(msBetween(now, until));
     const sentence = `${waits}, and waits for that job's handler to end, for at most another ${left}.`;
-    return { ...data, sentence, fix: 'Pass `ctx.signal` to everything that the handler awaits.' };
+    const fix =
+      "If that job's node has died, nothing reports the end of the handler, so wait until this time is over. " +
+      'Otherwise the handler is still running: pass `ctx.signal` to everything that it awaits.';
+    return { ...data, sentence, fix };
   }
   const sentence =
     stage === 'undo'

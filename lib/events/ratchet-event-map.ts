@@ -342,7 +342,7 @@ export interface JobUndoingEvent extends JobEvent {
   readonly cause: 'failed' | 'canceled';
   /** The stored error text of the job. Present only if `cause` is `failed`. */
   readonly error?: string;
-  /** The reason that the job's handler passed to `ctx.cancel`. Absent in every other case. */
+  /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>` for an interrupted job. Absent in every other case. */
   readonly reason?: string;
 }
 
@@ -422,6 +422,6 @@ export interface JobCanceledEvent {
   readonly tenant?: string;
   /** True if the job was canceled from outside while it ran. The node that ran the job then emits `job.lost`. */
   readonly running: boolean;
-  /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. Absent in every other case. */
+  /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>` if a later job has replaced this job. Absent in every other case. */
   readonly reason?: string;
 }

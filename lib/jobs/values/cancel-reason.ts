@@ -15,14 +15,14 @@ export function replacedText(successorId: string): string {
   return `superseded by ${successorId}`;
 }
 
-/** The suffix sets the text apart from that of a job which `onConflict: 'replace'` has canceled, and which has no reason. */
+/** The suffix sets the text apart from that of a job which `onConflict: 'replace'` has canceled. */
 export function supersededText(successorId: string): string {
   return `superseded by ${successorId} (debounce)`;
 }
 
-/** Returns `superseded by <id>` if a debounced job has given way to a later job. */
+/** Returns `superseded by <id>` if a debounced job has given way to a later job, or if `onConflict` has canceled the job. */
 export function supersededReasonOf(error: string | undefined): string | undefined {
-  return /^(superseded by \S+) \(debounce\)$/.exec(error ?? '')?.[1];
+  return /^(superseded by \S+)(?: \(debounce\))?$/.exec(error ?? '')?.[1];
 }
 
 /** Returns the reason that a handler passed to `ctx.cancel`, or that of a superseded job. Any other error has no reason. */

@@ -85,10 +85,12 @@ describe("onConflict: 'interrupt'", () => {
     expect(await scheduler.get(a.id)).toMatchObject({
       status: 'canceled',
       error: `superseded by ${b.id}`,
+      cancelReason: `superseded by ${b.id}`,
       ...KEY,
     });
     expect(await scheduler.get(b.id)).toMatchObject({ executions: 1, failures: 0, metadata: undefined });
-    expect(canceled).toMatchObject([{ jobId: a.id, running: true }]);
+    expect(canceled).toMatchObject([{ jobId: a.id, running: true, reason: `superseded by ${b.id}` }]);
+    expect((await scheduler.explain(a.id)).sentence.split(`superseded by ${b.id}`)).toHaveLength(2);
   });
 
   it('replaces a pending job, and enqueues a job whose key is free', async () => {
@@ -98,6 +100,7 @@ describe("onConflict: 'interrupt'", () => {
     const c = await scheduler.enqueue(Answer, 'c', INTERRUPT);
     await c.result();
     expect(await scheduler.get(b.id)).toMatchObject({ status: 'canceled', error: `superseded by ${c.id}` });
+    await expect(b.result()).rejects.toMatchObject({ code: 'JOB_CANCELED', reason: `superseded by ${c.id}` });
   });
 
   it("is named by the error of 'replace'", async () => {

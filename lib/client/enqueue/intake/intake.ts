@@ -5,6 +5,7 @@
 import { setImmediate } from 'node:timers';
 import { types } from 'node:util';
 import { type ClusterMessages, forOneNode } from '../../../cluster/cluster-messages.js';
+import { replacedText } from '../../../jobs/values/cancel-reason.js';
 import { tenantInText, withTenant } from '../../../jobs/values/job-extras.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
@@ -551,7 +552,10 @@ export function emitEnqueued(
     if (answer.replaced !== undefined) {
       events.emit(
         'job_canceled',
-        withTenant({ jobId: answer.replaced, running: false }, tenantInText(job.metadata)),
+        withTenant(
+          { jobId: answer.replaced, running: false, reason: replacedText(job.id) },
+          tenantInText(job.metadata),
+        ),
       );
     }
     events.emit('enqueued', enqueuedEvent(job, nowMs));
