@@ -433,6 +433,7 @@ export class JobScheduler extends JobActions {
    *
    * @throws `JOB_NOT_FOUND`, or `STEP_NOT_FOUND` with a list of the recorded steps.
    * @throws `FORK_REFUSED` if an earlier step was undone, or if the original can still undo that step.
+   * @throws `ORIGINAL_HOLDS_KEY` if `onConflict` would cancel the original.
    * @throws The same errors as {@link JobScheduler.enqueue}.
    *
    * @example

@@ -36,7 +36,7 @@ export async function previewFork(
   { store, steps }: ForkServices,
   action: ForkAction,
 ): Promise<{ sentence: string }> {
-  const { job, plan } = await readOriginal({ store }, steps, action.id, action.from);
+  const { job, plan } = await readOriginal({ store }, steps, action.id, [action.from]);
   const original = job.endedAt ? 'is not changed' : 'is not changed, and continues beside the new job';
   return {
     sentence:

@@ -92,7 +92,7 @@ type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
  * The validation rule for each option of a job. An option that has the same name in `NewJob` is copied there
  * automatically, and needs no code besides the rule.
  */
-const ENQUEUE_RULES = {
+export const ENQUEUE_RULES = {
   priority: (input) => rankOf(JOB_RULES.priority(input)),
   lane: readNewLane,
   tags: JOB_RULES.tags,

@@ -1,7 +1,7 @@
 /**
  * Implements `JobScheduler.fork`: reads a job with its step records, and submits a new job that starts with the earlier ones.
  * `planFork` decides which records those are. This file only reads the original, and gives the fork none of the original's
- * keys, nor its parent, batch or schedule.
+ * keys, nor its parent, batch or schedule. fork-keys.ts handles the business key that the call may give.
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { recorderOfCaller } from '../../jobs/current-job.js';
@@ -23,15 +23,17 @@ import { type ForkPlan, planFork } from '../../store/rules/fork-plan.js';
 import type { ForkSource, StepStore } from '../../store/steps/step-store.js';
 import { defined } from '../../support/collections/defined.js';
 import { pick } from '../../support/collections/pick.js';
+import { accept, type Input } from '../../support/input/reader.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import { handleOf, replayedHandle } from '../enqueue/job-handle.js';
-import { submitTraced } from '../enqueue/job-maker.js';
+import { ENQUEUE_RULES, submitTraced } from '../enqueue/job-maker.js';
 import { type SavedJob, savedJob } from '../enqueue/recorded-jobs.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 import { readJobId } from '../job-arguments.js';
 import type { JobReaders, JobSchedulerParts } from '../job-scheduler-parts.js';
 import type { CallersJobs } from '../tenants/callers-jobs.js';
+import { submitFork, withKey } from './fork-keys.js';
 import { callNotes, companionsOf, itemRecords, noShiftOf, roundNotes } from './fork-notes.js';
 
 /** The metadata keys with which a store ties a job to its schedule. */
@@ -56,19 +58,32 @@ export async function forkJob(
   const { intake, events, results, steps } = parts;
   const call = { id: newId(), calledAtMs: realTime.monotonicMs() };
   const originalId = readJobId('fork', givenId);
-  const rules = { from: readStepName, transaction: transactionRule(() => intake.inTransaction()) };
-  const { from, transaction: given } = readStepInput('fork', 'options', options, (input) =>
-    input.orEmpty().fields(rules, { required: ['from'] }),
-  );
+  const rules = {
+    from: readFrom,
+    ...pick(ENQUEUE_RULES, ['businessKey', 'onConflict']),
+    transaction: transactionRule(() => intake.inTransaction()),
+  };
+  const {
+    from,
+    transaction: given,
+    ...key
+  } = readStepInput('fork', 'options', options, (input) => {
+    const read = input.orEmpty().fields(rules, { required: ['from'] });
+    if (read.onConflict && !read.businessKey) input.at('onConflict').refuse('needs a businessKey.');
+    return read;
+  });
   const readers = caller.readers();
-  const build = async (): Promise<NewJob[]> => [
-    await newFork(parts, call, await readOriginal(readers, steps.store, originalId, from)),
-  ];
+  const build = async (): Promise<NewJob> => {
+    const original = await readOriginal(readers, steps.store, originalId, from);
+    return withKey(parts.maker, await newFork(parts, call, original), key);
+  };
   const run = (keep?: KeepNote<SavedJob>): Promise<JobHandle<never>> =>
     intake.choose({ name: 'scheduler.fork' }, given, async (transaction) => {
       const building = build();
-      const [inserted] = await submitTraced(events, building, (jobs) => intake.submitMany(jobs, transaction));
-      const [job] = (await building) as [NewJob];
+      const inserted = await submitTraced(events, building, (traced) =>
+        submitFork(intake, traced, key, transaction),
+      );
+      const job = await building;
       const handle = handleOf(results, job, inserted);
       keep?.(savedJob(handle, job, inserted));
       return handle;
@@ -76,8 +91,15 @@ export async function forkJob(
   const recorder = recorderOfCaller();
   if (!recorder) return await run();
   const tenant = parts.maker.tenantOf({ tenant: caller.tenant() });
-  const identity = { kind: 'scheduler.fork', name: originalId, keys: from, tenant, inputs: [] };
+  const keys = JSON.stringify([from, key.businessKey]);
+  const identity = { kind: 'scheduler.fork', name: originalId, keys, tenant, inputs: [] };
   return await recorder.makeOnce({ identity, run, answerOf: (saved) => replayedHandle(parts, saved) });
+}
+
+function readFrom(input: Input): readonly string[] {
+  if (Array.isArray(input.value) && input.value.length === 0)
+    input.refuse('cannot be an empty array. Pass the name of a step.');
+  return accept.oneOrMore(readStepName)(input);
 }
 
 /**
@@ -90,7 +112,7 @@ export async function readOriginal(
   { store, scope }: Pick<JobReaders, 'scope'> & { readonly store: Pick<JobRecords, 'get'> },
   steps: Pick<StepStore, 'forkSource'>,
   id: string,
-  from: string,
+  from: readonly string[],
 ): Promise<Original> {
   const job = await store.get(id);
   if (!job && scope) {

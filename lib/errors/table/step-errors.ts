@@ -51,13 +51,13 @@ export const STEP_ERRORS = {
   STEP_NOT_FOUND: {
     name: 'StepNotFoundError',
     http: [404, 'The job has not recorded this step.'],
-    describe: (jobId: string, step: string, steps: readonly string[]) => ({
+    describe: (jobId: string, wanted: readonly string[], steps: readonly string[]) => ({
       text:
-        `Job ${jobId} has not recorded a step named ${showValue(step, 200)}. ` +
+        `Job ${jobId} has not recorded a step named ${wanted.map((name) => showValue(name, 200)).join(' or ')}. ` +
         (steps.length > 0
           ? `Fork the job from one of these steps: ${listSteps(steps)}.`
           : 'The job has no recorded steps, so enqueue it again instead of forking it.'),
-      fields: { jobId, step, steps },
+      fields: { jobId, step: wanted[0] ?? '', steps },
     }),
   },
   /**
@@ -78,6 +78,20 @@ export const STEP_ERRORS = {
         `Job ${jobId} cannot be forked from ${showValue(from, 200)}, because ${problem}. ` +
         `Fork the job from ${showValue(step, 200)}, so that this step runs again too.`,
       fields: { jobId, step },
+    }),
+  },
+  /**
+   * A fork would replace or interrupt its own original, which still holds the business key. Cancel the original, or wait for
+   * its end. See docs/steps.md#running-again-from-a-step.
+   */
+  ORIGINAL_HOLDS_KEY: {
+    name: 'OriginalHoldsKeyError',
+    http: [409, 'The job cannot run again while it is in progress.'],
+    describe: (jobId: string, businessKey: string, onConflict: 'replace' | 'interrupt') => ({
+      text:
+        `Job ${jobId} still holds the businessKey ${showValue(businessKey, 200)}, so a fork with onConflict: '${onConflict}' ` +
+        'would cancel its own original. A fork never changes its original. Cancel that job first, or wait for its end.',
+      fields: { jobId, businessKey },
     }),
   },
   /**

@@ -188,8 +188,24 @@ export interface WaitForSignalOptions extends SignalWaitOptions, RenameOptions {
 
 /** The options of `JobScheduler.fork`. */
 export interface ForkOptions<Transaction> {
-  /** The name of the first step, wait or batch that runs again. `JobScheduler.steps` lists the names. */
-  from: string;
+  /**
+   * The name of the first step, wait or batch that runs again. `JobScheduler.steps` lists the names. For a renamed step, pass
+   * a list of its names. The first name that the job has recorded counts.
+   */
+  from: string | readonly string[];
+  /**
+   * The fork's business key, as for `enqueue`. If the key belongs to a tenant, that is the tenant of the original.
+   *
+   * @defaultValue none, even if the original has a key
+   */
+  businessKey?: string | undefined;
+  /**
+   * What happens if a live job holds `businessKey`, as for `enqueue`. `'replace'` and `'interrupt'` throw
+   * `ORIGINAL_HOLDS_KEY` if that job is the original.
+   *
+   * @defaultValue `'reject'`
+   */
+  onConflict?: 'reject' | 'return' | 'replace' | 'interrupt' | undefined;
   /**
    * Creates the fork when this transaction commits. With `false`, the fork is created at once, even inside a transaction.
    *

@@ -114,7 +114,7 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * Only sent to stores with the feature `steps`.
    */
   readonly batch?: { readonly id: string; readonly index: number };
-  /** Set if the job is a fork. Such a job is inserted alone, and has no key, parent or batch. */
+  /** Set if the job is a fork. Such a job is inserted alone, and can have a business key, but no other key, parent or batch. */
   readonly fork?: CopiedSteps;
   /**
    * The value of `performance.now()` when the enqueue was called. A store with the feature `steps` uses that moment as

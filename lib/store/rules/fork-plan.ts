@@ -8,7 +8,7 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import type { JobView } from '../jobs/job-control.js';
-import { NOTES, RUNNING, type StepRecord } from '../steps/step-store.js';
+import { FORMERLY, NOTES, RUNNING, type StepRecord } from '../steps/step-store.js';
 import { isOnceMark } from './shown-steps.js';
 
 export interface ForkPlan {
@@ -21,13 +21,22 @@ export interface ForkPlan {
 
 type Original = Pick<JobView, 'id' | 'status'>;
 
-/** @throws `STEP_NOT_FOUND`, `FORK_REFUSED` */
-export function planFork(job: Original, records: readonly StepRecord[], fromName: string): ForkPlan {
+/**
+ * @param fromNames - The names that the step `from` may have in this job.
+ * @throws `STEP_NOT_FOUND`, `FORK_REFUSED`
+ */
+export function planFork(
+  job: Original,
+  records: readonly StepRecord[],
+  fromNames: readonly string[],
+): ForkPlan {
   const steps = stepsIn(records);
-  const from = steps.find(({ name }) => name === fromName);
+  const [from] = [...fromNames, ...renamedFrom(records, fromNames)].flatMap(
+    (wanted) => steps.find(({ name }) => name === wanted) ?? [],
+  );
   if (!from) {
     const names = steps.map(({ name }) => name);
-    throw ratchetError('STEP_NOT_FOUND', job.id, fromName, names);
+    throw ratchetError('STEP_NOT_FOUND', job.id, fromNames, names);
   }
   const earlier = steps.filter(({ no }) => no < from.no);
   const obstacleOf = obstaclesIn(job, records, steps);
@@ -35,7 +44,7 @@ export function planFork(job: Original, records: readonly StepRecord[], fromName
     const obstacle = obstacleOf(step);
     if (obstacle === undefined) continue;
     const problem = `the earlier step ${showValue(step.name)} ${obstacle}`;
-    throw ratchetError('FORK_REFUSED', job.id, fromName, step.name, problem);
+    throw ratchetError('FORK_REFUSED', job.id, from.name, step.name, problem);
   }
   const ended = earlier.filter(({ state }) => state !== 'open');
   // A false `ctx.changed` is recorded by a later replay, and may belong to code after `from`. So the fork decides anew.
@@ -45,6 +54,14 @@ export function planFork(job: Original, records: readonly StepRecord[], fromName
     copied: ended.filter(({ no }) => no <= lastNo),
     again: steps.filter(({ no, state, kind }) => no >= from.no || (state === 'open' && kind !== 'wait')),
   };
+}
+
+/** Returns the names of the steps that the job has recorded with one of these names in their option `formerly`. */
+function renamedFrom(records: readonly StepRecord[], names: readonly string[]): string[] {
+  return records
+    .filter(({ name }) => name.startsWith(FORMERLY))
+    .filter(({ value = '[]' }) => (JSON.parse(value) as string[]).some((former) => names.includes(former)))
+    .map(({ name }) => name.slice(FORMERLY.length));
 }
 
 /**

@@ -35,6 +35,7 @@ import { planKeys } from '../../store/rules/spooled-keys.js';
 import { controlledJobOf } from '../../store/rules/views.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
 import { StoreError } from '../../store/faults/store-fault.js';
+import { recordsToCopy } from '../../store/steps/copied-steps.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -75,6 +76,10 @@ export function insertJobs(
   );
   if (repeated)
     throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
+  // This throws if the original has changed, which must happen before the key's holder is canceled.
+  const fork = given[0]?.fork;
+  if (fork && results[0]?.outcome === 'created')
+    recordsToCopy(fork, jobs.get(fork.originalId)?.steps?.records ?? []);
   const withStatuses = (): Inserted[] => {
     const found = idsForStatus(given, results).flatMap((id) => jobs.get(id) ?? []);
     const statuses = new Map(found.map((one) => [one.id, { name: one.job.name, status: one.statusAt(now) }]));

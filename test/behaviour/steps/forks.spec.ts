@@ -56,6 +56,24 @@ describe('a fork', () => {
     });
   });
 
+  it('finds a renamed step by a list of names, and by a former name that the job has stored', async () => {
+    let isRenamed = false;
+    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+      isRenamed ? ctx.step('publish', () => 1, { formerly: 'send' }) : ctx.step('send', () => 1),
+    );
+    const old = await start();
+    await old.result();
+    isRenamed = true;
+    const recent = await start();
+    await recent.result();
+    const stepOf = async (id: string, from: string | string[]) =>
+      (await scheduler.get((await scheduler.fork(id, { from })).id))?.forkedFrom?.step;
+    for (const from of ['send', ['publish', 'send']])
+      expect([await stepOf(old.id, from), await stepOf(recent.id, from)]).toEqual(['send', 'publish']);
+    await expect(stepOf(old.id, ['publish', 'post'])).rejects.toThrow('a step named "publish" or "post".');
+    await expect(stepOf(old.id, [])).rejects.toThrow('cannot be an empty array');
+  });
+
   it('can be forked from a copied step, its own step or the first step, after its original is deleted', async () => {
     const { start, scheduler } = await bootFlow(apps, stepsNamed('a', 'b', 'c', 'd'));
     const original = await start();

@@ -88,7 +88,10 @@ export class JobInserter {
   /** The job is inserted first, because a refused job must leave nothing in the caller's transaction. */
   #fork(job: NewJob, steps: CopiedSteps, transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     return this.#within(transaction, async (inside) => {
-      const inserted = await this.#plain([{ ...job, version: job.version + STEPS_MARK }], inside);
+      const { fork: _, ...plain } = job;
+      const marked = [{ ...plain, version: job.version + STEPS_MARK }];
+      if (!transaction && isKeyed(job)) await this.session.app(setLockTimeout, [], inside);
+      const inserted = await (isKeyed(job) ? this.#insert(marked, inside) : this.#plain(marked, inside));
       if (inserted[0]?.outcome === 'created') await copySteps(this.session, job.id, steps, inside);
       return inserted;
     });

@@ -1,5 +1,6 @@
 /** Cases of `describeStoreContract` for forks: `StepStore.forkSource`, and the insert of a job with `NewJob.fork`. */
 import { STEPS_MARK } from '../../../../jobs/definition/steps.js';
+import type { NewJob } from '../../../../store/jobs/new-job.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type { CopiedSteps } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../jobs/bench.js';
@@ -64,6 +65,26 @@ export function describeForks({ it, expect }: Cases): void {
     const failure = await scene.jobs.insert([job]).catch((error: unknown) => error);
     expect(failure).toMatchObject({ kind: 'rolled_back' });
     expect([await scene.jobs.get(job.id), await scene.steps.steps(job.id)]).toEqual([undefined, []]);
+  });
+
+  it('copies records only for a fork that gets its business key, and spares the holder if the copy fails', async (scene) => {
+    const original = await scene.node.claimOne();
+    await write(scene, original, { records: [CHARGE] });
+    const holder = scene.node.job({ businessKey: 'chat' });
+    await scene.jobs.insert([holder]);
+    const insert = async (
+      onConflict: NewJob['onConflict'],
+      record: CopiedSteps['records'][number] = CHARGE,
+    ) => {
+      const job = scene.node.job({ businessKey: 'chat', onConflict, fork: copying(original, record) });
+      const [result] = await scene.jobs.insert([job]).catch(() => []);
+      const { status } = required(await scene.jobs.get(holder.id), 'the holder');
+      return [result?.outcome, (await scene.steps.steps(job.id)).length, status];
+    };
+    expect(await insert('reject')).toEqual(['held', 0, 'pending']);
+    expect(await insert('return')).toEqual(['existing', 0, 'pending']);
+    expect(await insert('replace', { name: 'gone', no: 2 })).toEqual([undefined, 0, 'pending']);
+    expect(await insert('replace')).toEqual(['created', 2, 'canceled']);
   });
 
   it('offers a fork no signal that its original has received', async (scene) => {
