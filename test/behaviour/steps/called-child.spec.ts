@@ -27,7 +27,8 @@ describe('the child of a ctx.call', () => {
     const Child = defineJob('child', policy);
     const { start } = await bootFlow(
       apps,
-      (ctx) => ctx.call('send', Child, undefined).catch((error: JobFailedError) => error.failure),
+      (ctx) =>
+        ctx.call('send', Child, undefined).catch((error: unknown) => (error as JobFailedError).failure),
       { more: { child: [Child, (_, ctx) => work(ctx)] } },
     );
     expect(await (await start()).result()).toMatchObject(failure);

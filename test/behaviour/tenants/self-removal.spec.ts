@@ -68,7 +68,7 @@ describe('removeTenant in a job of that tenant', () => {
       ...(await remove()),
       holder: await acme()
         .enqueue(Limited, undefined, key)
-        .catch((error: BusinessKeyHeldError) => error.holder),
+        .catch((error: unknown) => (error as BusinessKeyHeldError).holder),
     });
     await boot({ limited: [Limited, limited] });
     const job = await acme().enqueue(Limited, undefined, key);

@@ -62,7 +62,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     const first = await enqueue(1, { businessKey: 'b' });
     const second = await enqueue(2, { businessKey: 'b', onConflict: 'replace' });
     expect(ids()).toEqual([first, second]);
-    expect(canceled).toEqual([{ jobId: first, running: false }]);
+    expect(canceled).toEqual([{ jobId: first, running: false, reason: `superseded by ${second}` }]);
   });
 
   it("is emitted after the caller's commit, and not after a rollback", async () => {
