@@ -5,7 +5,7 @@ import type { JobRecords } from '../store/jobs/job-records.js';
 import { withRunningSteps } from '../store/rules/shown-steps.js';
 import { childId } from '../jobs/definition/batches.js';
 import { type CallValue, resultNameOf } from '../store/steps/call-records.js';
-import { CALL_RESULT, ENQUEUED, FORMERLY, NOTES, SENT, STARTED } from '../store/steps/step-store.js';
+import { CALL_RESULT, ENQUEUED, FORMERLY, NOTES, ONCE, SENT, STARTED } from '../store/steps/step-store.js';
 import { defined } from '../support/collections/defined.js';
 import { type JobInfo, jobInfo } from './job-info.js';
 
@@ -44,7 +44,7 @@ export async function* iteratePages(
 export function shownSteps(records: readonly StepInfo[]): StepInfo[] {
   const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
   // The hashes of the children's payloads are only for replays, and would bypass the `redact` hook.
-  const hidden = [ENQUEUED, SENT, FORMERLY, CALL_RESULT, STARTED];
+  const hidden = [ENQUEUED, SENT, FORMERLY, CALL_RESULT, STARTED, ONCE];
   const results = new Map(
     records.flatMap((record) => (record.name.startsWith(CALL_RESULT) ? [[record.name, record]] : [])),
   );

@@ -7,10 +7,19 @@ import { batchIdOf } from '../jobs/definition/batches.js';
 import { command } from '../store/findings/fixes.js';
 import { quoted } from '../store/findings/words.js';
 import { planRedrive } from '../store/rules/redrive-plan.js';
-import { ChildRedrives, type Repair, type WorkflowStore } from '../store/steps/child-redrives.js';
+import { callValueOf } from '../store/steps/call-records.js';
+import {
+  ChildRedrives,
+  type OnceWork,
+  type Repair,
+  type WorkflowStore,
+} from '../store/steps/child-redrives.js';
 
 /** `explain` must do a bounded amount of work, so it examines about this many nested workflows at most. */
 const MAX_EXAMINED = 100;
+
+/** The advice names at most this many steps or jobs in one sentence. */
+const MAX_NAMED = 3;
 
 export interface RedriveForecast {
   /** Set if a batch would fail again after the advised redrive. Says why, and what to do instead. */
@@ -49,8 +58,8 @@ async function describeRedrive(
 ): Promise<Pick<RedriveForecast, 'failsAgain' | 'effect'>> {
   const children = new ChildRedrives(store, MAX_EXAMINED);
   const workflow = await children.workflow(id);
-  const { restartsAt, toRunAgain, caught } = planRedrive(workflow?.records ?? []);
-  const { batches = [], failsAgain } = workflow ? await children.repairOf(workflow) : {};
+  const { restartsAt, toRunAgain, caught, onceKept } = planRedrive(workflow?.records ?? []);
+  const { batches = [], failsAgain, onceAgain = [] } = workflow ? await children.repairOf(workflow) : {};
   const count = batches.reduce((sum, { failed }) => sum + failed, 0);
   const stopped = toRunAgain.find(({ kind, no }) => kind === 'batch' && no < (restartsAt?.no ?? Infinity));
   // A job without steps is not listed as a workflow, and a child's parent may have started over or ended since.
@@ -59,6 +68,9 @@ async function describeRedrive(
   const whyFailsAgain = failsAgain && describeObstacle(id, failsAgain);
   const canceled = batches.reduce((sum, batch) => sum + batch.canceled, 0);
   const sentences = [
+    onceAgain.length > 0 &&
+      `A redrive repeats work that has \`atMostOnce\`: ${listOf(onceAgain.map((work) => describeOnce(id, work)))}. ` +
+        'Check the other system first, because that work may have taken effect, even if it ended with an error.',
     counts?.leftOut &&
       !counts.superseded &&
       "The job's parent was undone and enqueues a new batch when it is redriven, so this work may be done twice.",
@@ -70,6 +82,8 @@ async function describeRedrive(
     stopped && `The batch of step ${quoted(stopped.name)} was stopped, and will be enqueued again.`,
     restartsAt && `The workflow will start over from its first undone step, ${quoted(restartsAt.name)}.`,
     !workflow && counts?.startOver && 'The workflow will start over from its first undone step.',
+    onceKept.length > 0 &&
+      `Because of \`atMostOnce\`, the job keeps the outcome of ${listOf(onceKept.map(({ name }) => `step ${quoted(name)}`))}, and does not run that work again.`,
     caught &&
       `The failed jobs of step ${quoted(caught.name)} stay failed, because the handler has continued after that batch. ` +
         'A redrive repairs a batch only if the job has failed with its `BatchFailedError`, or has that error as the `cause`.',
@@ -79,6 +93,19 @@ async function describeRedrive(
     failsAgain: whyFailsAgain,
     effect: sentences.map((sentence) => (sentence ? ` ${sentence}` : '')).join(''),
   };
+}
+
+function describeOnce(id: string, { jobId, step }: OnceWork): string {
+  const job = jobId === id ? `job ${id}` : `child job ${jobId}`;
+  if (!step) return `the handler of ${job}`;
+  const where = `step ${quoted(step.name)}${jobId === id ? '' : ` of ${job}`}`;
+  if (step.kind !== 'batch') return where;
+  return `${callValueOf(step) ? 'the child job' : 'all child jobs'} of ${where}`;
+}
+
+function listOf(items: readonly string[]): string {
+  const more = items.length > MAX_NAMED ? ` and ${items.length - MAX_NAMED} more` : '';
+  return items.slice(0, MAX_NAMED).join(', ') + more;
 }
 
 function describeObstacle(

@@ -150,6 +150,11 @@ export interface WorkflowCounts {
    * if jobs of the batch were canceled, as with `onFailure: 'failFast'`.
    */
   readonly failAgain?: number;
+  /**
+   * For `redrive`: the number of jobs that would start work with `atMostOnce` again, which is their handler, a step or a
+   * batch. This includes the jobs in `children`. The earlier run of that work may have taken effect.
+   */
+  readonly atMostOnce?: number;
 }
 
 /** The result of a preview. */

@@ -196,6 +196,8 @@ export class RatchetTester {
    *
    * A chunk that is not full runs when no other job is due. If `within` allows it, the chunk first waits for its `wait`.
    *
+   * The clock stands still while a handler runs. For work that hangs until its `timeout`, use `runNext` and `advance`.
+   *
    * @returns The executions in the order in which they ran. The array is empty if no job was due.
    * @throws `TESTING_ENDLESS_DRAIN` if a job is still due after `limit` executions.
    *

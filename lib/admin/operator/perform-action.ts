@@ -388,6 +388,7 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, ...others }: Wo
         : 'be undone. This number includes running child jobs',
     ) +
     childrenNote('Would first redrive', 'would', others) +
+    onceNote(others.atMostOnce) +
     leftOutNote('Would leave out', kind, others)
   );
 }
@@ -399,6 +400,12 @@ function childrenNote(verb: string, future: string, { children, failAgain }: Wor
       ? ` ${counted(failAgain, 'workflow')} ${future} fail again, because a batch has jobs that a redrive cannot repair, such as canceled jobs.`
       : '')
   );
+}
+
+function onceNote(count: number | undefined): string {
+  return count
+    ? ` ${counted(count, 'job')} would repeat work that has atMostOnce. Check the other system first, because that work may have taken effect, even if it ended with an error.`
+    : '';
 }
 
 function startOverNote(count: number | undefined): string {

@@ -381,6 +381,8 @@ export interface WorkflowPage {
   readonly after?: string | undefined;
   /** If true, only the jobs are listed that have the record of a failed batch. */
   readonly onlyParents?: boolean | undefined;
+  /** If true, `onlyParents` also lists the jobs with the note `@started`, or with a note that starts with `@once `. */
+  readonly alsoOnce?: boolean | undefined;
 }
 
 /** @inline */

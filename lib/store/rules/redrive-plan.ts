@@ -4,10 +4,8 @@
  */
 import { callValueOf } from '../steps/call-records.js';
 import { isCopied } from '../steps/copied-steps.js';
-import { NOTES, type StepRecord } from '../steps/step-store.js';
-
-/** The fields of a record that the plan needs. Only batches and the note `NOTES.escaped` need their `value`. */
-export type StepOutline = Pick<StepRecord, 'name' | 'no' | 'kind' | 'state' | 'value'>;
+import { NOTES, ONCE } from '../steps/step-store.js';
+import { escapedSteps, keptOnce, type StepOutline } from './once-work.js';
 
 export interface RedrivePlan<Step> {
   /** True if a compensation had failed. The job then only continues its undo, and the other fields are empty. */
@@ -20,23 +18,36 @@ export interface RedrivePlan<Step> {
   readonly reopened: readonly Step[];
   /** The reopened batches that made the job fail. Their failed children are redriven before the job. */
   readonly toRepair: readonly Step[];
+  /** The records in `toRunAgain` whose work has `atMostOnce`. */
+  readonly onceAgain: readonly Step[];
+  /** The steps and batches with `atMostOnce` that keep their outcome, although they would otherwise run again. */
+  readonly onceKept: readonly Step[];
   /** A batch whose failed jobs stay failed, in a job whose error names no step. The handler may have thrown because of them. */
   readonly caught?: Step | undefined;
 }
 
+const CONTINUES_UNDO: RedrivePlan<never> = {
+  continuesUndo: true,
+  restartsAt: undefined,
+  toRunAgain: [],
+  reopened: [],
+  toRepair: [],
+  onceAgain: [],
+  onceKept: [],
+};
+
 export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): RedrivePlan<Step> {
   const byName = new Map([...records].map((record) => [record.name, record]));
   const isUndone = byName.has(NOTES.undone);
-  if (byName.has(NOTES.undo) && !isUndone)
-    return { continuesUndo: true, restartsAt: undefined, toRunAgain: [], reopened: [], toRepair: [] };
+  if (byName.has(NOTES.undo) && !isUndone) return CONTINUES_UNDO;
   const steps = [...byName.values()].filter(({ name }) => !name.startsWith('@')).sort((a, b) => a.no - b.no);
   const restartsAt = steps.find(({ name }) => byName.has(`${NOTES.undo} ${name}`));
   const restartNo = restartsAt?.no ?? Infinity;
   const lastGoodNo = steps.findLast(({ state }) => state === 'succeeded')?.no ?? 0;
-  // Version 0.3.0 encrypted this list, which then arrives as a string if only the store has read it.
-  const listed: unknown = JSON.parse(byName.get(NOTES.escaped)?.value ?? '[]');
-  const escaped: unknown[] = Array.isArray(listed) ? listed : [];
-  const failed = steps.filter(
+  const escaped = escapedSteps([...byName.values()]);
+  const kept = new Set(keptOnce([...byName.values()]));
+  const repeatable = steps.filter((step) => !kept.has(step));
+  const failed = repeatable.filter(
     ({ state, no, name }) =>
       state === 'failed' && no < restartNo && (no > lastGoodNo || escaped.includes(name)),
   );
@@ -47,13 +58,16 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
   const reopened = failed.filter(keepsJobs);
   // The undo has stopped the batches that were still open, so those are enqueued again from scratch.
   const isStopped = ({ kind, state }: Step): boolean => isUndone && kind === 'batch' && state === 'open';
+  const toRunAgain = [
+    ...repeatable.filter((step) => step.no >= restartNo || isStopped(step)),
+    ...failed.filter((step) => !keepsJobs(step)),
+  ];
   return {
     continuesUndo: false,
     restartsAt,
-    toRunAgain: [
-      ...steps.filter((step) => step.no >= restartNo || isStopped(step)),
-      ...failed.filter((step) => !keepsJobs(step)),
-    ],
+    toRunAgain,
+    onceAgain: toRunAgain.filter(({ name }) => byName.has(ONCE + name)),
+    onceKept: steps.filter((step) => kept.has(step) && (step.no >= restartNo || step.no > lastGoodNo)),
     reopened,
     // If the job's error names the steps that caused it, the handler has caught the failure of any other batch.
     toRepair: reopened.filter(({ name }) => escaped.length === 0 || escaped.includes(name)),

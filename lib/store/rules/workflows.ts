@@ -8,6 +8,7 @@ import { defined } from '../../support/collections/defined.js';
 import type { FailedWorkflow } from '../jobs/job-control.js';
 import { NOTES, type StepRecord } from '../steps/step-store.js';
 import type { JobState } from './job-state.js';
+import { keptOnce } from './once-work.js';
 import type { StoredBatch } from './waits.js';
 
 type Records = readonly StepRecord[];
@@ -28,7 +29,8 @@ export function undoAfterRedrive(records: Records): JobState['undo'] {
 export function batchesToSendAgain(records: Records): string[] {
   if (!hasNote(records, NOTES.undo)) return [];
   const first = firstCompensated(records);
-  return batchesOf(records, ({ state, no }) => state === 'open' || no > first);
+  const kept = new Set(keptOnce(records));
+  return batchesOf(records, (record) => record.state === 'open' || (record.no > first && !kept.has(record)));
 }
 
 export function openBatchesOf(records: Records): string[] {

@@ -6,10 +6,12 @@
 import { batchIdOf } from '../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
-import type { FailedWorkflow, JobQuery } from '../jobs/job-control.js';
+import type { FailedWorkflow, JobQuery, WorkflowPage } from '../jobs/job-control.js';
 import type { JobRecords } from '../jobs/job-records.js';
-import { planRedrive, type RedrivePlan, type StepOutline } from '../rules/redrive-plan.js';
+import type { StepOutline } from '../rules/once-work.js';
+import { planRedrive, type RedrivePlan } from '../rules/redrive-plan.js';
 import { batchIdIn } from '../rules/workflows.js';
+import { STARTED } from './step-store.js';
 import { defined } from '../../support/collections/defined.js';
 
 export type WorkflowStore = Pick<
@@ -25,6 +27,20 @@ export interface Repair {
   readonly batches: readonly RepairedBatch[];
   /** Set if the parent will fail again. `step` is the parent's own batch, and the cause may lie in a nested batch. */
   readonly failsAgain?: ({ readonly step: string } & Obstacle) | undefined;
+  /** The work with `atMostOnce` that starts again, in the parent itself and in its redriven children. */
+  readonly onceAgain: readonly OnceWork[];
+}
+
+export interface OnceWork {
+  readonly jobId: string;
+  /** Undefined if the job itself has `atMostOnce`. */
+  readonly step?: StepOutline;
+}
+
+/** What the examination of a parent collects. */
+interface Found {
+  readonly batches: RepairedBatch[];
+  readonly onceAgain: OnceWork[];
 }
 
 interface RepairedBatch {
@@ -65,11 +81,11 @@ export class ChildRedrives {
     return (await this.store.failedWorkflows({ ids: [id] }, {})).workflows[0];
   }
 
-  /** Yields the repair of each parent that a redrive by this filter would redrive. */
-  async *repairsOf(query: JobQuery): AsyncGenerator<Repair> {
+  /** Yields the repair of each parent that a redrive by this filter would redrive. `alsoOnce` adds the jobs with `atMostOnce`. */
+  async *repairsOf(query: JobQuery, alsoOnce = false): AsyncGenerator<Repair> {
     this.within(query);
     const keys = new Set<string | undefined>();
-    for await (const page of this.#pages(query, true)) {
+    for await (const page of this.#pages(query, { onlyParents: true, alsoOnce })) {
       const hasLeftOut = await this.#leavesOut(page);
       for (const parent of page) {
         const { businessKey } = parent;
@@ -77,20 +93,28 @@ export class ChildRedrives {
         // If several failed jobs share a business key, only the first one is redriven.
         if (businessKey !== undefined && keys.has(businessKey)) continue;
         keys.add(businessKey);
-        if (!(await this.isKeyHeld(parent))) yield await this.repairOf(parent);
+        // A job without failed batches is only counted, which is not worth a query for each job.
+        const isOnlyCounted = alsoOnce && parent.batches.length === 0;
+        if (isOnlyCounted || !(await this.isKeyHeld(parent))) yield await this.repairOf(parent);
       }
     }
   }
 
   /** Returns the counts for the preview of a redrive by this filter. */
-  async count(query: JobQuery): Promise<Pick<WorkflowCounts, 'children' | 'failAgain'>> {
+  async count(query: JobQuery): Promise<Pick<WorkflowCounts, 'children' | 'failAgain' | 'atMostOnce'>> {
     let [children, failAgain] = [0, 0];
-    for await (const { batches, failsAgain } of this.repairsOf(query)) {
+    const onceIds = new Set<string>();
+    for await (const { batches, failsAgain, onceAgain } of this.repairsOf(query, true)) {
+      for (const { jobId } of onceAgain) onceIds.add(jobId);
       for (const { jobs, failed } of batches)
         children += Math.max(0, failed - (await this.countMatching(query, jobs)));
       if (failsAgain) failAgain += 1;
     }
-    return { ...(children > 0 && { children }), ...(failAgain > 0 && { failAgain }) };
+    return {
+      ...(children > 0 && { children }),
+      ...(failAgain > 0 && { failAgain }),
+      ...(onceIds.size > 0 && { atMostOnce: onceIds.size }),
+    };
   }
 
   /** Counts the failed jobs of the batch that match the filter themselves. */
@@ -106,8 +130,8 @@ export class ChildRedrives {
   }
 
   async repairOf(parent: FailedWorkflow): Promise<Repair> {
-    const batches: RepairedBatch[] = [];
-    return { batches, failsAgain: await this.#examine(parent, planRedrive(parent.records), batches) };
+    const found: Found = { batches: [], onceAgain: [] };
+    return { ...found, failsAgain: await this.#examine(parent, planRedrive(parent.records), found) };
   }
 
   /**
@@ -127,12 +151,14 @@ export class ChildRedrives {
     return { id: higher?.id ?? parent.id, replaces: replaces || higher?.replaces === true };
   }
 
-  /** Adds the parent's batches to `found`, and returns the first of them that will fail again. */
+  /** Adds the parent's batches and its work with `atMostOnce` to `found`, and returns the first batch that will fail again. */
   async #examine(
     parent: FailedWorkflow,
-    { toRepair }: RedrivePlan<StepOutline>,
-    found: RepairedBatch[],
+    { toRepair, onceAgain }: RedrivePlan<StepOutline>,
+    found: Found,
   ): Promise<Repair['failsAgain']> {
+    if (parent.records.some(({ name }) => name === STARTED)) found.onceAgain.push({ jobId: parent.id });
+    for (const step of onceAgain) found.onceAgain.push({ jobId: parent.id, step });
     let failsAgain: Repair['failsAgain'];
     for (const record of toRepair) {
       const batch = parent.batches.find(({ id }) => id === batchIdIn(record));
@@ -144,7 +170,7 @@ export class ChildRedrives {
 
   async #obstacleOf(
     { id: batchId, status, failed, canceled, maxFailures = Infinity }: FailedWorkflow['batches'][number],
-    found: RepairedBatch[],
+    found: Found,
   ): Promise<Obstacle | undefined> {
     if (this.#obstacles.has(batchId)) return this.#obstacles.get(batchId);
     const jobs = { ...this.#scope, batchId };
@@ -152,7 +178,7 @@ export class ChildRedrives {
     // A child stays failed if it belongs to another tenant, only continues its undo, or has a batch that fails again.
     let lost = canceled + Math.max(0, failed - redriven);
     let cause: Obstacle | undefined = canceled > maxFailures ? { canceled } : undefined;
-    for await (const page of redriven > 0 ? this.#pages(jobs, false) : []) {
+    for await (const page of redriven > 0 ? this.#pages(jobs, { onlyParents: false }) : []) {
       for (const child of page) {
         this.isCut ||= (this.#examinedCount += 1) > this.maxExamined;
         if (this.isCut) break;
@@ -163,7 +189,7 @@ export class ChildRedrives {
       }
       if (this.isCut) break;
     }
-    if (redriven > 0) found.push({ jobs, failed: redriven, canceled });
+    if (redriven > 0) found.batches.push({ jobs, failed: redriven, canceled });
     // Only the redrive of a child reopens a batch that has ended.
     const willFail = lost > maxFailures || (status === 'failed' && redriven === 0);
     const obstacle = willFail ? (cause ?? { canceled }) : undefined;
@@ -176,10 +202,10 @@ export class ChildRedrives {
     return counts.leftOut !== undefined;
   }
 
-  async *#pages(query: JobQuery, onlyParents: boolean): AsyncGenerator<readonly FailedWorkflow[]> {
+  async *#pages(query: JobQuery, which: WorkflowPage): AsyncGenerator<readonly FailedWorkflow[]> {
     let after: string | undefined;
     do {
-      const page = await this.store.failedWorkflows(query, { after, onlyParents });
+      const page = await this.store.failedWorkflows(query, { ...which, after });
       if (page.workflows.length > 0) yield page.workflows;
       after = page.next;
     } while (after !== undefined);

@@ -44,6 +44,9 @@ export const RUNNING = '@running ';
 /** The note which says that the handler of a job with `atMostOnce` has been started. */
 export const STARTED = '@started';
 
+/** A step with `atMostOnce`, and a batch of jobs with that option, have a note with this prefix and their name. */
+export const ONCE = '@once ';
+
 /** The notes that list a handler's calls to Ratchet outside its steps have this prefix, and then a number. */
 export const ENQUEUED = '@enqueued ';
 

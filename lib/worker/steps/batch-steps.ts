@@ -15,7 +15,7 @@ import { answerOfCall, endedCall } from './child-calls.js';
 import { copiedPages } from './copied-batches.js';
 import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
-import { BATCH_BRANCH, endOf } from './records.js';
+import { BATCH_BRANCH, endOf, onceNote } from './records.js';
 import { RecordedSentNotes } from './sent-notes.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
 
@@ -42,8 +42,8 @@ export class BatchSteps {
    *
    * @throws Halt if the execution ends first.
    */
-  async run(name: string, send: SendBatch): Promise<StepRecord> {
-    const open = await this.replay.busy(() => this.#send(name, send));
+  async run(name: string, send: SendBatch, definition: JobDefinition): Promise<StepRecord> {
+    const open = await this.replay.busy(() => this.#send(name, send, definition));
     const batchId = this.#idOf(name);
     const [ended] = await this.#recordEnd(name, async () => {
       const end = await this.parts.node.batches.endOf(batchId);
@@ -55,7 +55,7 @@ export class BatchSteps {
 
   /** Works like `run` for a `ctx.call`. The second record has the child's result, if the call has succeeded. */
   async runCall(name: string, send: SendBatch, definition: JobDefinition): Promise<EndedRecords> {
-    const open = await this.replay.busy(() => this.#send(name, send, definition.name));
+    const open = await this.replay.busy(() => this.#send(name, send, definition, definition.name));
     return this.#recordEnd(name, async () => {
       const job = await this.parts.node.batches.childOf(this.#idOf(name));
       if (job === 'live') return undefined;
@@ -121,7 +121,12 @@ export class BatchSteps {
   }
 
   /** @param jobName - The name of the child of a `ctx.call`. */
-  async #send(name: string, send: SendBatch, jobName?: string): Promise<StepRecord> {
+  async #send(
+    name: string,
+    send: SendBatch,
+    { atMostOnce }: JobDefinition,
+    jobName?: string,
+  ): Promise<StepRecord> {
     const { replay } = this;
     const { job, context } = this.parts;
     const known = replay.records.get(name);
@@ -129,7 +134,7 @@ export class BatchSteps {
       ...replay.records.begin(name, 'batch'),
       value: JSON.stringify({ batchId: newBatchId(), jobName }),
     };
-    if (!known) await replay.write({ records: [open], undo: 'owed' });
+    if (!known) await replay.write({ records: atMostOnce ? [open, onceNote(open)] : [open], undo: 'owed' });
     if (replay.records.get(endOf(name))) return open;
     // Treat the code that yields the children's payloads as part of a step, so that it cannot call `ctx.step`. That
     // code does not run again when the job is replayed, so a replay would never reach a step inside it.

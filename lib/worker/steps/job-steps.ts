@@ -353,7 +353,7 @@ export class JobSteps {
       if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
       const send = this.parts.node.batches.prepare(label, definition, payloads, options);
       return this.#startNewWork(request, answerOf, async () => {
-        const ended = await this.#batches.run(name, send);
+        const ended = await this.#batches.run(name, send, definition);
         this.#ended(ended);
         return ended;
       });

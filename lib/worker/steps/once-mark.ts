@@ -6,7 +6,7 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
-import { owedNote } from './records.js';
+import { onceNote, owedNote } from './records.js';
 import { Halt, type Replay } from './replay.js';
 import type { Step } from './step.js';
 import { failureValue } from './step-value.js';
@@ -55,8 +55,9 @@ export class OnceMark {
       error: `${error.name}: ${error.message}`,
       answerNo: answerNo + BEHIND_ALL_ANSWERS,
     };
+    const records = [mark, onceNote(record)];
     await replay.write(
-      step.compensate ? { records: [mark, owedNote(record)], undo: 'owed' } : { records: [mark] },
+      step.compensate ? { records: [...records, owedNote(record)], undo: 'owed' } : { records },
     );
     replay.records.put(record);
     if (replay.isOver()) throw new Halt();
@@ -74,6 +75,7 @@ export class OnceMark {
   liftIfUnused(): void {
     const { replay, record } = this;
     if (this.#state !== 'sent') return;
-    replay.inBackground(() => replay.write({ records: [], forget: [record.name, owedNote(record).name] }));
+    const forget = [record, onceNote(record), owedNote(record)].map(({ name }) => name);
+    replay.inBackground(() => replay.write({ records: [], forget }));
   }
 }

@@ -14,6 +14,7 @@ import {
   ENQUEUED,
   FORMERLY,
   NOTES,
+  ONCE,
   RETRY_WAIT,
   ROUND,
   SENT,
@@ -137,7 +138,7 @@ export class Records {
 
   /** The number of records that count against the limit of a job's steps. */
   get limitedCount(): number {
-    const free = [ENQUEUED, SENT, FORMERLY, CALL_RESULT, ITEMS, '@took '];
+    const free = [ENQUEUED, SENT, FORMERLY, ONCE, CALL_RESULT, ITEMS, '@took '];
     return this.#names(({ name }) => !free.some((prefix) => name.startsWith(prefix))).length;
   }
 
@@ -441,10 +442,15 @@ export function owedNote({ name, no }: StepRecord): StepRecord {
   return { ...noteRecord(owedOf(name)), no, compensates: true };
 }
 
+/** Returns the note which tells a redrive that this step or batch has `atMostOnce`. */
+export function onceNote({ name }: StepRecord): StepRecord {
+  return noteRecord(ONCE + name);
+}
+
 /** Returns the names of the internal records that must stay as long as this record does. */
 function notesOf(record: StepRecord): string[] {
   const call = callValueOf(record);
-  return [call ? resultNameOf(call.batchId) : owedOf(record.name)];
+  return [call ? resultNameOf(call.batchId) : owedOf(record.name), ONCE + record.name];
 }
 
 function bytesOf(record: StepRecord | undefined): number {

@@ -24,6 +24,23 @@ export const AT_MOST_ONCE_RULES: Rules = {
       }
   },
 
+  *'a step with atMostOnce that has succeeded starts again only if it was undone'(facts) {
+    for (const job of workflowsOf(facts))
+      for (const { claimSeq, steps } of job.endings)
+        for (const { name } of stepsOf(job.definition).filter(({ atMostOnce }) => atMostOnce)) {
+          if (!steps.some((step) => step.name === name && step.state === 'succeeded')) continue;
+          const again = worksOf(job.calls).find(({ at, call }) => at === name && call.claimSeq > claimSeq);
+          const wasUndone = job.endings.some(
+            (ending) =>
+              ending.claimSeq >= claimSeq &&
+              ending.claimSeq < (again?.call.claimSeq ?? 0) &&
+              ending.steps.some((step) => step.name === name && step.undone),
+          );
+          if (again && !wasUndone)
+            yield problem(`${name} started again in claim ${again.call.claimSeq}.`, job);
+        }
+  },
+
   *'an interrupted job with atMostOnce says that its outcome is unknown'(facts) {
     for (const job of onceJobsOf(facts))
       for (const [ending, executions] of livesOf(job)) {

@@ -5,6 +5,7 @@
 import { batchIdOf } from '../../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import type { FailedWorkflows, WorkflowPage } from '../../../store/jobs/job-control.js';
+import { hasOnceWork } from '../../../store/rules/once-work.js';
 import {
   batchesToSendAgain,
   failedBatchesOf,
@@ -74,11 +75,14 @@ export function countWorkflows(
 export function failedWorkflows(
   { batches }: MemoryData,
   failed: readonly MemoryJob[],
-  { onlyParents }: WorkflowPage,
+  { onlyParents, alsoOnce }: WorkflowPage,
 ): FailedWorkflows {
   const batchOf = (id: string) => [batches.byId.get(id)?.state, batches.progress(id)] as const;
+  const isListed = (records: StepRecord[]): boolean =>
+    (onlyParents ? failedBatchesOf(records) : records).length > 0 ||
+    (alsoOnce === true && hasOnceWork(records));
   const workflows = failed
-    .filter((job) => (onlyParents ? failedBatchesOf(recordsOf(job)) : recordsOf(job)).length > 0)
+    .filter((job) => isListed(recordsOf(job)))
     .map((job) => failedWorkflowOf(job.job, recordsOf(job), batchOf));
   return { workflows, next: undefined };
 }

@@ -17,6 +17,7 @@ import { supersededKey } from '../../../jobs/rules/superseded-keys.js';
 import { isUndoneWithoutKey } from '../../../store/rules/interrupts.js';
 import { afterAction } from '../../../store/rules/actions.js';
 import { holdAfterRedrive } from '../../../store/rules/dormancy.js';
+import { hasOnceWork } from '../../../store/rules/once-work.js';
 import { batchAfterRedrive } from '../../../store/rules/waits.js';
 import {
   batchesToSendAgain,
@@ -238,7 +239,7 @@ export async function countWorkflows(
 export async function failedWorkflows(
   database: Database,
   given: JobQuery,
-  { after, onlyParents }: WorkflowPage,
+  { after, onlyParents, alsoOnce }: WorkflowPage,
 ): Promise<FailedWorkflows> {
   const query = narrowedTo(['failed'], given);
   const filter = allOf(filterOf(query, database.now), HAS_STEPS);
@@ -254,7 +255,7 @@ export async function failedWorkflows(
   for await (const job of ids.length > 0 ? database.jobs.find({ _id: { $in: ids } }, options) : []) {
     const records = await readRecords(database, job);
     const batchIds = failedBatchesOf(records);
-    if (onlyParents && batchIds.length === 0) continue;
+    if (onlyParents && batchIds.length === 0 && !(alsoOnce && hasOnceWork(records))) continue;
     const stored = await findByIds(batchesOf(database), batchIds);
     const progress = batchIds.length > 0 ? await progressOfBatches(database, batchIds) : [];
     const batchOf = (id: string) =>

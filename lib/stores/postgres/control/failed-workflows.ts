@@ -9,7 +9,7 @@ import type {
   JobQuery,
   WorkflowPage,
 } from '../../../store/jobs/job-control.js';
-import { NOTES } from '../../../store/steps/step-store.js';
+import { NOTES, ONCE, STARTED } from '../../../store/steps/step-store.js';
 import { conditionOn, Parameters, tableOf, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { progressOfBatches } from '../steps/batches.js';
@@ -24,14 +24,15 @@ type Found = Omit<FailedWorkflow, 'batches'> & {
 export async function failedWorkflows(
   session: PostgresSession,
   query: JobQuery,
-  { after, onlyParents }: WorkflowPage,
+  { after, onlyParents, alsoOnce }: WorkflowPage,
 ): Promise<FailedWorkflows> {
   if (!tablesOf(query).includes('dead')) return { workflows: [], next: undefined };
   const { schema } = session;
   const parameters = new Parameters(session.offsetMs);
   const isFailedBatch = `r.kind = 'batch' and r.state = 'failed'`;
+  const orOnce = alsoOnce ? ` or r.name = '${STARTED}' or r.name like '${ONCE}%'` : '';
   const condition = `d.version > ${HASHED_KEYS_MARK} and ${conditionOn('dead', query, parameters)}
-     and ${hasRecord(schema, 'd.id', onlyParents ? isFailedBatch : 'true')}`;
+     and ${hasRecord(schema, 'd.id', onlyParents ? `(${isFailedBatch}${orOnce})` : 'true')}`;
   const source = sourceOf(query, after);
   const { matched, last } = matching('dead', tableOf(schema, 'dead'), query, source, condition, parameters);
   const text = `

@@ -16,7 +16,14 @@ import { tenantIn } from '../sql/job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import type { MakeStatement } from '../sql/statements.js';
-import { hasWorkToUndo, firstCompensated, hasUnfinishedUndo, hasNote, hasRecord } from '../sql/step-facts.js';
+import {
+  hasWorkToUndo,
+  firstCompensated,
+  hasUnfinishedUndo,
+  hasNote,
+  hasRecord,
+  isKeptOnce,
+} from '../sql/step-facts.js';
 
 /**
  * This value in `batch.redrives` marks a batch as superseded: its parent job was redriven, and will send a new batch.
@@ -36,11 +43,11 @@ export const batchIn = (step: string): string =>
  * Returns an SQL condition that is true if the parent job will replace the batch `b` with a new batch. This happens in
  * two cases:
  *
- * - The parent's undo has gone back to a point before the batch was sent.
+ * - The parent's undo has gone back to a point before the batch was sent, and `atMostOnce` does not keep the batch.
  * - The parent has started over, and no longer has a step record for the batch.
  */
 const isSuperseded = (schema: string): string => `(b.parent_id is not null and (b.redrives < 0 or coalesce(
-  (select ${hasNote(schema, 'b.parent_id', NOTES.undo)} and (s.state = 'open' or s.no > ${firstCompensated(schema, 'b.parent_id')}) is true
+  (select ${hasNote(schema, 'b.parent_id', NOTES.undo)} and (s.state = 'open' or s.no > ${firstCompensated(schema, 'b.parent_id')} and not ${isKeptOnce(schema, 's')}) is true
      from ${schema}.step s where s.job_id = b.parent_id and ${batchIn('s')} = b.id limit 1),
   ${hasRecord(schema, 'b.parent_id', 'true')})))`;
 

@@ -2,7 +2,7 @@
  * Contains the SQL conditions that read a job's step records, such as whether the job has compensations to run. Actions,
  * retention and `diagnose` share them, so that all three judge a workflow in the same way.
  */
-import { NOTES } from '../../../store/steps/step-store.js';
+import { NOTES, ONCE } from '../../../store/steps/step-store.js';
 
 export const hasRecord = (schema: string, jobId: string, condition: string): string =>
   `(select true from ${schema}.step r where r.job_id = ${jobId} and ${condition} limit 1) is not null`;
@@ -20,6 +20,19 @@ export const hasUnfinishedUndo = (schema: string, jobId: string): string =>
 export const firstCompensated = (schema: string, jobId: string): string => `(
   select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
      and u.no > (select coalesce(max(k.no), 0) from ${schema}.step k where k.job_id = ${jobId} and k.kind = 'commit'))`;
+
+/**
+ * Returns an SQL condition that is true if the batch in the row `step` has `atMostOnce`, and keeps its outcome when its job
+ * starts over. `keptOnce` in store/rules/once-work.ts has the same rule.
+ */
+export function isKeptOnce(schema: string, step: string): string {
+  const jobId = `${step}.job_id`;
+  const escaped = `coalesce((select e.value::jsonb from ${schema}.step e where e.job_id = ${jobId} and e.name = '${NOTES.escaped}'), '[]')`;
+  const hasEscaped = (row: string): string => `${escaped} @> to_jsonb(${row}.name)`;
+  const wentOn = `r.no > ${step}.no and r.name not like '@%' and (r.state = 'succeeded' or ${hasEscaped('r')})`;
+  return `(${hasRecord(schema, jobId, `r.name = '${ONCE}' || ${step}.name`)}
+    and (${step}.state = 'succeeded' or not ${hasEscaped(step)} and ${hasRecord(schema, jobId, wentOn)}))`;
+}
 
 /** Returns an SQL condition that is true if undoing the job compensates a step or stops a batch. */
 export const hasWorkToUndo = (schema: string, jobId: string): string =>

@@ -4,7 +4,7 @@
  */
 import { HELD_PREFIX } from '../../../../errors/step-errors.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
-import { NOTES } from '../../../../store/steps/step-store.js';
+import { NOTES, ONCE, STARTED } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../jobs/bench.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
 import {
@@ -228,6 +228,19 @@ export function describeUndo({ it, expect }: Cases): void {
     while (chunk.next && !idsOf(chunk.changed).includes(parent.id))
       chunk = await scene.jobs.control({ kind: 'redrive' }, {}, chunk.next);
     expect(await scene.jobs.count({ statuses: ['failed'] })).toBe(0);
+  });
+
+  it('failedWorkflows lists the jobs with atMostOnce beside the parents, if asked to', async (scene) => {
+    const ids: string[] = [];
+    for (const name of [STARTED, `${ONCE}publish`, 'plain']) {
+      const job = await scene.node.claimOne();
+      await write(scene, job, { records: [step(name, 0, { kind: 'note' })] });
+      await scene.node.settle(job, FINAL);
+      ids.push(job.id);
+    }
+    const list = async (alsoOnce: boolean) =>
+      idsOf((await scene.jobs.failedWorkflows({}, { onlyParents: true, alsoOnce })).workflows);
+    expect([await list(false), await list(true)]).toEqual([[], ids.slice(0, 2)]);
   });
 
   it('failedWorkflows lists the records and the failed batches of failed jobs', async (scene) => {

@@ -1,0 +1,207 @@
+/** Tests which work with `atMostOnce` a redrive repeats, and that `explain` and the previews say so beforehand. */
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
+import { Operator } from '../../../lib/admin/operator/operator.js';
+import { HandlerApps } from '../../support/handler-app.js';
+import { aborted, type FlowHandler } from './flows.js';
+import { bootFlow, failureOf } from './support.js';
+
+const apps = new HandlerApps();
+const ONCE = { atMostOnce: true } as const;
+const Publish = defineJob<string, string>('publish', ONCE);
+const Relay = defineJob('relay');
+const CHECK_FIRST = 'Check the other system first';
+const FAILED = { name: 'flow', status: 'failed' } as const;
+
+function drop(): never {
+  throw new TypeError('fetch failed');
+}
+
+/** Runs `handler` in a job that fails. A child `publish` throws if its text is `bad`, and `Relay` throws in its step. */
+async function bootFailed(handler: (...given: [...Parameters<FlowHandler>, isBroken: boolean]) => unknown) {
+  let isBroken = true;
+  const published: string[] = [];
+  const publish = (text: string) => (published.push(text), text === 'bad' && isBroken ? drop() : text);
+  const relay = (_: unknown, ctx: JobContext) => ctx.step('send', () => publish('bad'), ONCE);
+  const flow = await bootFlow(apps, (ctx, did) => handler(ctx, did, isBroken), {
+    policy: { maxRetries: 0 },
+    more: { publish: [Publish, publish], relay: [Relay, relay] },
+  });
+  const { scheduler } = flow;
+  const job = await flow.start();
+  expect(await failureOf(scheduler, job)).toBeDefined();
+  return {
+    ...flow,
+    job,
+    published,
+    advice: async (id = job.id) => (await scheduler.explain(id)).fix,
+    preview: () => scheduler.redrive(FAILED, { preview: true }),
+    repair: async () => {
+      isBroken = false;
+      await scheduler.redrive(job.id);
+      return scheduler.handle(job.id).result();
+    },
+  };
+}
+
+/** Runs `middle` between a step that is undone and a step that fails until the repair. */
+const bootUndone = (middle: FlowHandler) =>
+  bootFailed(async (ctx, did, isBroken) => {
+    await ctx.step('upload', () => did('upload'), { compensate: () => did('delete') });
+    const result = await middle(ctx, did);
+    await ctx.step('log', () => undefined);
+    await ctx.step('notify', () => {
+      if (isBroken) throw new UnrecoverableError('broken');
+    });
+    return result;
+  });
+
+describe('a redrive after a complete undo', () => {
+  it('keeps the result of a step with atMostOnce, through any number of redrives', async () => {
+    const { scheduler, job, done, advice, preview, repair } = await bootUndone((ctx, did) =>
+      ctx.step('publish', () => did('publish'), ONCE),
+    );
+    expect(await advice()).toContain('keeps the outcome of step "publish"');
+    expect(await advice()).not.toContain(CHECK_FIRST);
+    expect(await preview()).toEqual({ matched: 1, startOver: 1 });
+    await scheduler.redrive(job.id);
+    expect(await failureOf(scheduler, scheduler.handle(job.id))).toContain('broken');
+    expect(await repair()).toBe('publish');
+    expect(done).toEqual(['upload', 'publish', 'delete', 'upload', 'delete', 'upload']);
+    expect((await scheduler.steps(job.id)).map(({ name }) => name)).not.toContain('@once publish');
+  });
+
+  it('replays the kept step after a later wait', async () => {
+    const { done, repair } = await bootUndone(async (ctx, did) => {
+      await ctx.sleep('before', 1);
+      const result = await ctx.step('publish', () => did('publish'), ONCE);
+      await ctx.call('after', Publish, 'good');
+      await ctx.sleep('later', 1);
+      return result;
+    });
+    expect([await repair(), done]).toEqual(['publish', ['upload', 'publish', 'delete', 'upload']]);
+  });
+
+  it('lets the handler take a path without the kept step', async () => {
+    const { repair } = await bootUndone(async (ctx, did) => {
+      const isFirst = await ctx.step('decide', () => ctx.execution === 1);
+      return isFirst ? ctx.step('publish', () => did('publish'), ONCE) : 'skipped';
+    });
+    expect(await repair()).toBe('skipped');
+  });
+
+  it('repeats a step with atMostOnce that was itself undone, and says so', async () => {
+    const { done, advice, repair } = await bootUndone((ctx, did) =>
+      ctx.step('publish', () => did('publish'), { ...ONCE, compensateAlways: () => did('retract') }),
+    );
+    expect(await advice()).toContain('repeats work that has `atMostOnce`: step "publish"');
+    await repair();
+    expect(done).toEqual(['upload', 'publish', 'retract', 'delete', 'upload', 'publish']);
+  });
+
+  it('keeps an unknown outcome that the handler has caught', async () => {
+    const { done, advice, repair } = await bootUndone((ctx, did) =>
+      ctx
+        .step('publish', ({ signal }) => (did('publish'), aborted(signal)), { ...ONCE, timeout: 20 })
+        .catch((error: unknown) => (error as StepFailedError).failure.code),
+    );
+    expect(await advice()).not.toContain(CHECK_FIRST);
+    expect([await repair(), done]).toEqual(['OUTCOME_UNKNOWN', ['upload', 'publish', 'delete', 'upload']]);
+  });
+
+  it('keeps the result of a call of a job with atMostOnce', async () => {
+    const { published, repair } = await bootUndone((ctx) => ctx.call('publish', Publish, 'good'));
+    expect([await repair(), published]).toEqual(['good', ['good']]);
+  });
+
+  it('keeps the caught failure of a call, and does not take its child for replaced', async () => {
+    const { scheduler, published, repair } = await bootUndone((ctx) =>
+      ctx.call('publish', Publish, 'bad').catch(() => 'caught'),
+    );
+    expect(await scheduler.redrive({ name: Publish }, { preview: true })).toEqual({
+      matched: 1,
+      atMostOnce: 1,
+    });
+    expect([await repair(), published]).toEqual(['caught', ['bad']]);
+  });
+
+  it('keeps a batch of jobs with atMostOnce that has succeeded', async () => {
+    const { scheduler, published, repair } = await bootUndone(async (ctx) => {
+      return (await ctx.all('publish', Publish, ['good', 'bad'], { onFailure: 'continue' })).succeeded;
+    });
+    expect(await scheduler.redrive({ name: Publish }, { preview: true })).toEqual({
+      matched: 1,
+      atMostOnce: 1,
+    });
+    expect([await repair(), published.toSorted()]).toEqual([1, ['bad', 'good']]);
+  });
+
+  it('replaces the child with atMostOnce that made the job fail, and says so', async () => {
+    const { scheduler, published, advice, repair } = await bootUndone((ctx) =>
+      ctx.call('publish', Publish, 'bad'),
+    );
+    expect(await advice()).toContain(`the child job of step "publish". ${CHECK_FIRST}`);
+    expect(await scheduler.redrive({ name: Publish }, { preview: true })).toEqual({ matched: 1, leftOut: 1 });
+    expect([await repair(), published]).toEqual(['bad', ['bad', 'bad']]);
+  });
+});
+
+describe('a redrive without an undo', () => {
+  it('names the step with atMostOnce whose ordinary error made the job fail', async () => {
+    const { done, advice, preview, repair } = await bootFailed((ctx, did, isBroken) =>
+      ctx.step('publish', () => (did('publish'), isBroken && drop()), ONCE),
+    );
+    expect(await advice()).toContain(`step "publish". ${CHECK_FIRST}`);
+    expect(await preview()).toEqual({ matched: 1, atMostOnce: 1 });
+    await repair();
+    expect(done).toEqual(['publish', 'publish']);
+  });
+
+  it("warns in the operator's previews for one job and for a filter", async () => {
+    const { app, job } = await bootFailed((ctx) => ctx.step('publish', drop, ONCE));
+    const operator = app.get(Operator, { strict: false });
+    const [one, all] = [
+      await operator.preview({ kind: 'redrive', id: job.id }),
+      await operator.preview({ kind: 'redrive', filter: FAILED }),
+    ];
+    expect(one.sentence).toContain(`step "publish". ${CHECK_FIRST}`);
+    expect(all.sentence).toContain(`1 job would repeat work that has atMostOnce. ${CHECK_FIRST}`);
+  });
+
+  it('keeps the caught failure of a step with atMostOnce if the next step made the job fail', async () => {
+    const { done, preview, repair } = await bootFailed(async (ctx, did, isBroken) => {
+      await ctx.step('publish', () => (did('publish'), drop()), ONCE).catch(() => undefined);
+      await ctx.step('ask', () => (did('ask'), isBroken && drop()));
+    });
+    expect(await preview()).toEqual({ matched: 1 });
+    await repair();
+    expect(done).toEqual(['publish', 'ask', 'ask']);
+  });
+
+  it('names a job with atMostOnce that has thrown', async () => {
+    const { scheduler, advice } = await bootFailed(drop);
+    const job = await scheduler.enqueue(Publish, 'bad');
+    await failureOf(scheduler, job);
+    expect(await advice(job.id)).toContain(`the handler of job ${job.id}. ${CHECK_FIRST}`);
+    expect(await advice()).not.toContain(CHECK_FIRST);
+    expect(await scheduler.redrive({ status: 'failed' }, { preview: true })).toEqual({
+      matched: 2,
+      atMostOnce: 1,
+    });
+  });
+
+  it.each([
+    ['the handler', (ctx: JobContext) => ctx.call('child', Publish, 'bad')],
+    ['step "send"', (ctx: JobContext) => ctx.call('child', Relay, undefined)],
+  ])('names %s of the child that it repairs, and counts that child once', async (what, handler) => {
+    const { scheduler, job, advice, preview } = await bootFailed(handler);
+    const [child] = (await scheduler.find({ name: [Publish, Relay] })).jobs;
+    for (const id of [job.id, child!.id])
+      expect(await advice(id)).toContain(`${what} of child job ${child!.id}. ${CHECK_FIRST}`);
+    expect(await preview()).toEqual({ matched: 1, children: 1, atMostOnce: 1 });
+    expect(await scheduler.redrive({ status: 'failed' }, { preview: true })).toEqual({
+      matched: 2,
+      atMostOnce: 1,
+    });
+  });
+});
