@@ -1335,7 +1335,7 @@ create table "ratchet".inbox (
   -- The tenant that has sent the signal, or the empty string.
   tenant text collate "C" not null default ''::text,
   payload json not null,
-  -- The job to enqueue if the key has no live job. Null once the signal is read.
+  -- The job to enqueue if the key has no live job.
   start text,
   at timestamptz not null,
   -- 0 the job has yet to be woken, 1 unread, 2 unread and set aside for the next job of the key, 3 read.
@@ -1354,6 +1354,7 @@ create table "ratchet".inbox (
 create index inbox_active on "ratchet".inbox (inbox, no) where state < 2;
 create index inbox_at on "ratchet".inbox (at) where state >= 2;
 create index inbox_new on "ratchet".inbox (inbox) where state = 0;
+create index inbox_reader on "ratchet".inbox (job_id) where state = 3;
 create index inbox_tenant on "ratchet".inbox (tenant) where tenant <> ''::text;
 create index inbox_unread on "ratchet".inbox (inbox, no) where state < 3;
 

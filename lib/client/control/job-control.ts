@@ -14,6 +14,7 @@ import { newId } from '../../support/randomness.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import { jobStorage } from '../../jobs/current-job.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { InstanceRoute } from '../../jobs/rules/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../../jobs/job-filter.js';
 import { ACTS_ON, leavesOutWaiting, TERMINAL_STATUSES } from '../../jobs/job-status.js';
@@ -32,6 +33,7 @@ import {
 } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { LIMITS_LANE } from '../../store/limits/limit-store.js';
+import { lastOfChain } from './chain-end.js';
 import { isLockTimeout } from '../../store/faults/store-fault.js';
 import {
   isSingleJob,
@@ -76,6 +78,10 @@ export type ControlStore = Pick<
  * locked after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
  */
 const MAX_TRIES = 5;
+/** How often a cancel by business key is tried in a transaction, if it changes no job. */
+const KEY_TRIES = 2;
+/** After a cancel by filter, this many of the newest live jobs are searched for successors. */
+const MAX_SUCCESSORS = 100;
 const REDRIVE = { kind: 'redrive' } as const;
 /** A cancel in a transaction waits only this long for a count, because the app's pool may have no further connection. */
 const SECOND_CONNECTION_MS = 2_000;
@@ -109,9 +115,10 @@ export class JobControl {
     target: unknown,
     options: unknown,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isSingleJob(call, target, options)
-      ? await this.#changeOne(call, action, readJobId(call, target))
-      : await this.bulk(call, action, target, options);
+    if (!isSingleJob(call, target, options)) return await this.bulk(call, action, target, options);
+    const change = (id: string): Promise<boolean> => this.#changeOne(call, action, id);
+    const id = readJobId(call, target);
+    return await (action.kind === 'cancel' ? this.#alongChain(id, change) : change(id));
   }
 
   async cancel(id: string): Promise<boolean> {
@@ -135,10 +142,45 @@ export class JobControl {
     const given = transaction ?? (this.#canCancelJoin(filter, rest) ? undefined : false);
     return await intake.choose({ name: 'scheduler.cancel', isAction: true }, given, async (chosen) => {
       if (!isPassed(chosen))
-        return id ? await this.cancel(id) : await this.bulk('cancel', { kind: 'cancel' }, target, rest);
-      const outcome = await this.#cancelWithin(intake, chosen, filter, rest);
-      return id ? outcome.changed > 0 : outcome;
+        return id
+          ? await this.#alongChain(id, (each) => this.cancel(each))
+          : await this.bulk('cancel', { kind: 'cancel' }, target, rest);
+      if (!id) return await this.#cancelWithin(intake, chosen, filter, rest);
+      const cancel = async (each: string) =>
+        (await this.#cancelWithin(intake, chosen, { id: each }, rest)).changed > 0;
+      // Open transactions may hold every connection of the app's pool.
+      return await this.#alongChain(id, cancel, SECOND_CONNECTION_MS);
     });
+  }
+
+  /** Applies an action to a job, or to its live successor if the job has called `ctx.continue`. */
+  async #alongChain(id: string, act: (id: string) => Promise<boolean>, readMs?: number): Promise<boolean> {
+    for (let current = id; !(await act(current));) {
+      const reading = lastOfChain(this.store, current);
+      const last =
+        readMs === undefined || (await within(realTime, readMs, reading)) ? await reading : undefined;
+      if (!last || last.id === current.toLowerCase() || last.endedAt) return false;
+      current = last.id;
+    }
+    return true;
+  }
+
+  /** A job can continue between a cancel's search and its write. Cancels the successors that match, and returns their number. */
+  async #cancelSuccessors(action: ControlAction, query: JobQuery): Promise<number> {
+    const live = narrowedTo(ACTS_ON.cancel, query);
+    const { jobs } = live.statuses?.length
+      ? await this.store.find(live, { limit: MAX_SUCCESSORS })
+      : { jobs: [] };
+    let count = 0;
+    for (const { id } of jobs.filter(({ metadata }) => extrasOf(metadata)?.chain))
+      if (await this.#alongChain(id, (each) => this.#changeOnce(action, each))) count += 1;
+    return count;
+  }
+
+  async #changeOnce(action: ControlAction, id: string): Promise<boolean> {
+    const { changed } = await this.store.control(action, { ids: [id] });
+    this.#notify(action, changed);
+    return changed.length > 0;
   }
 
   /** True if a cancel can join a transaction that was not passed to it. Warns if the cancel must commit separately. */
@@ -174,8 +216,13 @@ export class JobControl {
         const counting = this.#countWaiting(query);
         if (await within(realTime, SECOND_CONNECTION_MS, counting)) waiting = await counting;
       }
-      if (store.cancelWithin) return await store.cancelWithin(query, inside);
-      throw ratchetError('STORE_UNSUPPORTED', 'custom', 'cancel in a transaction', 'a cancelWithin method');
+      if (!store.cancelWithin)
+        throw ratchetError('STORE_UNSUPPORTED', 'custom', 'cancel in a transaction', 'a cancelWithin method');
+      // The holder of a key can continue while the cancel waits for its row. The next try then finds the successor.
+      for (let tries = 1; ; tries += 1) {
+        const step = await store.cancelWithin(query, inside);
+        if (!query.businessKeys || step.changed.length > 0 || tries === KEY_TRIES) return step;
+      }
     };
     const { matched, changed } = await changeWithin(intake, transaction, cancel, (step) =>
       this.#notify({ kind: 'cancel' }, step.changed),
@@ -250,7 +297,10 @@ export class JobControl {
     if (preview) return { ...(await this.#preview(action, query)), ...waiting };
     const chunks =
       action.kind === 'redrive' ? this.#redriveAll(query, signal) : this.#changeAll(action, query, signal);
-    return { ...(await this.#addUp(action.kind, signal, chunks)), ...waiting };
+    const outcome = { ...(await this.#addUp(action.kind, signal, chunks)), ...waiting };
+    if (action.kind !== 'cancel' || outcome.aborted || outcome.changed >= outcome.matched) return outcome;
+    const changed = outcome.changed + (await this.#cancelSuccessors(action, query));
+    return { ...outcome, changed, matched: Math.max(outcome.matched, changed) };
   }
 
   /** Rejects a move that would give a job a priority which is disabled in the job's lane. */

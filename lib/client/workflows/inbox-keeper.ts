@@ -4,13 +4,13 @@
  */
 import type { JobStatus } from '../../jobs/job-status.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
-import { successorIn } from '../../jobs/values/continuation.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { UnheldInbox } from '../../store/steps/inbox.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { newId } from '../../support/randomness.js';
+import { lastOfChain } from '../control/chain-end.js';
 import type { Intake } from '../enqueue/intake/intake.js';
 
 /**
@@ -41,7 +41,9 @@ export class InboxKeeper {
     const { inbox, newest, name: jobName, jobId, backlog, offered } = unheld;
     const key = bareKey(unheld.businessKey);
     try {
-      const fate = fateOfSignals(unheld, await this.#statusOf(jobId));
+      // A successor can end before any check has seen it, so the last job of the chain counts.
+      const job = jobId === undefined ? undefined : await lastOfChain(this.jobs, jobId);
+      const fate = fateOfSignals(unheld, job?.status);
       if (fate === 'start') {
         const startedId = await this.#start(unheld);
         if (startedId) await this.store.changeInbox({ inbox, newest, startedId, offered: backlog });
@@ -50,16 +52,6 @@ export class InboxKeeper {
     } catch (error) {
       this.logger.warn('SIGNALS_WITHOUT_JOB', { jobName, key, error });
     }
-  }
-
-  /** A successor can end before any check has seen it, so the last job of the chain counts. */
-  async #statusOf(firstId: string | undefined): Promise<JobStatus | undefined> {
-    let status: JobStatus | undefined;
-    for (let id = firstId; id !== undefined;) {
-      const job = await this.jobs.get(id);
-      [status, id] = [job?.status, successorIn(job?.result)];
-    }
-    return status;
   }
 
   /** Returns undefined if another job has taken the key meanwhile. */

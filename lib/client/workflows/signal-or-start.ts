@@ -133,6 +133,12 @@ function readOptions(signal: string, options: unknown, inTransaction: () => bool
           unknown.refuse('is not a known key. To drop repeats of a signal, pass id.');
       },
     });
+    if (read.job?.atMostOnce)
+      input
+        .at('job')
+        .refuse(
+          'cannot have atMostOnce, because such a job cannot wait for a signal. Set atMostOnce on its steps.',
+        );
     const given = Object.entries(options as object).filter(([key]) => JOB_OPTIONS.includes(key));
     return {
       ...read,

@@ -93,6 +93,7 @@ export interface Settlement {
 /**
  * The job that continues a job. The store inserts it in the commit that ends the job, without checking its business key,
  * which is that of the job. In the same commit, the store notes for the chain which signals the job has received.
+ * If a pause was requested for the job, the successor is paused.
  */
 export interface Successor {
   readonly job: NewJob;

@@ -62,8 +62,16 @@ export type InboxChange =
    * is not set aside if its `jobId` or `offered` has changed, because a job has then taken over the inbox.
    */
   | Pick<UnheldInbox, 'inbox' | 'newest' | 'jobId' | 'offered'>
-  /** A job that was redriven becomes the `jobId` of the newest unread signal, which is no longer set aside. */
-  | { readonly inbox: string; readonly redrivenId: string; readonly offered: string };
+  /**
+   * A job that was redriven becomes the `jobId` of the newest unread signal, which is no longer set aside. Before that, the
+   * signals that its waits in `forgotten` have read become unread again, if the claim `claimSeq` is still held.
+   */
+  | {
+      readonly inbox: string;
+      readonly redrivenId: string;
+      readonly offered: string;
+      readonly forgotten?: { readonly claimSeq: string; readonly steps: readonly string[] };
+    };
 
 /** Returns the id of an inbox, which is a UUID. */
 export function inboxOf(name: string, businessKey: string): string {

@@ -163,13 +163,15 @@ export class MemoryQueue implements JobQueue {
       (job ? recorded : lost).push(settlement.id);
       if (!job) continue;
       const firstTimer = settlement.steps === 'waits' ? job.steps?.firstTimer : undefined;
+      const { pauseRequested } = job.state;
       const change = afterOutcome(job.state, settlement, now, firstTimer);
       this.session.data.limits.keepPermits(job, settlement.keepPermitsMs, now);
       const failureJob = jobs.apply(job, change);
       if (failureJob) spawned.push({ lane: failureJob.state.lane, priority: failureJob.priority });
       if (settlement.successor) {
         this.session.data.steps.noteTaken(job, settlement.successor.chainId);
-        jobs.add(settlement.successor.job, now);
+        const next = jobs.add(settlement.successor.job, now);
+        if (pauseRequested) jobs.update(next, { status: 'paused', pausedAt: now });
       }
       if (change.undoCause) undoing.push(job.id);
       if (settlement.drop && change.state.status === 'succeeded') jobs.delete(job);

@@ -15,6 +15,7 @@ export const INBOX_COLLECTIONS: Record<'inbox' | 'signal_taken', CollectionPlan>
       where('unread', { unread: 1, at: 1, no: 1 }),
       where('active', { active: 1, at: 1, no: 1 }),
       where('isNew', { inbox: 1, isNew: 1 }),
+      where('step', { jobId: 1, step: 1 }),
       where('tenant', { tenant: 1 }),
       { name: 'at', key: { at: 1 } },
     ],

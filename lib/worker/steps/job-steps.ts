@@ -392,7 +392,7 @@ export class JobSteps {
     await replay.busy(async () => {
       replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
-      if (redrive) await adoptInbox(this.parts, replay).then(() => replay.write(redrive));
+      if (redrive) await adoptInbox(this.parts, replay, redrive.forget).then(() => replay.write(redrive));
       await this.#attempts.closeInterrupted();
       if (replay.records.get(`${ENQUEUED}0`)) await this.calls.load();
       await this.#batches.restoreResults();

@@ -3,6 +3,7 @@
  * matches signals. A wait that has lost a race must leave the signal to a later wait. The wait stays open, because the
  * handler may use its promise again. Every replay makes the same calls in the same order, so nothing here is stored.
  */
+import { IN_INBOX } from '../../store/steps/inbox.js';
 import type { OpenBranch } from '../../store/steps/step-store.js';
 import type { AnyCall } from './handler-calls.js';
 import type { Role } from './promise-uses.js';
@@ -82,9 +83,15 @@ export class LostWaits {
     const awaitedTurnNo = (): number => (turnNo ??= lastTurnNo());
     for (const branch of branches) {
       const wait = branch.source === undefined ? undefined : this.#byName.get(branch.step);
+      // A signal that stays in its inbox is never lost, so a loser does not take one on the chance that it is still used.
+      if (wait?.call.uses.hasLost && branch.source?.startsWith(IN_INBOX)) continue;
       if (!wait || this.#mayTakeSignal(wait, awaitedTurnNo)) first.push(branch);
       // A wait that only seems to have lost gets the signal if the job would otherwise wait for ever.
-      else if (ending.has(wait.name) || (!wait.call.uses.hasLost && wait.call.turn.no >= awaitedTurnNo()))
+      else if (
+        ending.has(wait.name)
+          ? this.#mayBeUsed(wait, branch)
+          : !wait.call.uses.hasLost && wait.call.turn.no >= awaitedTurnNo()
+      )
         last.push(branch);
     }
     return [...first, ...last];
@@ -98,13 +105,24 @@ export class LostWaits {
     const { uses, turn } = wait.call;
     if (uses.hasLost) {
       // A callback such as `() => (isApproved = true)` is still meant to run after the race.
-      const isLatest = wait.sources.every((source) => this.#bySource.get(source)?.at(-1) === wait);
-      return uses.hasCallback && isLatest && awaitedTurnNo() > turn.no && awaitedTurnNo() < Infinity;
+      return (
+        uses.hasCallback && this.#isLatest(wait) && awaitedTurnNo() > turn.no && awaitedTurnNo() < Infinity
+      );
     }
     const overtaker = this.#overtakerOf(wait);
     if (!overtaker) return true;
     if (overtaker.hasHiddenRival && awaitedTurnNo() === Infinity) return false;
     return !this.#isWaitedForAgain(wait, overtaker);
+  }
+
+  /** For a wait that seems to have lost, and whose timer has come. In a loop, the next round has replaced the wait. */
+  #mayBeUsed(wait: SignalWait, { source }: OpenBranch): boolean {
+    if (source?.startsWith(IN_INBOX)) return false;
+    return !wait.call.uses.hasLost || this.#isLatest(wait);
+  }
+
+  #isLatest(wait: SignalWait): boolean {
+    return wait.sources.every((source) => this.#bySource.get(source)?.at(-1) === wait);
   }
 
   /** A race between async functions is not visible. A wait may have lost one if a call that started together with it was answered first. */

@@ -10,18 +10,27 @@ import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Halt, type Replay } from './replay.js';
 
-/** @throws Halt if the execution ends during a database outage. */
+/**
+ * @param steps - The records that the redrive deletes. A wait among them returns its signal, whose work was undone or has failed.
+ * @throws Halt if the execution ends during a database outage.
+ */
 export async function adoptInbox(
   {
     job,
     node,
   }: { readonly job: ClaimedJob; readonly node: { readonly store: Pick<StepStore, 'changeInbox'> } },
   replay: Replay,
+  steps: readonly string[] = [],
 ): Promise<void> {
   const { id, name, businessKey, claimSeq } = job;
   if (businessKey === undefined || replay.records.undoCause) return;
   // No backlog and no other redrive has this text. So a decision from before the redrive cannot set the signals aside again.
-  const change = { inbox: inboxOf(name, businessKey), redrivenId: id, offered: `${id} claim ${claimSeq}` };
+  const change = {
+    inbox: inboxOf(name, businessKey),
+    redrivenId: id,
+    offered: `${id} claim ${claimSeq}`,
+    forgotten: { claimSeq, steps },
+  };
   await retry(
     () => (replay.isOver() ? Promise.reject(new Halt()) : inOwnContext(() => node.store.changeInbox(change))),
     { clock: realTime, delayMs: (error, failures) => (isOutage(error) ? faultDelayMs(failures) : undefined) },

@@ -99,6 +99,43 @@ describe('ctx.continue', () => {
     ]);
   });
 
+  it('is canceled by its business key, and by the id of its first job, in a loop without an end', async () => {
+    let looping = deferred();
+    const loop = (round: number, ctx: JobContext) => {
+      if (round === 3) looping.resolve();
+      return ctx.continue(round + 1);
+    };
+    const { scheduler } = await apps.boot({ count: [Count, loop] });
+    const start = async () => {
+      looping = deferred();
+      const job = await scheduler.enqueue(Count, 0, { businessKey: KEY });
+      return await looping.promise.then(() => job);
+    };
+    const live = () => scheduler.count({ status: ['pending', 'running'] });
+    for (const _ of upTo(4)) {
+      await start();
+      expect([await scheduler.cancel({ businessKey: KEY }), await live()]).toMatchObject([{ changed: 1 }, 0]);
+      expect([await scheduler.cancel((await start()).id), await live()]).toEqual([true, 0]);
+    }
+  });
+
+  it('pauses the successor of a job that was paused while it ran', async () => {
+    const [started, paused] = [deferred(), deferred()];
+    const handler = async (left: number, ctx: JobContext) => (
+      started.resolve(),
+      await paused.promise,
+      await count(left, ctx)
+    );
+    const { scheduler } = await apps.boot({ count: [Count, handler] });
+    const first = await scheduler.enqueue(Count, 1);
+    await started.promise;
+    await scheduler.pause(first.id);
+    paused.resolve();
+    await until(async () => (await scheduler.count({ status: 'paused' })) === 1);
+    await scheduler.resume({ status: 'paused' });
+    expect(await first.result()).toBe('done');
+  });
+
   it('never frees the business key between two jobs', async () => {
     const stop = deferred();
     let isStopped = false;

@@ -267,6 +267,54 @@ describe('scheduler.signalOrStart', () => {
     });
   });
 
+  it.each([
+    ['plain', (wait: Promise<number | null>) => wait],
+    ['mapped', (wait: Promise<number | null>) => wait.then((event) => event)],
+  ])('gives no signal to a %s wait that has lost a race, and whose timeout passes', async (_, use) => {
+    const [Other, Flow] = [defineSignal<number>('other'), defineJob<undefined, unknown[]>('flow')];
+    const flow = async (_payload: unknown, ctx: JobContext) => {
+      const got = [];
+      for (const round of upTo(4)) {
+        const waits = [Event, Other].map((signal) =>
+          ctx.waitForSignal(`${signal.name} ${round}`, signal, { timeout: 100 }),
+        );
+        got.push(await Promise.race(waits.map(use)));
+        await ctx.sleep(`pause ${round}`, 150);
+      }
+      return got;
+    };
+    const { scheduler: sender } = await apps.boot({}, { worker: false });
+    const [job] = await Promise.all(
+      [Other, Event, Other, Other].map((signal, at) =>
+        sender.signalOrStart(signal, at + 1, { job: Flow, businessKey: KEY }),
+      ),
+    );
+    await apps.boot({ flow: [Flow, flow] });
+    expect(await job!.result()).toEqual(upTo(4));
+  });
+
+  it('gives the signals of undone steps to the redriven job again', async () => {
+    const Flow = defineJob('flow', { maxRetries: 0 });
+    const log: number[] = [];
+    let broken = 3;
+    const flow = async (_: unknown, ctx: JobContext) => {
+      for (const round of upTo(4)) {
+        const event = await ctx.waitForSignal(`wait ${round}`, Event);
+        const book = () => (event === broken ? Promise.reject(new Error('broken')) : log.push(event));
+        await ctx.step(`book ${round}`, book, { compensate: () => log.push(-event) });
+      }
+    };
+    const { scheduler } = await apps.boot({ flow: [Flow, flow] });
+    const [job] = await Promise.all(
+      upTo(4).map((event) => scheduler.signalOrStart(Event, event, { job: Flow, businessKey: KEY })),
+    );
+    await expect(job!.result()).rejects.toThrow('broken');
+    broken = 0;
+    await scheduler.redrive(job!.id);
+    await job!.result();
+    expect(log).toEqual([1, 2, -2, -1, 1, 2, 3, 4]);
+  });
+
   it('stops starting a job that never receives its signal, and says so', async () => {
     const Deaf = defineJob('deaf');
     const deaf = jest.fn();
@@ -304,6 +352,7 @@ describe('scheduler.signalOrStart', () => {
     });
     await expect(send(1, { businessKey: undefined })).rejects.toThrow(/businessKey must be a string/);
     await expect(send(1, { job: 'account' })).rejects.toThrow(/job must be a job definition/);
+    await expect(send(1, { job: defineJob('once', { atMostOnce: true }) })).rejects.toThrow('on its steps');
     await expect(send(1, { key: 'k' })).rejects.toThrow('goes to the job of the businessKey');
     await expect(send(1, { idempotencyKey: 'k' })).rejects.toThrow('pass id');
     await expect(send(1, { delay: '1h' })).rejects.toThrow('delay');

@@ -174,6 +174,7 @@ export const SECTIONS: Sections = {
         unread:
           'Lists the unread signals of an inbox, oldest first. An inbox is a hash of the job name and the key.',
         active: 'Finds the unread signals that start a job if their key has none.',
+        step: 'Finds the signals that a job has read, for a redrive that repeats its waits.',
         isNew: 'Finds the signals whose job has yet to be woken.',
         tenant: 'Finds the signals that a tenant has sent, to remove them.',
         at: 'Finds old signals, for retention.',

@@ -355,7 +355,7 @@ export const SECTIONS: Sections = {
         id: 'A hash of the inbox, the tenant, the signal and its id, so that a repeat is dropped.',
         inbox: 'A hash of the job name and the business key.',
         tenant: 'The tenant that has sent the signal, or the empty string.',
-        start: 'The job to enqueue if the key has no live job. Null once the signal is read.',
+        start: 'The job to enqueue if the key has no live job.',
         state:
           '0 the job has yet to be woken, 1 unread, 2 unread and set aside for the next job of the key, 3 read.',
         job_id: 'The job that is to read the signal, or that has read it in the wait "step".',

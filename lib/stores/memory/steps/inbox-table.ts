@@ -73,7 +73,7 @@ export class InboxTable {
     const signal = this.#byIdentity.get(ref.slice(IN_INBOX.length));
     if (!signal) return undefined;
     if (signal.state === 'read') return signal.jobId === id && signal.step === step ? signal : undefined;
-    Object.assign(signal, { state: 'read', jobId: id, step, start: '' });
+    Object.assign(signal, { state: 'read', jobId: id, step });
     const unread = this.#unread.get(signal.inbox) ?? [];
     unread.splice(unread.indexOf(signal), 1);
     const newest = unread.at(-1);
@@ -101,6 +101,8 @@ export class InboxTable {
   }
 
   change(change: InboxChange): void {
+    if ('redrivenId' in change && change.forgotten)
+      this.#unreadAgain(change.inbox, change.redrivenId, change.forgotten);
     const unread = this.#unread.get(change.inbox) ?? [];
     const newest = unread.findLast(({ identity }) => 'redrivenId' in change || identity === change.newest);
     if (!newest) return;
@@ -125,6 +127,20 @@ export class InboxTable {
       else this.#unread.delete(inbox);
     }
     return deleted.length;
+  }
+
+  #unreadAgain(
+    inbox: string,
+    id: string,
+    { claimSeq, steps }: { claimSeq: string; steps: readonly string[] },
+  ): void {
+    if (!this.jobs.held({ id, claimSeq })) return;
+    const all = [...this.#byIdentity.values()].filter((signal) => signal.inbox === inbox);
+    for (const signal of all)
+      if (signal.state === 'read' && signal.jobId === id && steps.includes(signal.step ?? ''))
+        signal.state = 'known';
+    const unread = all.filter(({ state }) => state !== 'read');
+    if (unread.length > 0) this.#unread.set(inbox, unread);
   }
 
   retain(beforeMs: number): void {

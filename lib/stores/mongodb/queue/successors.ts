@@ -4,6 +4,7 @@
  */
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import type { Successor } from '../../../store/queue/exchange.js';
+import { afterAction } from '../../../store/rules/actions.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { documentOf } from '../insert/write-jobs.js';
@@ -33,7 +34,10 @@ export async function handOver(
         if (!change) return undefined;
         await noteTakenSignals(database, session, job._id, successor.chainId);
         const ended = await changeWithin(database, session, { before, change });
-        await database.jobs.insertOne(documentOf(database, successor.job), { session });
+        const next = documentOf(database, successor.job);
+        await database.jobs.insertOne(next, { session });
+        const pause = before.pauseRequested && afterAction(next, { kind: 'pause' }, database.now);
+        if (pause) await changeWithin(database, session, { before: next, change: pause });
         return ended;
       },
       LOCK_WAIT_MS,

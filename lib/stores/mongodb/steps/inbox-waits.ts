@@ -72,7 +72,7 @@ export async function readPosted(
     { _id: ref.slice(IN_INBOX.length), $or: [{ unread: { $exists: true } }, { jobId, step }] },
     {
       $set: { jobId, step },
-      $unset: { unread: true, active: true, isNew: true, start: true, offered: true },
+      $unset: { unread: true, active: true, isNew: true, offered: true },
     },
     { projection: { payload: 1, inbox: 1 }, session },
   );

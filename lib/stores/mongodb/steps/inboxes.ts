@@ -13,13 +13,14 @@ import {
   type UnheldInbox,
 } from '../../../store/steps/inbox.js';
 import type { CheckedInboxes } from '../../../store/steps/step-store.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { newId } from '../../../support/randomness.js';
 import { fewAtATime, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { CODE } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { HEAD } from '../jobs/job-document.js';
+import { fenceOf, HEAD } from '../jobs/job-document.js';
 import { requireFittingSignal, wakeJobs } from './signals.js';
 import { type InboxDocument, inboxesOf, NEWEST_FIRST, OLDEST_FIRST } from './step-documents.js';
 
@@ -110,6 +111,7 @@ export async function checkInboxes(database: Database, which: InboxesToCheck): P
 export async function changeInbox(database: Database, change: InboxChange): Promise<void> {
   const { inbox: active, offered } = change;
   if ('redrivenId' in change) {
+    if (change.forgotten) await unreadAgain(database, active, { id: change.redrivenId, ...change.forgotten });
     const update = { $set: { jobId: change.redrivenId, active, offered } };
     const options = { projection: { _id: 1 }, sort: NEWEST_FIRST, hint: 'unread' };
     const newest = await inboxesOf(database).findOne({ unread: active }, options);
@@ -150,6 +152,22 @@ export async function deleteOldPosts(
   return old[INBOX_PAGE - 1]?._id;
 }
 
+/** The rescue of the claim aborts the transaction, so a frozen node cannot return a signal that has been read again. */
+async function unreadAgain(
+  database: Database,
+  inbox: string,
+  { steps, ...claim }: ClaimRef & { readonly steps: readonly string[] },
+): Promise<void> {
+  const filter = { jobId: claim.id, step: { $exists: true, $in: steps } };
+  if (!(await inboxesOf(database).findOne(filter, { projection: { _id: 1 } }))) return;
+  const update = { $set: { unread: inbox, active: inbox }, $unset: { step: true } } as const;
+  const write = async (session: ClientSession): Promise<void> => {
+    if (await database.jobs.findOne(fenceOf(claim), { projection: { _id: 1 }, session }))
+      await inboxesOf(database).updateMany(filter, update, { session });
+  };
+  await database.transaction(write, undefined, claim);
+}
+
 async function readPage(database: Database, after = ''): Promise<string[]> {
   const options = {
     projection: { _id: 0, active: 1 },
@@ -181,7 +199,7 @@ async function readUnheld(database: Database, { _id, ...newest }: Newest): Promi
     inboxesOf(database).findOne({ _id }, { projection: { start: 1 } }),
     inboxesOf(database).find({ unread: newest.inbox }, options).toArray(),
   ]);
-  if (signal?.start === undefined) return [];
+  if (!signal) return [];
   const backlog = backlogOf(unread[0]?._id ?? '', unread.length);
   return [
     { ...newest, jobId: newest.jobId, offered: newest.offered, newest: _id, start: signal.start, backlog },

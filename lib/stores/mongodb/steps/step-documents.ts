@@ -51,7 +51,7 @@ export interface SignalDocument extends SignalScope {
 }
 
 /** A signal in the inbox of a business key. Its id is its identity. The optional fields decide which indexes list it. */
-export interface InboxDocument extends Omit<InboxSignal, 'to' | 'identity' | 'start'> {
+export interface InboxDocument extends Omit<InboxSignal, 'to' | 'identity'> {
   readonly _id: string;
   readonly inbox: string;
   readonly at: Date;
@@ -63,7 +63,6 @@ export interface InboxDocument extends Omit<InboxSignal, 'to' | 'identity' | 'st
   readonly active?: string;
   /** Set until the key's job has been woken. */
   readonly isNew?: true;
-  readonly start?: string;
   /** The job that is to read the signal, or that has read it in the wait `step`. */
   readonly jobId?: string | undefined;
   readonly step?: string;

@@ -133,7 +133,7 @@ ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled}, ${CANCELED_BY_HANDLER})
   returning ${withOwnKey('j', columnsWithMetadata('j', KEPT_FOR_REDRIVE, 'l.metadata'))}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
-            coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
+            coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped, j.pause_requested
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
 ${toHistory(schema, now)},
@@ -240,12 +240,12 @@ left_closed as (
  */
 function successors(schema: string, now: string): string {
   return `continuing as materialized (
-  select e.id, @successors::jsonb -> e.id::text as successor from succeeded e where @successors::jsonb -> e.id::text is not null
+  select e.id, e.pause_requested, @successors::jsonb -> e.id::text as successor from succeeded e where @successors::jsonb -> e.id::text is not null
 ),
 continued as (
   insert into ${schema}.job (${GIVEN}, ${LIMIT_COLUMNS}, id, lane, business_key, status, scheduled_at, created_at, payload)
   select ${columnsOf('n', `${GIVEN}, ${LIMIT_COLUMNS}`)}, n.id, n.lane, n.business_key,
-         case when n.line is null then ${STATUS.pending} else ${STATUS.waiting} end, ${now}, ${now},
+         case when c.pause_requested then ${STATUS.paused} when n.line is null then ${STATUS.pending} else ${STATUS.waiting} end, ${now}, ${now},
          case when c.successor -> 'large' is null then c.successor -> 'payload' end
     from continuing c cross join lateral jsonb_populate_record(null::${schema}.job, c.successor) n
   returning line, name

@@ -111,6 +111,7 @@ create table if not exists "ratchet".inbox (
 create index if not exists inbox_new on "ratchet".inbox (inbox) where state = 0;
 create index if not exists inbox_active on "ratchet".inbox (inbox, no) where state < 2;
 create index if not exists inbox_unread on "ratchet".inbox (inbox, no) where state < 3;
+create index if not exists inbox_reader on "ratchet".inbox (job_id) where state = 3;
 create index if not exists inbox_at on "ratchet".inbox (at) where state >= 2;
 create index if not exists inbox_tenant on "ratchet".inbox (tenant) where tenant <> '';
 

@@ -18,6 +18,7 @@ import type { PostgresSession } from '../session.js';
 import { INBOX, UNDO } from '../sql/job-codes.js';
 import { tenantIn } from '../sql/job-columns.js';
 import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql/statements.js';
+import { isHeld } from './records.js';
 import { streamsOf, WOKEN_STREAMS, wakingJobs } from './signals.js';
 
 /** SQL for the id of the job `j`, or null if the job is being undone, and so reads no more signals. */
@@ -167,8 +168,20 @@ update ${schema}.inbox i set state = least(i.state, ${INBOX.known}), job_id = $2
    select n.id from ${schema}.inbox n where n.inbox = $1::uuid and n.state < ${INBOX.read} order by n.inbox desc, n.no desc limit 1)`,
 });
 
+/** Parameters: `$1` the redriven job, `$2` its claim number, and `$3` the waits whose signals become unread. */
+const unreadAgain: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.inbox i set state = ${INBOX.known}, step = null
+ where i.job_id = $1::uuid and i.state = ${INBOX.read} and i.step = any ($3::text[])
+   and exists (select from (values ($1::uuid, $2::bigint)) g (id, seq) join ${schema}.job j on ${isHeld(schema)} for share of j)`,
+});
+
 export async function changeInbox(session: PostgresSession, change: InboxChange): Promise<void> {
   const { inbox, offered = null } = change;
+  if ('redrivenId' in change && change.forgotten) {
+    const { claimSeq, steps } = change.forgotten;
+    await session.pinned('service', unreadAgain, [change.redrivenId, claimSeq, steps]);
+  }
   if ('redrivenId' in change)
     await session.pinned('service', noteRedrive, [inbox, change.redrivenId, offered]);
   else if ('startedId' in change)

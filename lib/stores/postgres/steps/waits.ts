@@ -185,7 +185,7 @@ union all select f.id::text, 'ended', f.step, f.value::text from found f`;
 /** Returns the CTEs that mark the signals of inboxes as read, and make each job responsible for the rest of its inbox. */
 const readingPosted = (schema: string): string => `
 received as (
-  update ${schema}.inbox i set state = ${INBOX.read}, job_id = e.id, step = e.step, start = null, offered = null
+  update ${schema}.inbox i set state = ${INBOX.read}, job_id = e.id, step = e.step, offered = null
     from json_to_recordset($4::json) as e (id uuid, step text, branch text, posted uuid, answer int)
    where i.id = any (array[e.posted]) and e.id in (select id from held) is true and (i.state <> ${INBOX.read} or (i.job_id = e.id and i.step = e.step))
   returning e.id, e.step, e.branch, e.answer, i.payload, i.inbox, i.id as posted

@@ -107,6 +107,7 @@ create table if not exists $schema$.inbox (
 create index if not exists inbox_new on $schema$.inbox (inbox) where state = 0;
 create index if not exists inbox_active on $schema$.inbox (inbox, no) where state < 2;
 create index if not exists inbox_unread on $schema$.inbox (inbox, no) where state < 3;
+create index if not exists inbox_reader on $schema$.inbox (job_id) where state = 3;
 create index if not exists inbox_at on $schema$.inbox (at) where state >= 2;
 create index if not exists inbox_tenant on $schema$.inbox (tenant) where tenant <> '';
 
