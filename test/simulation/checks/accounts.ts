@@ -8,16 +8,25 @@ import { duplicatesIn } from './lists.js';
 const MAX_WAKE_MS = 500;
 
 export const ACCOUNT_RULES: Rules = {
-  *'an event is received by one wait, and handled by one step'({ history: { accounts, committed = [] } }) {
+  *'an event is received by one wait, and handled by one step, unless a redrive follows an undo'({
+    history: { accounts, committed = [] },
+  }) {
+    const returned = new Set(
+      accounts.receipts
+        .filter(({ jobId }) => wasUndoneAndRedriven(accounts, jobId))
+        .map(({ eventId }) => eventId),
+    );
     for (const [id, receipts] of Map.groupBy(accounts.receipts, ({ eventId }) => eventId)) {
       const waits = new Set(receipts.map(({ jobId, wait }) => `${wait} of ${jobId}`));
-      if (waits.size > 1) yield problem(`${id} was received by ${[...waits].join(' and ')}.`);
+      if (waits.size > 1 && !returned.has(id))
+        yield problem(`${id} was received by ${[...waits].join(' and ')}.`);
     }
     for (const [id, handlings] of Map.groupBy(accounts.handlings, ({ eventId }) => eventId))
-      if (new Set(handlings.map(({ stepKey }) => stepKey)).size > 1)
+      if (new Set(handlings.map(({ stepKey }) => stepKey)).size > 1 && !returned.has(id))
         yield problem(`${id} was handled under two idempotency keys.`);
     for (const write of duplicatesIn(committed.filter((each) => each.startsWith('event '))))
-      yield problem(`The step of ${write} was committed twice.`);
+      if (!returned.has(write.slice('event '.length)))
+        yield problem(`The step of ${write} was committed twice.`);
   },
 
   *'an event reaches only its own account and tenant, and not after a rollback'({ history, workload }) {
@@ -52,15 +61,15 @@ export const ACCOUNT_RULES: Rules = {
       if (isLive || endings.at(-1)?.status === 'failed') yield problem(`The job ${id} did not finish.`);
   },
 
-  *'a received event is handled, unless its job was canceled or undone'({ history }) {
-    const { receipts, handlings, jobs, compensations } = history.accounts;
+  *'a received event is handled, unless its job was canceled'({ history }) {
+    const { receipts, handlings, jobs } = history.accounts;
     for (const { eventId, jobId, atMs } of receipts) {
       const isHandled =
         history.committed?.includes(`event ${eventId}`) ?? handlings.some((each) => each.eventId === eventId);
       const endings = jobs.get(jobId)?.endings ?? [];
-      const wasUndone = compensations.some((each) => each.jobId === jobId);
-      // A frozen node gets the reply of its wait when the undo is long over.
-      if (!isHandled && endings.at(-1)?.status === 'succeeded' && !(wasUndone && endings.length > 1))
+      // A redrive returns the events of undone steps, and a later job that is then canceled may take them.
+      const wasPassedOn = receipts.some((other) => other.eventId === eventId && other.jobId !== jobId);
+      if (!isHandled && endings.at(-1)?.status === 'succeeded' && !wasPassedOn)
         yield problem(`${jobId} has received ${eventId} at ${atMs}, and succeeded without handling it.`);
     }
   },
@@ -116,6 +125,10 @@ export function strandedOf(accounts: AccountHistory): Posting[] {
       return status !== 'succeeded' && (stopMs >= fromMs || !startsJob) && isLast;
     });
   });
+}
+
+function wasUndoneAndRedriven({ compensations, jobs }: AccountHistory, id: string): boolean {
+  return compensations.some(({ jobId }) => jobId === id) && (jobs.get(id)?.endings.length ?? 0) > 1;
 }
 
 /** Returns the last moment at which the failure or cancel with this end can have begun. */
