@@ -15,7 +15,7 @@ export interface ForkPlan {
   readonly from: StepRecord;
   /** The handler's records that the fork takes over, in the order of their numbers. */
   readonly copied: readonly StepRecord[];
-  /** The records that the fork runs again: the earlier steps and batches without a result, `from`, and the later records. */
+  /** The records that the fork runs again: the earlier steps without a result, `from`, and the later records. */
   readonly again: readonly StepRecord[];
 }
 
@@ -93,6 +93,9 @@ function obstaclesIn(
   const mayUndo = job.status !== 'succeeded' && job.status !== 'canceled';
   return (step) => {
     const { name, no, state, compensates, isRolledBack, wroteRows, answerNo } = step;
+    // The fork would start new children, and those may repeat work that has `atMostOnce`.
+    if (state === 'open' && step.kind === 'batch')
+      return 'has not finished, so its child jobs would run again';
     // A fork has to run an open step anyway, unless later steps have used a result that was rolled back.
     if (state === 'open' && answerNo === undefined) return undefined;
     if (names.has(`${NOTES.undo} ${name}`)) return 'was undone';

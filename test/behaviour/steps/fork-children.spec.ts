@@ -1,6 +1,7 @@
 /** Tests that a fork has the results of its original's children, and never reaches those children. */
 import { describe, expect, it } from '@jest/globals';
 import { type BatchItem, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
@@ -82,14 +83,36 @@ describe('a fork of a parent', () => {
     expect(await fork.result()).toEqual(['x', 'xx', 'xxx']);
   });
 
-  it('has its own children for a batch that is open in the original, and cancels only those', async () => {
+  it('is refused while an earlier call is unfinished, so that a child with atMostOnce runs once', async () => {
+    const Publish = defineJob('publish', { atMostOnce: true });
+    const mayEnd = deferred();
+    let calls = 0;
+    const { start, scheduler } = await bootFlow(
+      apps,
+      (ctx) => Promise.all([ctx.call('publish', Publish, undefined), ctx.step('later', () => undefined)]),
+      { more: { publish: [Publish, () => ((calls += 1), mayEnd.promise)] } },
+    );
+    const original = await start();
+    await hasLeft(scheduler, original);
+    await expect(scheduler.fork(original.id, { from: 'later' })).rejects.toMatchObject({
+      code: 'FORK_REFUSED',
+      step: 'publish',
+    });
+    mayEnd.resolve();
+    await original.result();
+    await (await scheduler.fork(original.id, { from: 'later' })).result();
+    expect(calls).toBe(1);
+  });
+
+  it('has its own children if it starts from a batch that is open in the original, and cancels only those', async () => {
     const { start, scheduler } = await boot(async (ctx) => {
       await ctx.enqueue(Parked);
       await Promise.all([ctx.all('many', Parked, [undefined]), ctx.waitForSignal('answer', Answered)]);
     });
     const original = await start();
     await hasLeft(scheduler, original);
-    const fork = await scheduler.fork(original.id, { from: 'answer' });
+    await expect(scheduler.fork(original.id, { from: 'answer' })).rejects.toThrow('FORK_REFUSED');
+    const fork = await scheduler.fork(original.id, { from: 'many' });
     await until(async () => (await scheduler.count({ parentId: fork.id })) > 0);
     await scheduler.cancel(fork.id);
     await expect(fork.result()).rejects.toThrow('JOB_CANCELED');
