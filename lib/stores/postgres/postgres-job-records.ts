@@ -45,7 +45,8 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
         : given;
       const jobs = given.some(hasStatedKey) ? await withQueues(session, scoped, transaction) : scoped;
       const insert = jobs.some(({ onConflict }) => onConflict === 'interrupt')
-        ? () => insertInterrupting(session, jobs, transaction, (inside) => inserter.insert(jobs, inside))
+        ? () =>
+            insertInterrupting(session, jobs, transaction, (sent, inside) => inserter.insert(sent, inside))
         : () => inserter.insert(jobs, transaction);
       const answers = await session.withPartitions(insert, transaction);
       session.recentWrites.inserted(jobs, answers, !transaction);

@@ -25,18 +25,20 @@ const MAX_ROUNDS = 100;
 /** `$2` is the mark of the caller's transaction, or null. */
 const IS_OPEN = `($2::text is null or ${isInside('$2')})`;
 
+type MovedKey = Readonly<Record<'id' | 'oldKey' | 'newKey', string>>;
+
 /** `$1` lists the holders with their keys. A job that has ended or has given up its key since the insert is left out. */
 const giveUpKeys: MakeStatement = (schema) => ({
   text: `
 with taken as materialized (
-  select j.id from json_to_recordset($1::text::json) h (id uuid, key text) join ${schema}.job j on j.id = any (array[h.id])
+  select j.id, j.business_key from json_to_recordset($1::text::json) h (id uuid, key text) join ${schema}.job j on j.id = any (array[h.id])
    where (${bareKeyIn('j.business_key')} = h.key) is true and ${IS_OPEN} order by j.id for update of j
 )
 update ${schema}.job j
    set business_key = (select f.key from generate_series(1, 1000) n, concat(j.business_key, repeat(${SUPERSEDED_MARK_SQL}, n)) f (key)
                         where (select true from ${schema}.job o where o.business_key = f.key) is null limit 1)
   from taken t where j.id = any (array[t.id])
-returning j.id::text as id`,
+returning j.id::text as id, t.business_key as old_key, j.business_key as new_key`,
 });
 
 /** Setting `scheduled_at` fires the trigger `line_changed`, so that the job's key queue learns where the row is now. */
@@ -72,17 +74,19 @@ export async function insertInterrupting(
   session: PostgresSession,
   jobs: readonly NewJob[],
   transaction: StoreTransaction | undefined,
-  insert: (inside: StoreTransaction | undefined) => Promise<readonly Inserted[]>,
+  insert: (jobs: readonly NewJob[], inside: StoreTransaction | undefined) => Promise<readonly Inserted[]>,
 ): Promise<readonly Inserted[]> {
-  const results = await insert(transaction);
+  const results = await insert(jobs, transaction);
   if (!jobs.some((job, at) => holderToInterrupt(job, results[at]))) return results;
   if (!transaction)
-    return await ownTransaction(session, (own) => insertAndInterrupt(session, jobs, own, () => insert(own)));
+    return await ownTransaction(session, (own) =>
+      insertAndInterrupt(session, jobs, own, (sent) => insert(sent, own)),
+    );
   // A large insert would declare a second guard of the same name.
   const guarded = { ...transaction, unreported: undefined };
   return await withCommitGuard(session, transaction, () =>
-    insertAndInterrupt(session, jobs, transaction, () =>
-      insert(transaction.unreported ? guarded : transaction),
+    insertAndInterrupt(session, jobs, transaction, (sent) =>
+      insert(sent, transaction.unreported ? guarded : transaction),
     ),
   );
 }
@@ -98,15 +102,16 @@ async function insertAndInterrupt(
   session: PostgresSession,
   jobs: readonly NewJob[],
   transaction: StoreTransaction,
-  insert: () => Promise<readonly Inserted[]>,
+  insert: (jobs: readonly NewJob[]) => Promise<readonly Inserted[]>,
 ): Promise<readonly Inserted[]> {
   /** The successor of each job that has given up its key. */
   const successors = new Map<string, string>();
   const restore = async (ids: readonly string[]): Promise<void> => {
     if (ids.length > 0) await session.app(restoreKeys, [ids], transaction);
   };
+  let sent = jobs;
   for (let round = 0; round < MAX_ROUNDS; round += 1) {
-    const results = await insert();
+    const results = await insert(sent);
     if (results.every((result) => 'id' in result)) {
       // A call with the same idempotency key may have been committed since the round before.
       const created = new Set(results.flatMap(({ outcome, id }) => (outcome === 'created' ? id : [])));
@@ -127,11 +132,38 @@ async function insertAndInterrupt(
     const freed = new Set(rows.map(({ id }) => id));
     // The first of two jobs with one key takes that key, and the next round rejects the other job.
     for (const { id, successor } of holders) if (freed.delete(id)) successors.set(id, successor);
+    const moved = rows.map(
+      (row) => ({ id: row['id'], oldKey: row['old_key'], newKey: row['new_key'] }) as MovedKey,
+    );
+    sent = followingHolders(sent, results, moved, successors);
   }
   await restore([...successors.keys()]);
   const key = showValue(bareKey(jobs.find(({ onConflict }) => onConflict === 'interrupt')?.businessKey), 200);
   const message = `STORE_FAULT: The job was not enqueued, because other jobs kept taking the business key ${key}. Try again.`;
   throw new StoreError('rolled_back', message, undefined);
+}
+
+/**
+ * The jobs of a call take effect in their order. So a job that comes before a successor must still find the holder, and gets the
+ * key that this holder has now.
+ */
+function followingHolders(
+  jobs: readonly NewJob[],
+  results: readonly Inserted[],
+  moved: readonly MovedKey[],
+  successors: ReadonlyMap<string, string>,
+): NewJob[] {
+  const byId = new Map(moved.map((row) => [row.id, row]));
+  const byKey = new Map(moved.map((row) => [row.oldKey, row]));
+  const passed = new Set<string | undefined>();
+  return jobs.map((job, at) => {
+    passed.add(job.id);
+    const result = results[at];
+    const foundId = result?.outcome === 'held' ? result.holder : result && 'id' in result && result.id;
+    const row = byKey.get(job.businessKey ?? '') ?? (foundId ? byId.get(foundId) : undefined);
+    if (!row || bareKey(row.oldKey) !== bareKey(job.businessKey)) return job;
+    return passed.has(successors.get(row.id)) ? job : { ...job, businessKey: row.newKey };
+  });
 }
 
 async function cancelAndLink(

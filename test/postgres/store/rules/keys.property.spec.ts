@@ -42,7 +42,7 @@ type Step = typeof steps extends fc.Arbitrary<infer Value> ? Value : never;
 
 function newJob(
   play: Play,
-  { way, isScoped, isOldBuild, tenants, jobs }: Step,
+  { way, isScoped, isOldBuild, tenants }: Step,
   [given, no]: Step['jobs'][number],
 ): NewJob {
   const tenant = tenants[no % tenants.length] ?? (isScoped ? 'acme' : undefined);
@@ -50,11 +50,7 @@ function newJob(
   // If another name holds a key while the tenant holds its twin, PostgreSQL's index forbids a replacement that the rules allow.
   // So only the key c is shared between names, and no tenant replaces its job.
   const businessKey = given.businessKey && (given.hasOtherName ? 'c' : given.businessKey);
-  // PostgreSQL frees an interrupted job's key for the whole call, so it blames other jobs if that call has the key twice.
-  const isShared = jobs.some(
-    ([one]) => one !== given && one.businessKey && (one.hasOtherName ? 'c' : one.businessKey) === businessKey,
-  );
-  const wanted = (isSql || isShared) && given.onConflict === 'interrupt' ? 'replace' : given.onConflict;
+  const wanted = isSql && given.onConflict === 'interrupt' ? 'replace' : given.onConflict;
   const onConflict = businessKey === 'c' && tenant && wanted ? 'return' : wanted;
   const keyOf = (key: string) => (isScoped && tenant ? scopedKey(tenant, play.name(key)) : play.name(key));
   const debounceKey = given.businessKey || isSql ? undefined : given.debounceKey;
