@@ -3209,6 +3209,9 @@ begin
           -- A role that only enqueues cannot read the permits, so they have a statement of their own.
           if is_running and holds_both is not true and given @> '{"on_conflict":"replace"}' then
             is_running := exists (select from job j where j.id = holder_id and not is_awaiting(j.turns));
+          elsif not is_running and given ? 'interrupts' then
+            -- A job that waits may have left code behind that ignores its timeout, so its successor must wait too.
+            is_running := exists (select from job j where j.id = holder_id and j.executions > 0 and not is_awaiting(j.turns));
           end if;
           reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
                         when starts_with(holder_tenant, E'\x1f') then 'rejected unread businessKey ' || substr(holder_tenant, 2)

@@ -42,7 +42,8 @@ export async function explainJob(
 ): Promise<Explanation> {
   const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
   const { reasons, spoolReasons, store, scope } = caller.readers();
-  const why = await explain(reasons, text, spoolReasons, store, () =>
+  // Only a job that the caller may see leads to these steps.
+  const why = await explain(reasons, text, spoolReasons, { jobs: store, steps: steps.store }, () =>
     readSteps(caller, text, { results: 0 }),
   );
   return scope && why.reason === 'not_found'

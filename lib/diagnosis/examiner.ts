@@ -58,19 +58,19 @@ export async function explain(
   store: ReasonSource,
   id: string,
   spool?: SpoolSource | null,
-  jobs?: WorkflowStore & PredecessorStore,
+  workflows?: PredecessorStore & { readonly jobs: WorkflowStore },
   steps?: () => Promise<readonly StepInfo[]>,
 ): Promise<Explanation> {
-  if (spool) return await spool.explain(id, () => explain(store, id, undefined, jobs, steps));
+  if (spool) return await spool.explain(id, () => explain(store, id, undefined, workflows, steps));
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
   if (!facts) return { id, ...NOT_FOUND };
   const redrive =
-    jobs && facts.job.status === 'failed'
-      ? await forecastRedrive(jobs, facts.job.id, facts.owesUndo)
+    workflows && facts.job.status === 'failed'
+      ? await forecastRedrive(workflows.jobs, facts.job.id, facts.owesUndo)
       : undefined;
   const records = steps && facts.job.status === 'running' ? await steps() : [];
   const own = withRunningStep(reasonFor(facts, redrive), records, facts.now);
-  const reason = await withPredecessor(own, facts, jobs);
+  const reason = await withPredecessor(own, facts, workflows);
   const because = withExpiry(withCancelReason(withSpoolEntry(reason, facts), facts), facts);
   const { job, tenant, forkedFrom } = facts;
   const origin =

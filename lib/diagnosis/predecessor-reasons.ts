@@ -17,13 +17,13 @@ export async function withPredecessor(
 ): Promise<Because> {
   if (!store || !job.features?.includes(AWAITS_PREDECESSOR) || !SYMPTOMS.includes(because.reason))
     return because;
-  const id = extrasOf((await store.get(job.id))?.metadata)?.waitsFor;
+  const id = extrasOf((await store.jobs.get(job.id))?.metadata)?.waitsFor;
   const graceMs = Math.max(0, ...cluster.nodes.map(({ profile }) => profile?.permitGraceMs ?? 0));
   const found = id && (await stateOfPredecessor(store, id, now.getTime(), graceMs));
   if (!found) return because;
-  const { stage, until } = found;
+  const { stage, until, jobId } = found;
   const data = { reason: 'predecessor', predecessorId: id, stage, until } as const;
-  const waits = `The job has interrupted job ${id}`;
+  const waits = `The job has interrupted job ${id}${jobId === id ? '' : ` with its child job ${jobId}`}`;
   if (until) {
     const left = roundedDuration(msBetween(now, until));
     const sentence = `${waits}, and waits for that job's handler to end, for at most another ${left}.`;
@@ -36,5 +36,5 @@ export async function withPredecessor(
     stage === 'undo'
       ? `${waits}, and waits for that job's undo. The job fails if that undo fails, or takes longer than ${roundedDuration(MAX_UNDO_WAIT_MS)}.`
       : `${waits}, whose undo has failed. The job fails too, unless that job is redriven or discarded first.`;
-  return { ...data, sentence, fix: `To see the state of the undo, run ${command('explain', id)}.` };
+  return { ...data, sentence, fix: `To see the state of the undo, run ${command('explain', jobId)}.` };
 }

@@ -46,7 +46,7 @@ const PAGE_SIZE = 500;
 const SILENT = new EngineLogger(undefined, {});
 
 export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
-  readonly store: Pick<StoreConnection, 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
+  readonly store: Pick<StoreConnection, 'jobs' | 'steps' | 'queue' | 'nodes' | 'limits' | 'testing'>;
   /**
    * Set if other applications may use the same store. Undefined if the app has its own memory store, whose clock only
    * moves when the test moves it.

@@ -75,10 +75,10 @@ export function testerOf(
   app: Services<typeof TESTER_SERVICES>,
   { shared, transactionsOf, fires }: TesterSetUp,
 ): RatchetTester {
-  const { jobs, queue, nodes, testing } = app.store;
+  const { jobs, steps, queue, nodes, testing } = app.store;
   const claimed = new ClaimedJobs(jobs, app.handlers, app.events.logger, app.options.engine);
   const limits = claimed.inLimits(app.limits);
-  const store = { jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
+  const store = { jobs, steps, queue: claimed.inQueue(queue), nodes, testing, limits };
   const settings = app.options.engine;
   const source = new JobSource({ ...app, store, shared, settings });
   const decoding = { payloads: new PayloadDecoder(jobs) };

@@ -15,6 +15,7 @@ import type { StoredResult } from '../jobs/values/recorded.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
+import { mayBeAwaited } from '../store/rules/interrupts.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { ChunkCall } from '../worker/chunks/chunk-call.js';
@@ -134,9 +135,9 @@ export class TestExecutions {
     private readonly parts: RatchetTesterParts,
     private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
   ) {
-    const { jobs, limits } = parts.source.store;
+    const { jobs, steps, limits } = parts.source.store;
     const logger = parts.events.logger.named('RatchetTester');
-    this.#gate = new ClaimGate({ ...parts, logger, jobs });
+    this.#gate = new ClaimGate({ ...parts, logger, predecessors: { jobs, steps } });
     this.#breakers = new Breakers({
       events: parts.events,
       store: {
@@ -403,8 +404,8 @@ export class TestExecutions {
     if (this.#keeping.delete(job))
       await this.runExclusive(() => store.limits.releasePermits([job])).catch(() => undefined);
     // Like a real node, note the end of a canceled handler even without a result, because a successor may wait for that.
-    const { id: jobId, claimSeq, businessKey } = job;
-    const isAwaited = this.#canceled.delete(job) && businessKey !== undefined;
+    const { id: jobId, claimSeq } = job;
+    const isAwaited = this.#canceled.delete(job) && mayBeAwaited(job);
     const note = late ?? (isAwaited && ({ jobId, claimSeq, outcome: 'canceled' } as const));
     if (!note) return;
     await this.runExclusive(() => store.queue.recordLate(note)).catch(() => undefined);

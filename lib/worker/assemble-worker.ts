@@ -269,7 +269,7 @@ function assembleRecording(
 /** Returns the parts that all buckets of the node share. */
 function bucketPartsOf(
   {
-    store: { jobs, queue, limits: limitStore },
+    store: { jobs, steps, queue, limits: limitStore },
     payloads,
     settings,
     messages,
@@ -294,7 +294,15 @@ function bucketPartsOf(
     served,
     slots,
     limits,
-    gate: new ClaimGate({ clock, events, logger, messages, settings, jobs, payloads }),
+    gate: new ClaimGate({
+      clock,
+      events,
+      logger,
+      messages,
+      settings,
+      predecessors: { jobs, steps },
+      payloads,
+    }),
     claimer,
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },

@@ -87,11 +87,14 @@ export const ENQUEUE_ERRORS = {
     describe: (
       jobName: string,
       predecessorId: string,
+      /** Set if the undo is that of a child of the interrupted job. */
+      childId?: string,
       /** How long the job has waited for an undo that is still in progress. */
       waited?: string,
     ) => ({
       text:
-        `Job "${jobName}" did not start, because it has interrupted job ${predecessorId}, whose undo ` +
+        `Job "${jobName}" did not start, because it has interrupted job ${predecessorId}, ` +
+        (childId === undefined ? 'whose undo ' : `and the undo of its child job ${childId} `) +
         (waited === undefined
           ? 'has failed. Redrive that job to finish its undo, or discard it.'
           : `has not finished within ${waited}. Let that undo finish, or abandon that job.`) +
@@ -99,6 +102,8 @@ export const ENQUEUE_ERRORS = {
       fields: {
         /** The id of the interrupted job. */
         predecessorId,
+        /** The id of the interrupted job's child, if the undo is that child's. */
+        childId,
       },
     }),
   },

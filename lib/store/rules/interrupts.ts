@@ -4,10 +4,12 @@
  * `reserve_job` and `wait_for_job`.
  */
 import { AWAITS_PREDECESSOR, reservedFor, reserveFor, SUPERSEDED } from '../../jobs/rules/features.js';
+import { batchIdOf, childId } from '../../jobs/definition/batches.js';
 import { replacedText } from '../../jobs/values/cancel-reason.js';
 import { extrasOf, withMoreExtras } from '../../jobs/values/job-extras.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
 import type { NewJob } from '../jobs/new-job.js';
+import type { ClaimedJob } from '../queue/exchange.js';
 import { parsed } from './claims.js';
 import { isLive, type JobChange, type JobState } from './job-state.js';
 
@@ -57,6 +59,19 @@ export function asSuccessor(job: NewJob, waitsFor: string | undefined): NewJob {
  */
 export function isAwaiting(job: JobState): boolean {
   return isReservedFor(AWAITS_PREDECESSOR, job);
+}
+
+/** True if a successor may wait for this job's code to end, because the job has a business key or is the child of a workflow. */
+export function mayBeAwaited(job: Pick<ClaimedJob, 'id' | 'businessKey' | 'parentId'>): boolean {
+  return job.businessKey !== undefined || (job.parentId !== undefined && batchIdOf(job.id) !== undefined);
+}
+
+/**
+ * True if the job may be the child of a `ctx.call`. A cancel counts such a job in a node's buffer as started, so that its
+ * execution shows when the handler has ended. `canceling` has the same rule in SQL.
+ */
+export function isFirstChild(id: string, parentId: string | undefined): boolean {
+  return parentId !== undefined && id === childId(id, 0);
 }
 
 /** @param metadata - The job's metadata as JSON text. */

@@ -84,7 +84,7 @@ export function checkKeys(
 ): Inserted[] {
   const holders = new Map<string, KeyOwner>();
   const debounced = new Map<string, string>();
-  return jobs.map((job) => {
+  const results = jobs.map((job): Inserted => {
     if (
       job.lacksTenant ||
       isHeldInScope(job, job.idempotencyKey?.key, known, (form) => known.ownerOf(form, job)) ||
@@ -121,6 +121,19 @@ export function checkKeys(
       taken.set(key.key, { id: inserted.id, name: job.name, tenant, expiresInMs, lastsWhileLive });
     }
     return inserted;
+  });
+  return results.some(({ outcome }) => outcome === 'held') ? withoutRepeatedMerges(jobs, results) : results;
+}
+
+/** A rejected call merges nothing. So a job that repeats the idempotency key of a merged job of that call has no job either. */
+function withoutRepeatedMerges(jobs: readonly NewJob[], results: readonly Inserted[]): Inserted[] {
+  const mergedKeys = new Set<string>();
+  return results.map((result, at) => {
+    const key = jobs[at]?.idempotencyKey?.key;
+    if (key === undefined || result.outcome !== 'existing') return result;
+    if (mergedKeys.has(key)) return { outcome: 'left_out' };
+    if ('mergedDueInMs' in result) mergedKeys.add(key);
+    return result;
   });
 }
 
@@ -389,7 +402,9 @@ function checkBusinessKey({ id, name, onConflict }: NewJob, found: KeyOwner | Li
     ((stored.state.status === 'running' && !isAwaiting(stored.state)) || stored.state.undo !== undefined);
   // An insert that is repeated after a lost reply can find its own job.
   const interrupts = onConflict === 'interrupt' && holder !== id;
-  if (stored && interrupts && running)
+  // A job that waits may have left code behind that ignores its timeout.
+  const hasStarted = !!stored && stored.state.executions > 0 && !isAwaiting(stored.state);
+  if (stored && interrupts && (running || hasStarted))
     return { outcome: 'created', id, waitsFor: holder, ...interruptedOf(name, stored) };
   if (stored && (onConflict === 'replace' || interrupts) && !running) {
     return {

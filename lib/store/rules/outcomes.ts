@@ -108,7 +108,7 @@ export function postponed(
  * execution.
  */
 export function acceptsLateOutcome({ outcome }: Execution): boolean {
-  return ['crashed', 'released', 'canceled', 'retried', 'snoozed', 'failed'].includes(outcome);
+  return ['crashed', 'released', 'canceled', 'retried', 'snoozed', 'failed', 'waited'].includes(outcome);
 }
 
 /** True if the execution was closed by its own worker's outcome, and not by a rescue or a cancel from outside. */

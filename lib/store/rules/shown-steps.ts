@@ -6,7 +6,7 @@ import { childId } from '../../jobs/definition/batches.js';
 import type { StepInfo } from '../../jobs/definition/steps.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { callValueOf } from '../steps/call-records.js';
-import { RUNNING, type StepRecord } from '../steps/step-store.js';
+import { ABANDONED, RUNNING, type StepRecord } from '../steps/step-store.js';
 
 /** True for the mark of a step with `atMostOnce`, which stands until the step's outcome is known. Every real failure is counted. */
 export function isOnceMark({
@@ -23,6 +23,7 @@ export function withRunningSteps(records: readonly StepInfo[]): StepInfo[] {
   return records.flatMap((record): StepInfo | [] => {
     if (isOnceMark(record))
       return { ...record, state: 'open', value: undefined, error: undefined, endedAt: undefined };
+    if (record.name.startsWith(ABANDONED)) return [];
     if (!record.name.startsWith(RUNNING)) return record;
     const name = record.name.slice(RUNNING.length);
     return names.has(name) ? [] : { ...record, name, kind: 'step' };

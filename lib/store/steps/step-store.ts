@@ -41,6 +41,9 @@ export const RETRY_WAIT = '@retry ';
 /** While an attempt of a step runs for more than a moment, the job has an open note with this prefix and the step's name. */
 export const RUNNING = '@running ';
 
+/** A note with this prefix and a claim number says that a step of that execution has ignored its timeout, and may still run. */
+export const ABANDONED = '@abandoned ';
+
 /** The note which says that the handler of a job with `atMostOnce` has been started. */
 export const STARTED = '@started';
 

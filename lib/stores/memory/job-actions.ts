@@ -7,6 +7,7 @@ import { dueAfterMerge } from '../../jobs/definition/debounce.js';
 import { tenantInText, withTenant } from '../../jobs/values/job-extras.js';
 import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
 import { allOrNothing, inDeclaredQueues, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
+import { parentIdOf } from '../../store/rules/claims.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { holdAfterRedrive } from '../../store/rules/dormancy.js';
 import {
@@ -15,6 +16,7 @@ import {
   awaitedIn,
   isUndoneWithoutKey,
   isAwaiting,
+  isFirstChild,
 } from '../../store/rules/interrupts.js';
 import { undoAfterRedrive } from '../../store/rules/workflows.js';
 import { supersededKey } from '../../jobs/rules/superseded-keys.js';
@@ -197,7 +199,8 @@ export function actOn(
   const takesKey = action.kind === 'redrive' && businessKey !== undefined;
   const leavesKey = takesKey && isUndoneWithoutKey(job.state, undoAfterRedrive(recordsOf(job)));
   if (takesKey && jobs.holderOf(leavesKey ? supersededKey(businessKey) : businessKey, job)) return undefined;
-  const change = afterAction(job.state, action, now, job.steps?.firstStepAt);
+  const startedAt = job.steps?.firstStepAt ?? (isFirstChild(job.id, parentIdOf(job.job)) ? now : undefined);
+  const change = afterAction(job.state, action, now, startedAt);
   if (!change) return undefined;
   const controlled = controlledJobOf(withTenant(job.job, tenantInText(job.job.metadata)), job.state, change);
   if (action.kind === 'cancel') stopHandler(data, job, now);

@@ -9,7 +9,8 @@ import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
-import type { ClaimRef, Settlement } from '../../store/queue/exchange.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import { isFirstChild, mayBeAwaited } from '../../store/rules/interrupts.js';
 import { faultKindOf } from '../../store/faults/store-fault.js';
 
 /**
@@ -47,16 +48,20 @@ export class LateOutcomes {
   }
 
   /**
-   * Notes that no handler runs for a claim that was taken away, although there is no result to keep. Only the successor of a job
-   * with a business key can wait for that.
+   * Notes that no handler runs for a claim that was taken away, although there is no result to keep. Only the successor of an
+   * interrupted job waits for that.
    *
    * @param outcome - `released` if the handler was never called.
    */
   noteStopped(
-    { id: jobId, claimSeq, businessKey }: ClaimRef & { readonly businessKey?: string | undefined },
+    job: Pick<ClaimedJob, 'id' | 'claimSeq' | 'started' | 'businessKey' | 'parentId'>,
     outcome: 'released' | 'canceled',
   ): void {
-    if (businessKey === undefined) return;
+    const { id: jobId, claimSeq, parentId, businessKey, started } = job;
+    // The other children in a node's buffer have no execution.
+    const hasExecution =
+      started || outcome === 'canceled' || businessKey !== undefined || isFirstChild(jobId, parentId);
+    if (!hasExecution || !mayBeAwaited(job)) return;
     this.#last = this.#last.then(async () => {
       if (!this.#closed) await this.#write({ jobId, claimSeq, outcome });
     });

@@ -63,7 +63,7 @@ const LACKS = {
 
 export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'messages'> {
   readonly settings: Pick<WorkerSettings, 'context' | 'limits' | 'permitGraceMs'>;
-  readonly jobs: PredecessorStore;
+  readonly predecessors: PredecessorStore;
   /** Without it, the generated values of a payload are not stored. */
   readonly payloads?: PayloadDecoder;
 }
@@ -106,9 +106,9 @@ export class ClaimGate {
 
   /** A successor whose wait is over is released too, with the permits of its definition and without its reservation. */
   async #awaitPredecessor(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
-    const { jobs, settings } = this.parts;
+    const { predecessors, settings } = this.parts;
     try {
-      const settlement = await waitForPredecessor(job, jobs, settings.permitGraceMs);
+      const settlement = await waitForPredecessor(job, predecessors, settings.permitGraceMs);
       if (settlement) return { settlement };
     } catch (error) {
       return this.#fail(job, error);

@@ -21,6 +21,7 @@ import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
+import { mayBeAwaited } from '../../store/rules/interrupts.js';
 import type { JobSteps } from '../steps/job-steps.js';
 import type { FailedStep } from '../steps/step.js';
 import { type AssembledExecution, assembleExecution } from './assemble-execution.js';
@@ -100,7 +101,13 @@ export class Execution implements Stages, ContextOwner {
   }
 
   #settle(end: RunEnd): LateOutcome | undefined {
-    return this.#parts.decision.settle(end);
+    const { decision, call, runner } = this.#parts;
+    const late = decision.settle(end);
+    if (late || !runner.steps) return late;
+    // A successor of the job must learn that the timed-out code has ended, even if that code has no outcome of its own.
+    const { id: jobId, claimSeq } = this.job;
+    const hasTimedOut = call.abortReason?.reason === 'timeout' && mayBeAwaited(this.job);
+    return hasTimedOut || runner.steps.clocks.hasNote ? { jobId, claimSeq, outcome: 'failed' } : undefined;
   }
 
   #freeSlot(late: LateOutcome | undefined): void {

@@ -4,6 +4,7 @@
  *
  * No method here is `async`, because each extra promise would run the async context hooks for every job.
  */
+import type { RatchetAbort } from '../../errors/execution-errors.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { isAtMostOnce } from '../../jobs/rules/features.js';
@@ -41,7 +42,7 @@ export interface CallParts {
 
 export class HandlerCall {
   /** Why the handler must stop. Only the first abort sets this. */
-  abortReason: Error | undefined;
+  abortReason: RatchetAbort | undefined;
   /**
    * The state only moves forward, and can skip to `ended`.
    *

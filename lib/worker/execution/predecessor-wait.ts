@@ -37,13 +37,14 @@ export async function waitForPredecessor(
   const checking = stateOfPredecessor(store, waitsFor, nowMs, permitGraceMs).catch(() => 'unknown' as const);
   const state = (await within(realTime, CHECK_TIMEOUT_MS, checking)) ? await checking : 'unknown';
   if (!state) return undefined;
-  const { stage, until } = state === 'unknown' ? {} : state;
+  const { stage, until, jobId } = state === 'unknown' ? {} : state;
   // A release counts no execution. But it cannot delay a redriven job, and would cost an ordered job its position.
   const isReleased = job.executions <= Number(job.started) && !hasRealLimit(job.permits);
   const waitedMs = isReleased ? nowMs - job.createdAt.getTime() : (job.outageMs ?? 0);
-  if (stage === 'undo_failed') throw ratchetError('PREDECESSOR_NOT_UNDONE', name, waitsFor);
+  const childId = jobId === waitsFor ? undefined : jobId;
+  if (stage === 'undo_failed') throw ratchetError('PREDECESSOR_NOT_UNDONE', name, waitsFor, childId);
   if (stage === 'undo' && waitedMs >= MAX_UNDO_WAIT_MS)
-    throw ratchetError('PREDECESSOR_NOT_UNDONE', name, waitsFor, roundedDuration(MAX_UNDO_WAIT_MS));
+    throw ratchetError('PREDECESSOR_NOT_UNDONE', name, waitsFor, childId, roundedDuration(MAX_UNDO_WAIT_MS));
   const delayMs = Math.ceil(Math.min(checkInMs(waitedMs), (until?.getTime() ?? Infinity) - nowMs));
   if (!isReleased) {
     const error = `The job waits for job ${waitsFor}, which it has interrupted.`;

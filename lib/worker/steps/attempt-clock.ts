@@ -6,6 +6,9 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
+import { mayBeAwaited } from '../../store/rules/interrupts.js';
+import { noteRecord } from '../../store/rules/workflows.js';
+import { ABANDONED } from '../../store/steps/step-store.js';
 import { Alarm, type Clock, realTime, within } from '../../support/timing/clock.js';
 import type { Replay } from './replay.js';
 import type { AttemptTime, Step, StepsContext, StepScope, StepsLog } from './step.js';
@@ -53,6 +56,7 @@ class AttemptClock implements AttemptTime {
 
 export class AttemptClocks {
   #runningCount = 0;
+  #notedCount = 0;
   #restartedMs: number | undefined;
 
   constructor(
@@ -63,6 +67,11 @@ export class AttemptClocks {
   /** True while a function is running that its own timeout will end. */
   get isRunning(): boolean {
     return this.#runningCount > 0;
+  }
+
+  /** True if the store has a note about an abandoned function, which only a late outcome of this execution can settle. */
+  get hasNote(): boolean {
+    return this.#notedCount > 0;
   }
 
   /** When the job's own timeout has last started anew, on the monotonic clock. That timeout rests while a step runs. */
@@ -84,7 +93,7 @@ export class AttemptClocks {
 
   /** Calls the step's function through `call`. Rejects with `STEP_TIMEOUT` if the attempt's time is over first. */
   run(step: Step, scope: StepScope, call: () => Promise<unknown>): Promise<unknown> {
-    const { job, owner, clock, log, context, onAbandoned } = this.parts;
+    const { job, owner, clock, log, context } = this.parts;
     const timeoutMs = step.timeoutMs ?? this.parts.timeoutMs;
     if (timeoutMs === undefined) return call();
     const time = new AttemptClock(context, new Date(clock.now().getTime() + timeoutMs));
@@ -105,7 +114,7 @@ export class AttemptClocks {
       context.asStep(scope, () => time.expire(abort));
       void within(realTime, STOP_MS, ended).then((hasEnded) => {
         stop();
-        if (!hasEnded) onAbandoned(handler, ended);
+        if (!hasEnded) this.#abandon(handler, ended);
         reject(ratchetError('STEP_TIMEOUT', step.name, timeoutMs));
       });
     };
@@ -120,5 +129,20 @@ export class AttemptClocks {
       (error: unknown) => (time.abort ? undefined : (stop(), reject(error))),
     );
     return promise;
+  }
+
+  /** The note lets the successor of `onConflict: 'interrupt'` wait for the function, even after the job has left this node. */
+  #abandon(handler: string, ended: Promise<void>): void {
+    const { replay } = this;
+    const { job, onAbandoned } = this.parts;
+    onAbandoned(handler, ended);
+    if (!mayBeAwaited(job) || replay.isOver()) return;
+    const name = ABANDONED + job.claimSeq;
+    if ((this.#notedCount += 1) === 1)
+      replay.inBackground(() => replay.write({ records: [noteRecord(name)] }));
+    void ended.then(() => {
+      if (replay.isOver() || (this.#notedCount -= 1) > 0) return;
+      replay.inBackground(() => replay.write({ records: [], forget: [name] }));
+    });
   }
 }

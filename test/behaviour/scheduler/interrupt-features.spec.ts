@@ -206,6 +206,26 @@ describe.each([new ListKit(), new StoreKit()])("onConflict: 'interrupt' with $na
     expect(await draining).toMatchObject([{ outcome: 'canceled' }, { outcome: 'succeeded' }]);
   });
 
+  it("runs the successor after the handler of the old job's child", async () => {
+    const [began, mayEnd] = [deferred(), deferred()];
+    const done: string[] = [];
+    const { scheduler, tester } = await boot(async (name, ctx) => {
+      if (name === 'old') await ctx.call('one', Answer, 'child');
+      if (name === 'child') await (began.resolve(), mayEnd.promise);
+      done.push(name);
+    });
+    await scheduler.enqueue(Answer, 'old', KEY);
+    const draining = tester.drain();
+    await began.promise;
+    await scheduler.enqueue(Answer, 'new', INTERRUPT);
+    await tester.drain();
+    expect(done).toEqual([]);
+    mayEnd.resolve();
+    await draining;
+    await until(async () => (await tester.drain(), done.length === 2));
+    expect(done).toEqual(['child', 'new']);
+  });
+
   // The hundreds of checks in an hour take too long on a server.
   if (kit instanceof ListKit)
     it('fails the successor if the undo takes longer than an hour', async () => {

@@ -1,13 +1,15 @@
 /** Turns an action such as cancel into a change of a job's document. Actions, schedules and inserts call this file. */
 import type { ControlAction } from '../../../store/jobs/job-control.js';
 import { afterAction } from '../../../store/rules/actions.js';
+import { isFirstChild } from '../../../store/rules/interrupts.js';
 import { keptSeats } from '../limits/job-fields.js';
 import type { JobRule } from './change-jobs.js';
 
 /** Returns the rule of an action. The cancel of a running job leaves a notice for the job's node in the same write. */
 export function ruleOf(action: ControlAction): JobRule {
   return (job, now) => {
-    const change = afterAction(job, action, now, job.firstStepAt);
+    const startedAt = job.firstStepAt ?? (isFirstChild(job._id, job.parentId) ? now : undefined);
+    const change = afterAction(job, action, now, startedAt);
     const { node: nodeId, bucketId, claimSeq } = job;
     if (change && action.kind === 'reschedule' && job.debounceKey !== undefined)
       return { ...change, fields: { supersedableFrom: job.supersedableFrom ?? job.createdAt } };

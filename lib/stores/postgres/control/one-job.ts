@@ -40,13 +40,17 @@ import { STATUS, UNDO } from '../sql/job-codes.js';
  *
  * The CTEs read `clock (now)` and `taken`, which must contain whole, locked rows. The result is the CTE `changed`, in
  * which `claim_seq` is set for the jobs that were running. With `isInterrupt`, `taken` also has the id of each job's
- * `successor`, and every running job counts as started, so that its execution shows when the handler has ended.
+ * `successor`, and every running job counts as started, so that its execution shows when the handler has ended. A job
+ * for which `isFirstChild` is true always counts so.
  */
 export function canceling(schema: string, { abandon = false, isInterrupt = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
   // If a node claimed the job in advance, the job has no stored start time. Only its recorded steps show that it has
   // started.
   const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id and s.no >= 0) end`;
+  const assumedStart = isInterrupt
+    ? 'c.now'
+    : `case when g.parent_id is not null and right(g.id::text, 8) = '00000001' then c.now end`;
   const error = isInterrupt ? `'superseded by ' || o.successor` : 'o.last_error';
   const cause = isInterrupt
     ? `(select json_build_object('canceled', true, 'supersededBy', o.successor) from owned o where o.id = u.id)`
@@ -55,7 +59,7 @@ export function canceling(schema: string, { abandon = false, isInterrupt = false
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (
   select g.*, ${owes} as owes, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
-    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(g.begun_at, ${firstStep}${isInterrupt ? ', c.now' : ''}) end as began) w
+    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(g.begun_at, ${firstStep}, ${assumedStart}) end as began) w
     left join ${schema}.bucket b on b.id = g.bucket
    where ${owes} is distinct from 2
 ),

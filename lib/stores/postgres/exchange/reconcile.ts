@@ -123,7 +123,7 @@ const updateLate: MakeStatement = (schema) => ({
 with closed as (
   update ${schema}.execution set late_outcome = $4, late_at = ${storeClock('$1')},
          late_error = case when ${isStored(schema, '$2::uuid')} then $5::text end
-   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'snoozed', 'failed')
+   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'snoozed', 'failed', 'waited')
      and late_at is null and ended_at >= $6::timestamptz
   returning 1
 ),

@@ -211,7 +211,8 @@ function encode(
   const { onConflict, keyCheck, receipt, parent } = job;
   let more = flags;
   // control/interrupts.ts deals with the holders that the SQL functions cannot replace.
-  if (onConflict) more += `,"on_conflict":"${onConflict === 'interrupt' ? 'replace' : onConflict}"`;
+  if (onConflict === 'interrupt') more += ',"on_conflict":"replace","interrupts":true';
+  else if (onConflict) more += `,"on_conflict":"${onConflict}"`;
   if (job.isScopeUnknown) more += ',"is_scope_unknown":true';
   if (keyCheck) more += ',"key_check":"all","is_strict":true';
   if (job.idempotencyKey)

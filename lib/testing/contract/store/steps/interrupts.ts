@@ -1,4 +1,5 @@
 /** Cases of `describeStoreContract` for `onConflict: 'interrupt'`. The rules are in store/rules/interrupts.ts. */
+import { childId, newBatchId } from '../../../../jobs/definition/batches.js';
 import { AWAITS_PREDECESSOR, reservedFor, SUPERSEDED } from '../../../../jobs/rules/features.js';
 import { bareKey } from '../../../../jobs/rules/job-rules.js';
 import { extrasOf } from '../../../../jobs/values/job-extras.js';
@@ -41,6 +42,35 @@ export function describeInterrupts({ it, expect }: Cases): void {
     await scene.jobs.insert([scene.node.job(INTERRUPT)]);
     const late = { jobId: id, claimSeq: claimed[0]?.claimSeq ?? '', outcome: 'released' } as const;
     expect(await scene.connection.queue.recordLate(late)).toBe(true);
+  });
+
+  it("a cancel counts a parent's first child that was claimed ahead as started", async (scene) => {
+    const parent = await scene.node.claimOne();
+    const id = childId(newBatchId(), 0);
+    await scene.node.inserted({ id, parent: { id: parent.id, claimSeq: parent.claimSeq } });
+    await scene.node.exchange({ want: 0, wantAhead: 1 });
+    await scene.jobs.control({ kind: 'cancel' }, { ids: [id] });
+    expect(await scene.jobs.executions(id)).toMatchObject([{ outcome: 'canceled' }]);
+  });
+
+  it('a successor waits for a suspended job, whose execution takes a late outcome', async (scene) => {
+    const old = await scene.node.claimOne(KEY);
+    await write(scene, old, { records: [CHARGE] });
+    await scene.node.settle(old, { outcome: 'snoozed', steps: 'waits' });
+    expect(await scene.jobs.insert([scene.node.job(INTERRUPT)])).toMatchObject([{ waitsFor: old.id }]);
+    const late = { jobId: old.id, claimSeq: old.claimSeq, outcome: 'failed' } as const;
+    expect(await scene.connection.queue.recordLate(late)).toBe(true);
+  });
+
+  it('an earlier job of the call still finds the job that a later one interrupts', async (scene) => {
+    const old = await scene.node.claimOne(KEY);
+    const returning = () => scene.node.job({ ...KEY, onConflict: 'return' });
+    const next = scene.node.job(INTERRUPT);
+    expect(await scene.jobs.insert([returning(), next, returning()])).toMatchObject([
+      { outcome: 'existing', id: old.id },
+      { outcome: 'created', waitsFor: old.id },
+      { outcome: 'existing', id: next.id },
+    ]);
   });
 
   it('a waiting successor can be replaced while it is claimed, and passes its wait on', async (scene) => {
