@@ -16,7 +16,7 @@ import type { ForkPlan } from '../../store/rules/fork-plan.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import { callValueOf, resultNameOf } from '../../store/steps/call-records.js';
 import { isCopied } from '../../store/steps/copied-steps.js';
-import { ENQUEUED, FORMERLY, ROUND, type StepRecord } from '../../store/steps/step-store.js';
+import { ENQUEUED, FORMERLY, ONCE, ROUND, type StepRecord } from '../../store/steps/step-store.js';
 import { iteratePages } from '../job-reading.js';
 
 /** One record holds at most this many items, and ends with the item that exceeds `PAGE_LENGTH`. */
@@ -48,7 +48,7 @@ export function companionsOf(records: readonly StepRecord[], { copied }: ForkPla
   const names = new Set(
     copied.flatMap((step) => {
       const call = callValueOf(step);
-      return [FORMERLY + step.name, ...(call ? [resultNameOf(call.batchId)] : [])];
+      return [FORMERLY + step.name, ONCE + step.name, ...(call ? [resultNameOf(call.batchId)] : [])];
     }),
   );
   return records.filter(({ name }) => names.has(name) || steps.has(itemsNamed(name)?.step ?? ''));
