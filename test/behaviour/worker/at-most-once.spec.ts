@@ -47,7 +47,11 @@ async function interrupt(
   const { id } = await first.start();
   await until(() => done.length > 0);
   if (how === 'shutdown') await first.app.close();
+  // The first process is still alive after its "crash", and must not take the job again with the old definition.
+  const isDeploy = how === 'crash' && nextPolicy !== policy;
+  if (isDeploy) await first.scheduler.pause(id);
   const { scheduler } = await bootFlow(apps, run, { policy: nextPolicy, options });
+  if (isDeploy) await first.app.close().then(() => scheduler.resume(id));
   return { scheduler, done, job: scheduler.handle(id) };
 }
 

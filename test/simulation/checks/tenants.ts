@@ -46,7 +46,11 @@ export const TENANT_RULES: Rules = {
       }
     for (const { jobId, leftIds, spared } of facts.history.removals) {
       const job = facts.job(jobId)!;
-      if (leftIds.some((id) => facts.job(id)) || spared !== (job.parentId ? 2 : 1))
+      // A redriven parent can have an earlier child, which is spared too.
+      const earlier = facts.jobs.filter(
+        ({ id, parentId }) => parentId && parentId === job.parentId && id < jobId,
+      );
+      if (leftIds.some((id) => facts.job(id)) || spared !== (job.parentId ? 2 + earlier.length : 1))
         yield problem(`The removal has spared ${spared ?? 0} jobs, and left [${leftIds.join(', ')}].`, job);
     }
   },
