@@ -154,7 +154,8 @@ export const DATA_RULES: Rules = {
 /** A workflow can read its children until it has ended, and again after a redrive. */
 function readableUntilMs(facts: Facts, { parentId }: Job): number {
   const parent = facts.job(parentId);
-  if (!parent?.definition.parts) return -Infinity;
+  // The mark of `atMostOnce` is a record, so such a parent keeps its children as a workflow does.
+  if (!parent || !(parent.definition.parts ?? parent.definition.atMostOnce)) return -Infinity;
   const hasFailed = parent.endings.at(-1)?.status === 'failed' && !facts.wasDropped(parent);
   return hasFailed ? Infinity : facts.endOf(parent).toMs;
 }

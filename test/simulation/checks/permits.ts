@@ -12,7 +12,11 @@ export function busySpanOf(facts: Facts, call: Call): Span | undefined {
   const execution = facts.executionOf(call);
   const job = facts.job(call.jobId)!;
   const cancel = facts.requestsOn(job, 'cancel').find(({ toMs }) => toMs >= facts.claimedAfterMs(call));
-  const stoppedMs = Math.min(abort?.atMs ?? Infinity, execution?.endedMs ?? cancel?.fromMs ?? Infinity);
+  // A step that has timed out can outlive its execution, of which a job that drops its history leaves no record.
+  const endedMs =
+    execution?.endedMs ??
+    Math.min(cancel?.fromMs ?? Infinity, call.end === 'suspended' ? call.toMs : Infinity);
+  const stoppedMs = Math.min(abort?.atMs ?? Infinity, endedMs);
   // The code between steps must have no effects, so an undo does not wait for a replay that calls the service there.
   const effects = call.end === 'suspended' ? works.filter(({ at }) => at !== 'handler') : works;
   const workedUntilMs = Math.max(fromMs + 1, ...effects.map(({ toMs }) => toMs));

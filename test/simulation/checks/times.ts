@@ -121,12 +121,12 @@ export const TIME_RULES: Rules = {
         const redrive = facts
           .requestsOn(job, 'redrive')
           .findLast(({ toMs, outcome }) => toMs < ending.atMs && outcome === 'yes');
-        // A parent's redrive can revive its child and then fail. The repeated call finds that child live already.
+        // A parent's redrive can revive its child and then fail, or its parent can fail again. The next call finds that child live already.
         const failedAtMs =
           job.endings.findLast(({ claimSeq }) => claimSeq < ending.claimSeq)?.atMs ?? Infinity;
         const revival = facts
           .requestsOn(job, 'redrive')
-          .find(({ toMs, outcome }) => toMs >= failedAtMs && outcome === 'unknown');
+          .find(({ toMs, outcome }) => toMs >= failedAtMs && (outcome === 'unknown' || outcome === 'yes'));
         const revivedMs = Math.min(redrive?.fromMs ?? 0, revival?.fromMs ?? Infinity);
         if (redrive && ending.atMs < revivedMs + expiresInMs - facts.toleranceMs)
           yield problem('A redrive did not restart the time.', job);
