@@ -48,11 +48,18 @@ async function loadCompiled({ path }) {
   const compiled = join(BUILD, relative(LIB, path)).replace(/\.ts$/, '.js');
   const [code, map] = await Promise.all([readFile(compiled, 'utf8'), readFile(`${compiled}.map`, 'base64')]);
   const contents = [
-    code.replace(/^\/\/# sourceMappingURL=.*/m, ''),
+    withoutDocComments(code.replace(/^\/\/# sourceMappingURL=.*/m, '')),
     importersOfMain.has(path) ? `import ${JSON.stringify(join(LIB, 'index.ts'))};` : '',
     `//# sourceMappingURL=data:application/json;base64,${map}`,
   ];
   return { contents: contents.join('\n'), loader: 'js' };
+}
+
+/** The typings already have the doc comments. Their lines stay, so that the source map still fits. */
+function withoutDocComments(code) {
+  return code.replaceAll(/^ *\/\*\*(?:(?!\*\/)[\s\S])*\*\/$/gm, (comment) =>
+    comment.replaceAll(/[^\n]/g, ''),
+  );
 }
 
 /** Puts the text of the migrations into one CommonJS file, which the CommonJS copy of the package can share. */
