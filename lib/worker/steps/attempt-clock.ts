@@ -33,6 +33,7 @@ export interface AttemptClockParts {
 
 class AttemptClock implements AttemptTime {
   abort: RatchetAbort | undefined;
+  ended: Promise<void> | undefined;
   #controller: AbortController | undefined;
   #signal: AbortSignal | undefined;
 
@@ -128,6 +129,7 @@ export class AttemptClocks {
       (result) => (time.abort ? undefined : (stop(), resolve(result))),
       (error: unknown) => (time.abort ? undefined : (stop(), reject(error))),
     );
+    time.ended = ended;
     return promise;
   }
 

@@ -268,6 +268,8 @@ export class Attempts {
       if (step.surroundingTransaction === undefined) scope.useTransaction = useTransaction;
       const calling = this.#call(step, scope, key, record, mark);
       if (entered) void (this.#callsInTransaction ??= new Outstanding()).add(calling);
+      // This runs before the timeout ends the execution. Without a timeout, the function has already ended.
+      if (scope.time) calling.catch(() => entered && replay.calls.keepTransactionUntil(scope.time?.ended));
       const result = await calling;
       if (entering) await entering;
       // Some clients end quietly on an abort, with a part of their result.

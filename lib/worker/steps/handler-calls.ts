@@ -99,6 +99,7 @@ export class HandlerCalls {
   onAnswer: AnswerListener | undefined;
   readonly #pending = new Set<AnyCall>();
   #used: readonly unknown[] = [];
+  #abandoned: Promise<unknown> | undefined;
   #halted: AnyCall[] = [];
   #stop: { readonly rejected: Rejected; readonly makeReason: () => Error; reason?: Error } | undefined;
   #wasUnawaited = false;
@@ -219,6 +220,14 @@ export class HandlerCalls {
     setImmediate(this.onChange);
   }
 
+  /**
+   * Delays the rejection of calls in a transaction until an abandoned function has ended. The rejection makes the handler roll
+   * back, and the function's later writes would then be committed one by one.
+   */
+  keepTransactionUntil(ended: Promise<void> | undefined): void {
+    this.#abandoned = Promise.all([this.#abandoned, ended]);
+  }
+
   haltAll(): void {
     for (const call of this.#pending) this.halt(call);
   }
@@ -254,7 +263,10 @@ export class HandlerCalls {
       const reason = (this.#stop.reason ??= this.#stop.makeReason());
       const transaction = this.#transactionOf(call.kind);
       if (transaction === undefined) call.reject(reason);
-      else void this.#failCommitOnce(transaction).then(() => call.reject(reason));
+      else
+        void Promise.all([this.#failCommitOnce(transaction), this.#abandoned]).then(() =>
+          call.reject(reason),
+        );
     }
     this.onChange();
   }

@@ -42,6 +42,8 @@ export interface Step {
 
 /** The timeout of one attempt of a step. */
 export interface AttemptTime {
+  /** Resolves when the step's function has ended, even after its timeout. */
+  readonly ended: Promise<void> | undefined;
   /** Aborted at the attempt's timeout, and with the job's signal. */
   readonly signal: AbortSignal;
   readonly deadline: Date;

@@ -157,9 +157,8 @@ describeWithTransactions('a transaction around the handler commits each row once
         const slow = async (): Promise<void> => {
           await untilTimeout();
           if (ctx.execution === 1) await retried.promise;
-          await insert('slow');
+          await insert('slow').finally(() => ctx.execution === 1 && ended.resolve());
         };
-        ctx.defer(() => ctx.execution === 1 && ended.resolve());
         return Promise.all([ctx.step('polite', untilTimeout), ctx.step('slow', slow)]);
       },
       { timeout: '2s' },
