@@ -39,6 +39,7 @@ function scripted(steps: readonly (ControlStep | Error)[], views: readonly Parti
         return answer;
       },
       get: async () => left.shift() as JobView | undefined,
+      find: async () => ({ jobs: [], more: false }),
     },
   });
   return { ...made, asked, left };

@@ -509,7 +509,9 @@ describe('JobScheduler queries and actions', () => {
   ])(
     'cancel returns whether it canceled the job, and signals only a running job: %j',
     async (canceled, answer, count) => {
-      const { scheduler, signals } = listScheduler({ store: { cancel: () => Promise.resolve(canceled) } });
+      const { scheduler, signals } = listScheduler({
+        store: { cancel: () => Promise.resolve(canceled), get: () => Promise.resolve(undefined) },
+      });
       await expect(scheduler.cancel(ID)).resolves.toBe(answer);
       expect(signals).toEqual(
         count ? [{ kind: 'cancel', jobId: ID, claimSeq: '7', source: 'test-node' }] : [],
