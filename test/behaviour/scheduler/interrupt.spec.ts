@@ -12,6 +12,7 @@ import { deferred } from '../../support/engine-node.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { isVirtualTime, nowMs, sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
+import { StoppedClock } from '../worker/pace-fixture.js';
 
 const apps = new HandlerApps();
 
@@ -131,11 +132,15 @@ describe("onConflict: 'interrupt'", () => {
     const mayEnd = deferred();
     const done: string[] = [];
     const answer = async (name: string) => (name === 'busy' ? await mayEnd.promise : done.push(name));
-    const { scheduler } = await apps.boot({ answer }, { concurrency: 1 });
-    const quick = await Promise.all(
-      Array.from({ length: 50 }, () => scheduler.enqueueNamed('answer', 'quick')),
+    const { scheduler } = await apps.boot(
+      { answer },
+      { clock: StoppedClock, lanes: { default: { concurrency: 1, bufferSize: 5 } } },
     );
-    await Promise.all(quick.map(outcomeOf));
+    // As many are claimed ahead as have just run, and on this clock every run is recent.
+    const quick = await Promise.all(
+      Array.from({ length: 5 }, () => scheduler.enqueueNamed('answer', 'quick')),
+    );
+    for (const { id } of quick) await until(async () => (await scheduler.get(id))?.status === 'succeeded');
     const [, a] = await scheduler.enqueueMany(defineJob<string>('answer'), [
       { payload: 'busy' },
       { payload: 'a', options: KEY },
@@ -143,7 +148,7 @@ describe("onConflict: 'interrupt'", () => {
     await until(async () => (await scheduler.get(a!.id))?.status === 'running');
     const b = await scheduler.enqueueNamed('answer', 'b', INTERRUPT);
     mayEnd.resolve();
-    await b.result({ timeout: '10s' });
+    await until(async () => (await scheduler.get(b.id))?.status === 'succeeded');
     expect(done.slice(quick.length)).toEqual(['b']);
   });
 
