@@ -33,7 +33,7 @@ export class BusinessKeyHeldError extends RatchetError {
     isIrreplaceable = running,
     /** The name of the job that has the key, if an enqueue has found a job of another name. */
     readonly holderName?: string,
-    /** What the advice must know about the holder. */
+    /** Selects the fix that the message suggests. */
     holderIs?: 'without tenant' | 'caller',
   ) {
     super(

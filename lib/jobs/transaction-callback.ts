@@ -14,7 +14,7 @@ const MAX_ROLLBACK_DELAY_MS = 1_000;
 /** The step engine leaves a transaction by copying the store without its `handle`. That hides the outer callbacks too. */
 const storage = new AsyncLocalStorage<{ readonly handle: unknown; readonly callback: TransactionCallback }>();
 
-/** What a database client can tell about the transaction of one of its callbacks, without a query. */
+/** Reads the state of a callback's transaction from the database client, without a query. */
 export interface CallbackClient {
   /** False if the app has ended the transaction by hand, or has asked for a callback without one. */
   isOpen?(handle: unknown): boolean;

@@ -43,7 +43,7 @@ class TenantChoiceCheck implements OnModuleInit, OnModuleDestroy {
     handlers.watch({ check: ({ definition }) => refuseMissingChoices(missingChoicesOf(definition)) });
   }
 
-  /** What was defined while this app ran, as in a lazily imported file, does not belong to the next app. */
+  /** Forgets definitions made while this app ran, as in a lazy import, so they cannot fail the next app. */
   onModuleDestroy(): void {
     takeMissingChoices();
   }

@@ -412,7 +412,7 @@ export class TestExecutions {
     await this.#wakeSuccessors().catch(() => undefined);
   }
 
-  /** A real node checks a successor again within moments, but the clock of a test stands still. */
+  /** Makes waiting successors due now. A real node checks them again soon, but a test's clock is stopped. */
   async #wakeSuccessors(): Promise<void> {
     const ids = [...this.#successors];
     this.#successors.clear();

@@ -157,7 +157,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
   });
 }
 
-/** `perTenant: false` makes only the job's keys global, so that option is no choice for the limit. */
+/** The limit does not inherit `perTenant: false`, which only makes the job's keys global. */
 function ownLimitOf(
   input: Input,
   name: string,

@@ -37,7 +37,7 @@ export interface OnceWork {
   readonly step?: StepOutline;
 }
 
-/** What the examination of a parent collects. */
+/** The batches that a parent's redrive repairs, and the `atMostOnce` work that it runs again. */
 interface Found {
   readonly batches: RepairedBatch[];
   readonly onceAgain: OnceWork[];

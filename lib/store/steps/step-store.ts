@@ -132,7 +132,7 @@ export interface RecordPage {
   readonly next: string | undefined;
 }
 
-/** What a fork needs of its original, besides the result of `JobRecords.get`. */
+/** The data that a fork copies from the original job, besides the result of `JobRecords.get`. */
 export interface ForkSource {
   /** All records of the job. Only those for which `isReadForFork` is true need their value. */
   readonly records: readonly StepRecord[];

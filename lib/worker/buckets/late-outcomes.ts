@@ -48,8 +48,8 @@ export class LateOutcomes {
   }
 
   /**
-   * Notes that no handler runs for a claim that was taken away, although there is no result to keep. Only the successor of an
-   * interrupted job waits for that.
+   * Records that the handler of a lost claim is not running and has left no result. The successor of an
+   * interrupted job waits for this record before it starts.
    *
    * @param outcome - `released` if the handler was never called.
    */

@@ -42,7 +42,7 @@ export const isInTimeFor = (
   { at, rank }: Moment,
 ): boolean => rank > job.calledAtMs || (sinceMs > 0 && at >= job.createdAt.getTime() - sinceMs);
 
-/** What the jobs of a chain share: when the first job was enqueued, and the signals that the ended jobs have received. */
+/** Shared by the jobs of a chain: the first job's enqueue time, and the signals that ended jobs received. */
 interface StoredChain extends Pick<MemoryJob, 'calledAtMs' | 'createdAt'> {
   readonly taken: Set<string>;
 }
