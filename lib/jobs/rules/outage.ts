@@ -32,15 +32,15 @@ export const KEY_FAULT = 'Encryption key unavailable: ';
 export const MIN_BACKOFF_MS = 100;
 const MAX_BACKOFF_STEPS = 100;
 const MAX_CAUSES = 5;
-const SECONDS = /^\d+(\.\d+)?$/;
+const DECIMAL = /^\d+(\.\d+)?$/;
 
 export interface Outage {
   /** The delay that the error asks for. Undefined if the error gives no time, or a time that has already passed. */
   readonly retryAfterMs: number | undefined;
   /**
    * True if `retryAfterMs` may be far too short. A numeric `retryAfter` is read as milliseconds, but an unknown SDK may
-   * mean seconds. A `Retry-After` header of less than a second is also doubtful, because HTTP allows only whole
-   * seconds.
+   * mean seconds. A header that asks for less than a second is also doubtful, because a service that repeats it would
+   * be called in a tight loop.
    */
   readonly isBareNumber?: boolean;
 }
@@ -49,8 +49,8 @@ export const UNTIMED_OUTAGE: Outage = { retryAfterMs: undefined };
 
 /**
  * Returns the outage that an error describes, or undefined for an ordinary error. Never throws. An outage error has
- * `retryAfterMs` or `retryAfter`, or comes from an open circuit breaker. Cockatiel marks such errors with
- * `isBrokenCircuitError`, and other breakers name them `CircuitOpenError`.
+ * `retryAfterMs` or `retryAfter`, holds an HTTP response that says "later", or comes from an open circuit breaker.
+ * Cockatiel marks such errors with `isBrokenCircuitError`, and other breakers name them `CircuitOpenError`.
  */
 export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   const exactMs = waitMsOf(propertyOf(error, 'retryAfterMs'), nowMs);
@@ -58,16 +58,23 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
 
   const retryAfter = propertyOf(error, 'retryAfter');
   const namedMs = waitMsOf(retryAfter, nowMs);
-  const seconds = sdkSecondsOf(error);
+  const chain = errorAndCauses(error);
+  const seconds = sdkSecondsOf(chain);
   // An app's error may wrap an SDK's error that gives `retryAfter` in seconds. If the app's error has a different
   // `retryAfter`, use that value. If it only copied the SDK's number, the number still means seconds.
   if (seconds !== undefined && (namedMs === undefined || retryAfter === seconds))
     return { ...outageFor(waitMsOf(seconds * 1_000, nowMs) ?? 0), isBareNumber: true };
   if (namedMs !== undefined) {
     const isShortHeader =
-      typeof retryAfter === 'string' && SECONDS.test(retryAfter.trim()) && namedMs < 1_000;
+      typeof retryAfter === 'string' && DECIMAL.test(retryAfter.trim()) && namedMs < 1_000;
     const isBareNumber = typeof retryAfter === 'number' || isShortHeader;
     return { ...outageFor(namedMs), ...(isBareNumber && { isBareNumber }) };
+  }
+
+  for (const inner of chain) {
+    const askedMs = responseWaitMsOf(inner, nowMs) ?? responseWaitMsOf(propertyOf(inner, 'response'), nowMs);
+    if (askedMs !== undefined)
+      return { ...outageFor(askedMs), ...(askedMs < 1_000 && { isBareNumber: true }) };
   }
 
   const isOpenCircuit =
@@ -89,17 +96,58 @@ function outageFor(ms: number): Outage {
 }
 
 /**
- * Returns the `retryAfter` of the error or of one of its causes, if it comes from an SDK that is known to count in
- * seconds.
+ * Lists the error and the errors that it wraps, up to one that forbids a retry. An SDK that has given up its own retries
+ * may keep the error of its last try in `lastError`.
  */
-function sdkSecondsOf(error: unknown): number | undefined {
+function errorAndCauses(error: unknown): unknown[] {
+  const chain: unknown[] = [];
   let current = error;
-  for (let depth = 0; depth <= MAX_CAUSES && current !== undefined && !isUnrecoverable(current); depth += 1) {
-    const retryAfter = propertyOf(current, 'retryAfter');
-    if (typeof retryAfter === 'number' && retryAfter >= 0 && countsInSeconds(current)) return retryAfter;
-    current = propertyOf(current, 'cause');
+  while (chain.length <= MAX_CAUSES && current !== undefined && !isUnrecoverable(current)) {
+    chain.push(current);
+    current = propertyOf(current, 'cause') ?? propertyOf(current, 'lastError');
+  }
+  return chain;
+}
+
+/** Returns the first `retryAfter` that comes from an SDK that is known to count in seconds. */
+function sdkSecondsOf(chain: readonly unknown[]): number | undefined {
+  for (const error of chain) {
+    const retryAfter = propertyOf(error, 'retryAfter');
+    if (typeof retryAfter === 'number' && retryAfter >= 0 && countsInSeconds(error)) return retryAfter;
   }
   return undefined;
+}
+
+/**
+ * Returns the wait that an HTTP response asks for. Many SDKs copy the status and the headers onto their error, which
+ * then counts as a response. Only 429 and server errors count, because some proxies add `Retry-After` to every error
+ * page, also to a 404.
+ */
+function responseWaitMsOf(response: unknown, nowMs: number): number | undefined {
+  const status = ['status', 'statusCode', 'httpStatusCode']
+    .map((key) => propertyOf(response, key))
+    .find((value) => typeof value === 'number');
+  if (status === undefined || (status !== 429 && status < 500)) return undefined;
+  const headers = propertyOf(response, 'responseHeaders') ?? propertyOf(response, 'headers');
+  if (headerOf(headers, 'x-should-retry') === 'false') return undefined;
+  const exact = headerOf(headers, 'retry-after-ms');
+  if (exact !== undefined && DECIMAL.test(exact)) return waitMsOf(Number(exact), nowMs);
+  return waitMsOf(headerOf(headers, 'retry-after'), nowMs);
+}
+
+/** Reads a header from a `Headers` or a plain object, whose names may have any case. Never throws. */
+function headerOf(headers: unknown, name: string): string | undefined {
+  try {
+    const get = propertyOf(headers, 'get');
+    const value: unknown =
+      typeof get === 'function'
+        ? get.call(headers, name)
+        : Object.entries(headers ?? {}).find(([key]) => key.toLowerCase() === name)?.[1];
+    const first: unknown = Array.isArray(value) ? value[0] : value;
+    return typeof first === 'string' || typeof first === 'number' ? String(first).trim() : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /**
@@ -163,7 +211,7 @@ export function waitMsOf(value: unknown, nowMs: number): number | undefined {
   if (typeof value === 'number') return value >= 0 ? fromNow(value) : undefined;
   if (typeof value !== 'string') return undefined;
   const text = value.trim();
-  if (SECONDS.test(text)) return fromNow(Number(text) * (isTimestamp(Number(text)) ? 1 : 1_000));
+  if (DECIMAL.test(text)) return fromNow(Number(text) * (isTimestamp(Number(text)) ? 1 : 1_000));
   // Require a time of day, because `Date.parse` finds a date in almost any string. The oldest date format of the
   // `Retry-After` header has no time zone but means GMT, so the zone is added below.
   if (!/\d\d:\d\d:\d\d/.test(text)) return durationMs(text);
