@@ -8,6 +8,7 @@ import { writeFileSync } from 'node:fs';
 import { Session } from 'node:inspector/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
+import { makeAgent } from './agent.mjs';
 import { now } from './numbers.mjs';
 
 const { adapter, ...settings } = JSON.parse(process.argv[2]);
@@ -28,6 +29,7 @@ let gate;
 let executions = [];
 const starts = [];
 let claims;
+let agent;
 let connections = [];
 
 function cpuMicros() {
@@ -119,6 +121,13 @@ const commands = {
   },
   /** Returns the executions that have ended since the last call. */
   takeExecutions: () => executions.splice(0),
+
+  /** Starts a worker for the conversation of scenarios/turns.mjs. */
+  async openAgent(workload) {
+    agent = makeAgent(workload);
+    queue = await system.open({ ...settings, slots: 4, handler() {}, agent });
+  },
+  converse: () => agent.converse(queue.startAgent),
 
   progress: () => ({ handled, claims, cpuMicros: cpuMicros() }),
   rss: () => process.memoryUsage.rss(),

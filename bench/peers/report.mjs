@@ -8,6 +8,7 @@ const HEADINGS = {
   cpu: 'CPU µs/job',
   statements: 'statements/job',
   logBytes: 'WAL bytes/job',
+  readBytes: 'bytes read/job',
   rows: 'rows written/job',
   claimEntries: 'claim index entries/job',
   indexEntries: 'all index entries/job',

@@ -25,6 +25,7 @@ import { STEADY } from './steady.mjs';
 import { STEPS } from './steps.mjs';
 import { TRANSACTIONS } from './transactions.mjs';
 import { MONGODB_TRICKLES, TRICKLES } from './trickle.mjs';
+import { AGENT_TURNS, MONGODB_TURNS } from './turns.mjs';
 
 const EVERYDAY = {
   ...TRANSACTIONS,
@@ -44,7 +45,9 @@ export const SCENARIOS = {
   ...LATENCIES,
   ...LARGE_BACKLOGS,
   ...MANY_NODES,
+  ...AGENT_TURNS,
   ...MONGODB,
+  ...MONGODB_TURNS,
   ...MONGODB_TRICKLES,
   ...SERVER_GROUPS,
 };
@@ -56,6 +59,7 @@ export const GROUPS = {
   steady: Object.keys(STEADY),
   trickle: Object.keys(TRICKLES),
   'many-nodes': Object.keys(MANY_NODES),
+  turns: Object.keys(AGENT_TURNS),
   groups: Object.keys(SERVER_GROUPS),
-  mongodb: Object.keys({ ...MONGODB, ...MONGODB_TRICKLES }),
+  mongodb: Object.keys({ ...MONGODB, ...MONGODB_TURNS, ...MONGODB_TRICKLES }),
 };

@@ -31,10 +31,31 @@ const workflow = DBOS.registerWorkflow(
   { name: TARGET.workflowName },
 );
 
+const conversation = DBOS.registerWorkflow(
+  async () => {
+    const { agent } = worker;
+    const answers = [];
+    for (let turn = 0; turn < agent.turns; turn++) {
+      answers.push(await DBOS.runStep(async () => agent.answer(), { name: `answer ${turn}` }));
+      await DBOS.recv('message');
+    }
+    return agent.lengthOf(answers);
+  },
+  { name: 'agent' },
+);
+
+async function startAgent() {
+  const handle = await DBOS.startWorkflow(conversation)();
+  return {
+    send: (message) => DBOS.send(handle.workflowID, message, 'message'),
+    result: () => handle.getResult(),
+  };
+}
+
 export const open = (options) => (options.handler ? openWorker(options) : openClient(options));
 
-async function openWorker({ url, mode, slots, handler, steps = 0, jobs }) {
-  worker = { handler, steps };
+async function openWorker({ url, mode, slots, handler, steps = 0, jobs, agent }) {
+  worker = { handler, steps, agent };
   DBOS.setConfig({
     name: APPLICATION,
     systemDatabaseUrl: url,
@@ -46,6 +67,7 @@ async function openWorker({ url, mode, slots, handler, steps = 0, jobs }) {
   });
   await DBOS.launch();
   const close = () => DBOS.shutdown();
+  if (agent) return { startAgent, close };
   if (mode !== 'direct') {
     await DBOS.registerQueue(TARGET.queueName, { workerConcurrency: slots, minPollingIntervalMs: POLL_MS });
     return { close };

@@ -16,6 +16,7 @@
  * - `keys`: Job `n` has the key `n % keys`, and the jobs of one key run one at a time.
  * - `limit`: This many jobs of one key run at a time instead, in any order.
  * - `hasLimitedHandler`: The worker has a second handler, which has a limit and gets no jobs.
+ * - `agent`: The worker also runs the conversation of agent.mjs, which `startAgent` starts.
  * - `hasContext`: Ratchet carries a value from each enqueue to its handler, with the option `context`.
  */
 export const SYSTEMS = {

@@ -5,6 +5,7 @@
  */
 import 'reflect-metadata';
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { randomUUID } from 'node:crypto';
 import { Module } from '@nestjs/common';
 import { ModulesContainer, NestFactory } from '@nestjs/core';
 import { prepare } from '../prepare.mjs';
@@ -36,6 +37,8 @@ export async function open({
   }
   const providers = [providerOf(Job(definition), steps ? runWithSteps : handler)];
   if (hasLimitedHandler) providers.push(providerOf(Job(defineKeyedJob(1)), handler));
+  const agent = workload.agent && (await agentOf(build, workload.agent));
+  if (agent) providers.push(...agent.providers);
 
   class App {}
   const options = {
@@ -61,6 +64,7 @@ export async function open({
   }
   const scheduler = app.get(JobScheduler);
   return {
+    startAgent: () => agent.start(scheduler),
     enqueue: hasContext
       ? (payload) =>
           request.run({ userId: `user-${payload.n}` }, () => scheduler.enqueue(definition, payload))
@@ -88,6 +92,35 @@ export async function open({
       };
     },
     close: () => app.close(),
+  };
+}
+
+async function agentOf(build, agent) {
+  const { defineJob, defineSignal, Job } = await import(build);
+  const [Agent, Answer] = [defineJob('bench.agent'), defineJob('bench.answer')];
+  const Message = defineSignal('bench.message');
+  const key = randomUUID();
+  async function converse(_, context) {
+    const answers = [];
+    for (let turn = 0; turn < agent.turns; turn++) {
+      const name = `answer ${turn}`;
+      answers.push(
+        await (agent.variant === 'call' ? context.call(name, Answer, {}) : context.step(name, agent.answer)),
+      );
+      await context.waitForSignal(`message ${turn}`, Message, { key });
+    }
+    return agent.lengthOf(answers);
+  }
+  return {
+    providers: [providerOf(Job(Agent), converse), providerOf(Job(Answer), agent.answer)],
+    async start(scheduler) {
+      const job = await scheduler.enqueue(Agent, {}, agent.variant === 'inbox' ? { businessKey: key } : {});
+      const send = (message) =>
+        agent.variant === 'inbox'
+          ? scheduler.signalOrStart(Message, message, { job: Agent, payload: {}, businessKey: key })
+          : scheduler.signal(Message, message, { key, id: message.text });
+      return { send, result: () => job.result() };
+    },
   };
 }
 
