@@ -1,35 +1,14 @@
 import { spawn, type ChildProcess } from 'node:child_process';
-import {
-  chmodSync,
-  cpSync,
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { compileFolder } from '../test/support/compile.mjs';
+import { stageSamples } from '../test/support/staged-sample.js';
 import { until } from '../test/support/until.js';
 
 const ROOT = join(import.meta.dirname, '..');
-/**
- * The folder for the compiled sample, with the library installed as a package. The tests do not touch the build's
- * `dist` folder.
- */
 const STAGE = join(ROOT, '.ratchet', 'sample-e2e');
-
-function stage(): void {
-  rmSync(STAGE, { recursive: true, force: true });
-  compileFolder(join(ROOT, 'sample'), join(STAGE, 'sample', 'dist'));
-  compileFolder(join(ROOT, 'lib'), join(STAGE, 'node_modules', 'nestjs-ratchet', 'dist'));
-  cpSync(join(ROOT, 'package.json'), join(STAGE, 'node_modules', 'nestjs-ratchet', 'package.json'));
-  writeFileSync(join(STAGE, 'package.json'), '{ "name": "shop", "type": "module" }');
-}
 
 function newFolder(): string {
   const folder = mkdtempSync(join(tmpdir(), 'ratchet-sample-'));
@@ -99,7 +78,7 @@ class Start {
 describe('the sample, as users run it', () => {
   let folder: string;
 
-  beforeAll(stage, 120_000);
+  beforeAll(() => stageSamples(STAGE), 120_000);
   afterAll(() => rmSync(STAGE, { recursive: true, force: true }));
   afterEach(async () => {
     // Attach to any PostgreSQL server that the test left running, and stop it.

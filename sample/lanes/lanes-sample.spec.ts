@@ -1,9 +1,9 @@
 import { spawn } from 'node:child_process';
-import { cpSync, rmSync, writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { compileFolder } from '../../test/support/compile.mjs';
+import { stageSamples } from '../../test/support/staged-sample.js';
 import { createTestDatabase, type TestDatabase } from '../../test/support/database.js';
 import { RECORD_WARNINGS, recordedWarningsBesideKill } from '../../test/support/warnings.js';
 
@@ -34,11 +34,7 @@ describe('the sample of lanes and priorities, as users run it', () => {
   let database: TestDatabase;
 
   beforeAll(async () => {
-    rmSync(STAGE, { recursive: true, force: true });
-    compileFolder(join(ROOT, 'sample'), join(STAGE, 'sample', 'dist'));
-    compileFolder(join(ROOT, 'lib'), join(STAGE, 'node_modules', 'nestjs-ratchet', 'dist'));
-    cpSync(join(ROOT, 'package.json'), join(STAGE, 'node_modules', 'nestjs-ratchet', 'package.json'));
-    writeFileSync(join(STAGE, 'package.json'), '{ "name": "lanes", "type": "module" }');
+    stageSamples(STAGE);
     writeFileSync(WARNINGS_FILE, '');
     database = await createTestDatabase();
   }, 120_000);
