@@ -30,10 +30,11 @@ export function makeAgent({ bytes, turns, variant }) {
     variant,
     answer() {
       answered.resolve();
+      const text = textOf(count * textLength);
       const content = Array.from({ length: count }, (_, no) => ({
         type: 'text',
         no,
-        text: textOf(textLength),
+        text: text.slice(no * textLength, (no + 1) * textLength),
       }));
       return { role: 'assistant', content };
     },

@@ -240,8 +240,8 @@ function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): Wrappers
         (reader) => new Map([...loaded].map(([id, records]) => [id, readAll(reader, records)])),
       );
     },
-    async loadPage(claim, after) {
-      const page = await steps.loadPage(claim, after);
+    async loadPage(claim, after, known) {
+      const page = await steps.loadPage(claim, after, known);
       const { encrypts } = claims.writers()(claim.id);
       return (
         page &&

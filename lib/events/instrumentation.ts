@@ -27,6 +27,8 @@ export interface JobMeter {
   settled(job: MeasuredJob, outcome: string, tookMs: number | undefined, outage?: boolean): void;
   /** Counts a step, a compensation or a `ctx.all` call whose result has been recorded. */
   stepEnded(job: MeasuredJob, failed: boolean): void;
+  /** Counts the large step results that a replay finds in the node's cache, and those that it has to fetch. */
+  resultsLoaded?(cached: number, unfetched: number): void;
   /** Counts a wakeup that this node received. */
   woken(): void;
   /** Counts a claim that found jobs which this node had first left to another node. */

@@ -133,6 +133,11 @@ export class EngineMeter implements JobMeter {
     this.#stepsOf(this.#job(job))[failed ? 'failed' : 'succeeded'].value += 1;
   }
 
+  resultsLoaded(cached: number, unfetched: number): void {
+    this.instruments.replayedResults.of('cache').value += cached;
+    this.instruments.replayedResults.of('database').value += unfetched;
+  }
+
   woken(): void {
     this.#wakeups.value += 1;
   }

@@ -55,6 +55,11 @@ export function makeInstruments() {
       // The step's name is not a label, because it may contain an id and would create an unbounded number of series.
       labels: [...JOB_LABELS, 'outcome'],
     }),
+    replayedResults: new Counter({
+      name: 'ratchet.steps.replayed',
+      help: "Number of large step results that replays needed, by source: the node's cache or the database.",
+      labels: ['source'],
+    }),
     dead: new Counter({
       name: 'ratchet.jobs.dead',
       help: 'Number of jobs that failed permanently and moved to the dead letter, after errors or crashes.',

@@ -359,6 +359,12 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          */
         stepBytes?: number | undefined;
         /**
+         * How many bytes of memory a node uses to keep the step results of waiting jobs. With 0, each replay reads all results.
+         *
+         * @defaultValue 128 MB, but at most a sixteenth of the heap
+         */
+        stepCacheBytes?: number | undefined;
+        /**
          * A stored error text is truncated to this many bytes.
          *
          * @defaultValue `16_000`

@@ -417,6 +417,7 @@ function readLimits(limits: OptionSection): WorkerSettings['limits'] {
     // The upper bound is 1 MB, because one request that records outcomes carries at most 1 MB of results.
     resultBytes: limits.whole('resultBytes', DEFAULTS.limits.resultBytes, 100, 1_000_000),
     stepBytes: limits.whole('stepBytes', undefined, 100, Number.MAX_SAFE_INTEGER),
+    stepCacheBytes: limits.whole('stepCacheBytes', undefined, 0, Number.MAX_SAFE_INTEGER),
     errorBytes: limits.whole('errorBytes', DEFAULTS.limits.errorBytes, 100, 1_000_000),
     logLines: limits.whole('logLines', DEFAULTS.limits.logLines, 1, 10_000),
     logBytes: limits.whole('logBytes', DEFAULTS.limits.logBytes, 100, 4_000_000),

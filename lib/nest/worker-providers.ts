@@ -137,7 +137,10 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
         payloads,
         holdLimit,
         breakers,
-        steps: nodeSteps(steps),
+        steps: nodeSteps(steps, {
+          maxBytes: settings.limits.stepCacheBytes,
+          onLoaded: (cached, unfetched) => events.meter?.resultsLoaded?.(cached, unfetched),
+        }),
       }),
   });
 }

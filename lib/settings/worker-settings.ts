@@ -68,6 +68,7 @@ export interface WorkerSettings {
     readonly payloadBytes: number;
     readonly resultBytes: number;
     readonly stepBytes?: number | undefined;
+    readonly stepCacheBytes?: number | undefined;
     readonly errorBytes: number;
     readonly logLines: number;
     readonly logBytes: number;

@@ -28,7 +28,7 @@ export class TestSteps {
     private readonly parts: StepParts,
     private readonly batches: () => Iterable<string>,
   ) {
-    this.node = nodeSteps(parts, PACE);
+    this.node = nodeSteps(parts, { maxBytes: undefined, onLoaded: () => undefined }, PACE);
   }
 
   /**

@@ -361,6 +361,8 @@ export class History {
   maxSuccessesPerRequest = 0;
   readonly staleWrites: StaleWrite[] = [];
   /** The names of the requests whose reply was lost, as `badNetwork.only` has them. */
+  /** What the store has said about the records that a node had cached. */
+  readonly cacheUses = new Set<'cached records' | 'outdated cache'>();
   readonly lostReplies = new Set<string>();
   /** Errors that nothing in the workload explains. */
   readonly surprises: string[] = [];

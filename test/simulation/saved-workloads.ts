@@ -67,6 +67,7 @@ export function savedWorkloadsOf(file: string, entries: object): SavedWorkload[]
 /** Names the rare things that have happened in a run. */
 export function pathsOf({
   staleWrites,
+  cacheUses,
   lostReplies,
   jobs,
   calls,
@@ -81,6 +82,7 @@ export function pathsOf({
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
     ...staleWrites.map(({ kind, isOnSameNode }) => `stale ${kind}${isOnSameNode ? ' on the same node' : ''}`),
+    ...cacheUses,
     ...[...lostReplies].map((request) => `lost reply to ${request}`),
     ...executions.map(({ outcome }) => `execution ${outcome}`),
     ...executions.flatMap(({ isHeld }) => (isHeld ? 'hold' : [])),

@@ -125,9 +125,23 @@ export interface StepRecord {
   readonly isSecret?: boolean | undefined;
 }
 
+/**
+ * Identifies the answered records of a job up to `lastAnswerNo`. A record is answered if it has ended, has an `answerNo`
+ * and is not rolled back. `digest` must change if such a record is added, deleted or changed in any way, also if the
+ * database loses a commit and the step then gets another result.
+ */
+export interface RecordsFingerprint {
+  readonly lastAnswerNo: number;
+  readonly digest: string;
+}
+
 /** One page of a job's records, sorted by name. */
 export interface RecordPage {
   readonly records: readonly StepRecord[];
+  /** The fingerprint of all answered records of the job. The engine reads it from the first page, and caches nothing without it. */
+  readonly fingerprint?: RecordsFingerprint | undefined;
+  /** True if the given fingerprint still matches. The records that it identifies are then left out. */
+  readonly omitsKnown?: boolean | undefined;
   /** The value to pass as `after` for the next page. Undefined on the last page. */
   readonly next: string | undefined;
 }
@@ -385,8 +399,14 @@ export abstract class StepStore<Tx = unknown> {
   /**
    * Returns one page of a job's saved steps and waits, and leaves out large results. Returns `undefined` if the claim
    * is lost. This query must not delay recording the outcomes of other jobs.
+   *
+   * @param known - The fingerprint of an earlier load, whose records the node has cached.
    */
-  abstract loadPage(claim: ClaimRef, after: string | undefined): Promise<RecordPage | undefined>;
+  abstract loadPage(
+    claim: ClaimRef,
+    after: string | undefined,
+    known?: RecordsFingerprint,
+  ): Promise<RecordPage | undefined>;
   /**
    * Returns the results of the named steps, if they have succeeded. Returns `undefined` if the claim is lost. This
    * query must not delay recording the outcomes of other jobs.

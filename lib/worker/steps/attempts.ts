@@ -24,7 +24,13 @@ import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import { RunningNotes } from './running-notes.js';
 import type { FailedStep, Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
-import { decodeStepValue, encodeForUndo, encodeStepValue, failureValue } from './step-value.js';
+import {
+  type AnswerRecord,
+  decodeStepValue,
+  encodeForUndo,
+  encodeStepValue,
+  failureValue,
+} from './step-value.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { EnteredStep } from './surrounding-transactions.js';
 import { troubleIn } from './trouble.js';
@@ -553,8 +559,8 @@ export class Attempts {
  *
  * @throws StepFailedError if the step has failed.
  */
-export function resultOf({ name, state, value, error = '', failures }: StepRecord): unknown {
-  if (state !== 'failed') return decodeStepValue(name, value);
+export function resultOf({ name, state, value, parsed, error = '', failures }: AnswerRecord): unknown {
+  if (state !== 'failed') return decodeStepValue(name, parsed ?? value);
   const failure = { ...(JSON.parse(value ?? '{}') as { name: string; message: string } & AttemptNote) };
   delete failure.earlier;
   throw new StepFailedError(name, failures, {

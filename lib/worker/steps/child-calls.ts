@@ -10,7 +10,6 @@ import { JobCanceledError, JobFailedError } from '../../errors/result-errors.js'
 import { JOB_DELETED } from '../../errors/table/result-errors.js';
 import { childId } from '../../jobs/definition/batches.js';
 import { cancelReasonOf } from '../../jobs/values/cancel-reason.js';
-import { readResult } from '../../jobs/values/gap-guards.js';
 import { withGaps } from '../../jobs/values/gaps.js';
 import { jsonText } from '../../jobs/values/json-writer.js';
 import { whyNotKept } from '../../jobs/values/result-codec.js';
@@ -18,6 +17,7 @@ import { showValue } from '../../errors/wording.js';
 import type { EndedChild } from '../../jobs/handler-registry.js';
 import { type CallValue, callValueOf, resultNameOf } from '../../store/steps/call-records.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
+import { type AnswerRecord, readStored } from './step-value.js';
 
 /**
  * Returns the final record of a call, and after a success the record of its result.
@@ -55,9 +55,9 @@ const NO_FACTS = { attempts: undefined, notKept: undefined };
  *
  * @throws JobFailedError, JobCanceledError or `RESULT_NOT_KEPT`. The property `step` lets a redrive find the call.
  */
-export function answerOfCall(step: string, record: StepRecord): unknown {
-  const { state, value, error } = record;
-  if (state === 'succeeded') return readResult(value, () => `ctx.call(${showValue(step, 200)})`);
+export function answerOfCall(step: string, record: AnswerRecord): unknown {
+  const { state, value, parsed, error } = record;
+  if (state === 'succeeded') return readStored(parsed ?? value, () => `ctx.call(${showValue(step, 200)})`);
   const { batchId, jobName, attempts, notKept } = callValueOf(record) as CallValue;
   const jobId = childId(batchId, 0);
   if (attempts) throw new JobFailedError({ jobId, jobName, error: error ?? '', ...attempts }, step);

@@ -87,6 +87,7 @@ export class JobSteps {
    */
   #lines: RepeatedLines | undefined;
   #isLoading = false;
+  #isSnoozed = false;
   #undo: Undo | undefined;
   /**
    * The names of the failed steps whose errors the handler did not catch, or that failed while the execution was
@@ -199,6 +200,8 @@ export class JobSteps {
     if (this.#undo && !this.#replay.isOver() && propertyOf(reason, 'reason') === 'timeout')
       this.parts.log.warn('UNDO_TIMED_OUT');
     this.#replay.abort(reason);
+    // A handler that ignores the abort may never end, and must not keep its part of the node's cache.
+    this.#loader?.close(false);
   }
 
   /**
@@ -248,7 +251,7 @@ export class JobSteps {
 
   /** Frees the memory of the replay. Called when the execution has ended. */
   close(): void {
-    this.#loader?.close();
+    this.#loader?.close(this.#isSnoozed || this.#replay.isSuspended);
     this.#lines = undefined;
   }
 
@@ -376,6 +379,7 @@ export class JobSteps {
   }
 
   #endBy(end: HandlerEnd, isSnoozed: boolean): void {
+    this.#isSnoozed = isSnoozed;
     this.#calls?.handlerEnded(isSnoozed || 'error' in end);
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
@@ -398,7 +402,7 @@ export class JobSteps {
       await this.#batches.restoreResults();
     });
     this.#isLoading = false;
-    if (replay.isEnding) return loader.close();
+    if (replay.isEnding) return loader.close(false);
     const { answers, lastNo } = replay.records.recordedAnswers();
     replay.answers.expect(answers, lastNo);
     this.#names.loaded();
@@ -576,16 +580,16 @@ export class JobSteps {
 
   #give<T>(call: Call<T>, record: StepRecord, answerOf: AnswerOf<T>): void {
     const { answers, calls } = this.#replay;
-    let loaded = record;
+    let loaded = this.#loader?.withCached(record) ?? record;
     const load = (): Promise<void> =>
       this.#recordLoader()
         .withResult(record)
         .then(
-          (whole) => void (loaded = whole),
+          (whole) => void (loaded = this.#recordLoader().withCached(whole)),
           (error: unknown) => this.#haltAfterError(call, error),
         );
     const isTaken = answers.give(record.answerNo, {
-      load: record.unloadedBytes === undefined ? undefined : load,
+      load: loaded.unloadedBytes === undefined ? undefined : load,
       settle: () => calls.settle(call, () => this.#deliver(loaded, answerOf)),
     });
     if (!isTaken) this.#replay.halt(call);

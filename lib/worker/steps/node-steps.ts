@@ -12,7 +12,8 @@ import { realTime } from '../../support/timing/clock.js';
 import { HoldSpacing } from './hold-spacing.js';
 import { Journal } from './journal.js';
 import { KnownMismatches } from './known-mismatches.js';
-import { LargeReplays } from './record-loader.js';
+import { RecordCache } from './record-cache.js';
+import { defaultCacheBytes, LargeReplays } from './record-loader.js';
 import type { Replay } from './replay.js';
 import { type AmbientIntake, SurroundingTransactions } from './surrounding-transactions.js';
 
@@ -27,6 +28,8 @@ export interface NodeSteps {
   readonly successors: SuccessorMaker;
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
+  readonly recordCache: RecordCache;
+  readonly onLoaded: (cached: number, unfetched: number) => void;
   readonly mismatches: KnownMismatches;
   readonly holdSpacing: HoldSpacing;
   /**
@@ -67,6 +70,7 @@ export function nodeSteps(
     readonly onPerTenant: () => void;
     readonly logger: EngineLogger;
   },
+  cache: { readonly maxBytes: number | undefined; readonly onLoaded: NodeSteps['onLoaded'] },
   pace: Pick<NodeSteps, 'maxPauseMs' | 'graceMs' | 'showAfterMs'> = {
     maxPauseMs: 1_000,
     graceMs: 5_000,
@@ -81,6 +85,8 @@ export function nodeSteps(
     journal: new Journal(store, realTime, parts.logger),
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),
+    recordCache: new RecordCache(cache.maxBytes ?? defaultCacheBytes()),
+    onLoaded: cache.onLoaded,
     mismatches: new KnownMismatches(),
     holdSpacing: new HoldSpacing(),
     onWait: waker.used,

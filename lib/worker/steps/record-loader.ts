@@ -1,20 +1,24 @@
 /**
  * Loads the saved step results of one job, so that its handler can be replayed. `JobSteps` creates the loader. Large
  * results are fetched in pieces, shortly before the handler needs them, and are dropped once the handler has received
- * them. So a job with large results neither fills the heap nor delays the other jobs of its node.
+ * them. So a job with large results neither fills the heap nor delays the other jobs of its node. What
+ * the node has cached from the job's earlier executions is not loaded again (see record-cache.ts).
  */
 import { getHeapStatistics } from 'node:v8';
 import { ratchetError } from '../../errors/catalogue.js';
 import { isDecryptionFailure, isKeyUnavailable } from '../../errors/encryption-error.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
-import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
+import type { RecordPage, RecordsFingerprint, StepRecord, StepStore } from '../../store/steps/step-store.js';
 import { isOutage } from '../../store/faults/store-fault.js';
 import { nodeFlags } from '../../support/node-flags.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
 import { type Journal, LOST } from './journal.js';
+import type { CachedJob, RecordCache } from './record-cache.js';
+import { isOfOlderRelease } from './records.js';
 import { endOfUnreadable, Halt, type Replay } from './replay.js';
+import type { AnswerRecord } from './step-value.js';
 
 const PIECE_BYTES = 2_000_000;
 /** The part of the heap limit that V8 reserves for the young generation. Long-lived results cannot use this space. */
@@ -26,6 +30,10 @@ const YOUNG_HEAP_BYTES = 64_000_000;
 const MAX_HEAP_USE = 0.8;
 /** While a job waits for enough memory to load its step results, it checks at this interval whether it was aborted. */
 const CHECK_ABORT_MS = 250;
+const MAX_DEFAULT_CACHE_BYTES = 128_000_000;
+
+/** Returns the default of `limits.stepCacheBytes`. */
+export const defaultCacheBytes = (): number => Math.min(usableHeapBytes() / 16, MAX_DEFAULT_CACHE_BYTES);
 
 export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
 
@@ -71,6 +79,9 @@ export interface RecordLoaderParts {
     readonly journal: Pick<Journal, 'load'>;
     readonly store: Pick<StepStore, 'loadPage' | 'loadResults'>;
     readonly largeReplays: LargeReplays;
+    readonly recordCache: RecordCache;
+    /** Gets the numbers of the large results that a replay finds in the cache, and that it has to fetch. */
+    readonly onLoaded: (cached: number, unfetched: number) => void;
   };
 }
 
@@ -80,6 +91,8 @@ export class RecordLoader {
    */
   readonly #unfetched = new Map<string, number>();
   readonly #fetched = new Map<string, string | undefined>();
+  /** The job's entry of the node's cache, from `load` until `close`. */
+  #cached: CachedJob | undefined;
   #totalBytes = 0;
   #fetchedBytes = 0;
   #returnShare: (() => void) | undefined;
@@ -103,25 +116,39 @@ export class RecordLoader {
    * @throws Halt if the claim is lost or the execution has ended.
    */
   async load(): Promise<readonly StepRecord[]> {
-    const { node } = this.parts;
-    const small = await node.journal.load(this.#claim, this.replay.isOver);
-    if (small === LOST) return this.replay.lose();
-    if (small !== 'large') return small;
-    const records = await this.#loadPages();
-    for (const { name, unloadedBytes } of records.toSorted(inAnswerOrder)) {
-      if (unloadedBytes === undefined) continue;
-      this.#unfetched.set(name, unloadedBytes);
-      this.#totalBytes += unloadedBytes;
+    const { node, job } = this.parts;
+    const cached = (this.#cached = node.recordCache.take(job.id));
+    if (!cached.fingerprint) {
+      const small = await node.journal.load(this.#claim, this.replay.isOver);
+      if (small === LOST) return this.replay.lose();
+      if (small !== 'large') return small;
     }
+    const records = await this.#loadWith(cached);
+    const needsFetch = (record: StepRecord): boolean =>
+      record.unloadedBytes !== undefined && !cached.resultOf(record);
+    for (const { unloadedBytes = 0 } of records) this.#totalBytes += unloadedBytes;
+    let unfetchedBytes = 0;
+    for (const { name, unloadedBytes = 0 } of records.filter(needsFetch).sort(inAnswerOrder)) {
+      this.#unfetched.set(name, unloadedBytes);
+      unfetchedBytes += unloadedBytes;
+    }
+    node.onLoaded(cached.resultCount, this.#unfetched.size);
+    if (unfetchedBytes === 0) return records;
     if (this.isPiecewise) {
       this.replay.heldUp.set(true);
-      this.#returnShare = await node.largeReplays.takeShare(this.#totalBytes, this.replay.isOver);
+      this.#returnShare = await node.largeReplays.takeShare(unfetchedBytes, this.replay.isOver);
       this.replay.heldUp.set(false);
       return records;
     }
     const whole: StepRecord[] = [];
-    for (const record of records) whole.push(await this.withResult(record));
+    for (const record of records) whole.push(needsFetch(record) ? await this.withResult(record) : record);
     return whole;
+  }
+
+  /** Returns the record with its result from the node's cache, or else unchanged. */
+  withCached(record: StepRecord): AnswerRecord {
+    const parsed = this.#cached?.resultOf(record);
+    return parsed ? { ...record, unloadedBytes: undefined, parsed } : record;
   }
 
   /**
@@ -135,15 +162,26 @@ export class RecordLoader {
     if (!this.#fetched.has(name)) await this.#fetchPiece(name, unloadedBytes);
     const value = this.#fetched.get(name);
     this.#fetched.delete(name);
-    if (this.#unfetched.size + this.#fetched.size === 0) this.close();
+    if (this.#unfetched.size + this.#fetched.size === 0) this.#stopPrefetching();
+    if (value !== undefined) this.#cached?.addResult(record, value);
     return { ...record, value, unloadedBytes: undefined };
   }
 
   /**
    * Drops the prefetched results and releases the memory budget. After this call, `withResult` fetches only the
    * requested result.
+   *
+   * @param willResume - True if the job is expected to run again, so that its records stay cached.
    */
-  close(): void {
+  close(willResume: boolean): void {
+    const { node, job } = this.parts;
+    this.#stopPrefetching();
+    if (this.#cached && willResume) node.recordCache.putBack(job.id, this.#cached);
+    else this.#cached?.clear();
+    this.#cached = undefined;
+  }
+
+  #stopPrefetching(): void {
     this.#unfetched.clear();
     this.#fetched.clear();
     this.#returnShare?.();
@@ -156,16 +194,31 @@ export class RecordLoader {
     return { id, claimSeq };
   }
 
-  async #loadPages(): Promise<StepRecord[]> {
-    const { node } = this.parts;
-    const records: StepRecord[] = [];
-    let after: string | undefined;
-    do {
-      const page = await this.#read(() => node.store.loadPage(this.#claim, after));
+  /** Returns all records of the job, and brings its cache entry up to date. */
+  async #loadWith(cached: CachedJob): Promise<StepRecord[]> {
+    const { records, fingerprint, omitsKnown } = await this.#loadPages(cached.fingerprint);
+    // The execution has ended meanwhile, and another execution may own the entry by now.
+    if (this.#cached !== cached) throw new Halt();
+    if (!omitsKnown) cached.clear();
+    const all = [...cached.records, ...records];
+    // The replay of an older release's records depends on the microtask in which each result arrives.
+    if (records.some(isOfOlderRelease)) cached.clear();
+    else if (fingerprint) cached.extend(records, fingerprint);
+    return all;
+  }
+
+  async #loadPages(known: RecordsFingerprint | undefined): Promise<RecordPage> {
+    const { store } = this.parts.node;
+    const first = await this.#read(() => store.loadPage(this.#claim, undefined, known));
+    const stillKnown = first.omitsKnown ? known : undefined;
+    const records = [...first.records];
+    for (let after = first.next; after !== undefined;) {
+      const page = await this.#read(() => store.loadPage(this.#claim, after, stillKnown));
+      if (stillKnown && !page.omitsKnown) return await this.#loadPages(undefined);
       records.push(...page.records);
       after = page.next;
-    } while (after !== undefined);
-    return records;
+    }
+    return { ...first, records, next: undefined };
   }
 
   async #fetchPiece(first: string, firstBytes: number): Promise<void> {

@@ -466,7 +466,7 @@ function isOptional({ no }: StepRecord, { optional }: Round): boolean {
  * Returns true if an older release wrote the record. The current release stores an `answerNo` with every result, except
  * a false result of `ctx.changed`.
  */
-function isOfOlderRelease(record: StepRecord): boolean {
+export function isOfOlderRelease(record: StepRecord): boolean {
   return (
     record.answerNo === undefined &&
     record.state !== 'open' &&

@@ -226,6 +226,11 @@ export class Replay {
     return this.#end !== undefined || this.#isAborted;
   }
 
+  /** True if the execution ends because the job has to wait. */
+  get isSuspended(): boolean {
+    return this.#end !== undefined && 'left' in this.#end && this.#end.left === 'waiting';
+  }
+
   /** Returns true once the execution was aborted or has ended. Its database requests are then no longer retried. */
   readonly isOver = (): boolean => this.#isAborted || this.#hasEnded;
 

@@ -221,6 +221,12 @@ export function readBranches(call: string, waits: unknown, route?: InstanceRoute
   });
 }
 
+const SIGNAL_WAIT_RULES = {
+  ...SIGNAL_RULES,
+  timeout: readWaitMs,
+  formerly: accept.anything,
+} satisfies RulesFor<WaitForSignalOptions>;
+
 /**
  * Returns the events (branches) that can end a `ctx.waitForSignal` call. There is one named `signal`, and one named
  * `timeout` if that option is set.
@@ -231,14 +237,9 @@ export function readSignalBranches(
   options: unknown,
   route?: InstanceRoute,
 ): Branch[] {
-  const rules = {
-    ...SIGNAL_RULES,
-    timeout: readWaitMs,
-    formerly: accept.anything,
-  } satisfies RulesFor<WaitForSignalOptions>;
   const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {
     if (isPlainObject(options) && 'key' in options) SIGNAL_RULES.key(input.at('key'));
-    return input.orEmpty().fields(rules);
+    return input.orEmpty().fields(SIGNAL_WAIT_RULES);
   });
   const wait = readStepInput(call, 'signal', signal, (input) => {
     const read = readWait(input, route);

@@ -9,7 +9,12 @@ import { cleanText, withFullStop } from '../../errors/wording.js';
 import { writeResult } from '../../jobs/values/gap-finder.js';
 import { readResult } from '../../jobs/values/gap-guards.js';
 import { type Gap, withGaps } from '../../jobs/values/gaps.js';
+import type { ParsedResult } from '../../jobs/values/parsed-result.js';
+import type { StepRecord } from '../../store/steps/step-store.js';
 import { JsonFault, JsonTooLarge, jsonText } from '../../jobs/values/json-writer.js';
+
+/** The record from which a call is answered. A result from the node's cache is in `parsed`, instead of `value`. */
+export type AnswerRecord = StepRecord & { readonly parsed?: ParsedResult };
 
 /** A query that has not run is work that the step has left undone, so it fails the step even if nobody reads it. */
 const STEP_OPTIONS = { refuses: ['mongo', 'depth'] } as const;
@@ -65,8 +70,12 @@ export function encodeForUndo(result: unknown): string {
 }
 
 /** Returns the value that the handler or a compensation gets for the stored text of a step's result. */
-export function decodeStepValue(step: string, text: string | undefined): unknown {
-  return readResult(text, () => `step ${JSON.stringify(step)}`);
+export function decodeStepValue(step: string, stored: ParsedResult | string | undefined): unknown {
+  return readStored(stored, () => `step ${JSON.stringify(step)}`);
+}
+
+export function readStored(stored: ParsedResult | string | undefined, owner: () => string): unknown {
+  return typeof stored === 'object' ? stored.read(owner) : readResult(stored, owner);
 }
 
 function memberCountOf(value: object): number {

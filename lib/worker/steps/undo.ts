@@ -140,7 +140,7 @@ export class Undo {
     await this.#awaitEarlierExecutions();
     if (!this.hasSeenEnough && records.hasUndoableSteps()) await this.#replayHandler(invokeHandler);
     replay.answers.close();
-    this.loader.close();
+    this.loader.close(false);
     const [missing] = this.#missing;
     if (missing !== undefined) return this.#endWithout(missing);
     const failure = await this.#compensateAll();

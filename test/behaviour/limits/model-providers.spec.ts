@@ -5,7 +5,7 @@ import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { ANSWER, API_KEY, MESSAGES, ModelServer, PROMPT, type Refusal } from '../../support/model-server.js';
 import { ListKit } from '../../support/testing/app.js';
 import { Stage } from '../../support/testing/limited-jobs.js';
-import { useRealTime } from '../../support/time.js';
+import { nowMs, useRealTime } from '../../support/time.js';
 import { type Work } from './support.js';
 
 const Ask = defineJob<Work>('ask', { maxRetries: 0, backoff: { delay: '1m', jitter: 0 } });
@@ -68,7 +68,7 @@ describe.each(Object.entries(CALLS))('a job that calls a model with %s', (_, cal
     for (const status of [429, 503, 529]) expect(await waitFor(later(status))).toBe(30_000);
     const exact = { 'retry-after': '3', 'retry-after-ms': '2500' };
     expect(await waitFor({ status: 429, headers: exact })).toBe(2_500);
-    const dateMs = await waitFor(later(429, new Date(Date.now() + 600_000).toUTCString()));
+    const dateMs = await waitFor(later(429, new Date(nowMs() + 600_000).toUTCString()));
     expect(dateMs).toBeGreaterThan(570_000);
     expect(dateMs).toBeLessThan(630_000);
   });

@@ -22,6 +22,7 @@ import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
 import { draftProvider } from './drafts.js';
 import { handlersOf, registerHandler, type World } from './handlers.js';
+import { withLargeRecords } from './large-records.js';
 import { OrderHandlers } from './orders.js';
 import { remoteStore } from './remote-store.js';
 import { Service } from './service.js';
@@ -250,7 +251,9 @@ export class Cluster {
     const { id, plan, network } = machine;
     const { history, workload, world } = this;
     const process = new SimulatedProcess(id, `${id}.${++machine.boots}`, network);
-    const store = remoteStore(this.store, process, history, (request, given) => {
+    const near =
+      workload.settings.stepCacheBytes === undefined ? this.store : withLargeRecords(this.store, history);
+    const store = remoteStore(near, process, history, (request, given) => {
       if (workload.settings.isEncrypted && revealsSecret(given)) history.plaintextRequests.add(request);
       if (request !== 'queue.exchange') return;
       const { settle, want } = given[0] as ExchangeRequest;
@@ -306,6 +309,7 @@ export class Cluster {
       permitGrace: settings.permitGraceMs,
       priorityBoost: settings.priorityBoostMs,
       maxCrashRedeliveries: settings.maxCrashRedeliveries,
+      limits: { stepCacheBytes: settings.stepCacheBytes },
       poll: { max: MAX_POLL_MS, deepIdle: MAX_POLL_MS },
       retention: {
         history: RETENTION_MS,

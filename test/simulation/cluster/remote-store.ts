@@ -160,7 +160,10 @@ function wrapMethods<Part extends object>(part: Part, wrap: (name: string, call:
   });
 }
 
-function withMembers<Part extends object>(part: Part, members: Record<string | symbol, unknown>): Part {
+export function withMembers<Part extends object>(
+  part: Part,
+  members: Record<string | symbol, unknown>,
+): Part {
   const bound = wrapMethods(part, (_, call) => call);
   return new Proxy(part, {
     get: (_, key): unknown => (Object.hasOwn(members, key) ? members[key] : Reflect.get(bound, key)),

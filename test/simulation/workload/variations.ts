@@ -24,6 +24,7 @@ import {
 const FIRST_FLOOD_SEED = 1_000_000;
 /** For the same reason, lower seeds have no bad deploys, no redrives of parents alone, no moves, no habits, no calls, no renames and no `atMostOnce`. */
 const FIRST_REPAIR_SEED = 1_000;
+const FIRST_CACHE_SEED = 200_000;
 const SEEDS_PER_FLOOD = 25;
 /** The tests run these seeds. The flood of the second seed has ordered keys. */
 export const FLOOD_SEEDS = [1_000_100, 1_008_400];
@@ -74,7 +75,15 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
       ? addAtMostOnce(addCallsAndRenames(addHabits(addMoves(addRepairs(closing)))))
       : closing;
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
-  return hasFlood ? addFlood(complete, choose) : complete;
+  return hasFlood ? addFlood(complete, choose) : addStepCache(complete);
+}
+
+/** The bounds hold a part of one workflow, a few workflows, and all of them. */
+function addStepCache(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x2c1b3c6d));
+  if (workload.seed < FIRST_CACHE_SEED || !choose.chance(0.5)) return workload;
+  const stepCacheBytes = choose.one([2_000, 8_000, 1_000_000]);
+  return { ...workload, settings: { ...workload.settings, stepCacheBytes } };
 }
 
 /**

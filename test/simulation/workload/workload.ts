@@ -70,6 +70,8 @@ export interface Settings {
   /** Sets the module option `context.tenant`. With `perTenant`, the signal and most definitions are separate for each tenant. */
   readonly tenancy?: 'sharedKeys' | 'perTenant';
   readonly isEncrypted?: boolean;
+  /** The option `limits.stepCacheBytes`. The store then treats every job and every result as large, so that replays use the cache. */
+  readonly stepCacheBytes?: number;
   readonly decorator?: DecoratorPlan;
   readonly accounts?: readonly AccountPlan[];
   /** The option `idempotencyExpiry` of the shops. Only a workload with this field has shops. */

@@ -34,7 +34,9 @@ import {
   type WaitCheck,
   type WaitEndings,
   type Woken,
+  type RecordsFingerprint,
 } from '../../../store/steps/step-store.js';
+import { withoutKnown } from '../../../store/rules/known-records.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData, MemorySession } from '../memory-session.js';
 import { JobSteps, type StoredBranch } from './job-steps.js';
@@ -66,13 +68,18 @@ export class MemorySteps extends StepStore {
     return this.session.run(() => this.#forHeld(claims, ({ steps }) => steps?.records ?? []).values);
   }
 
-  override async loadPage(claim: ClaimRef, after = ''): ReturnType<StepStore['loadPage']> {
+  override async loadPage(
+    claim: ClaimRef,
+    after = '',
+    known?: RecordsFingerprint,
+  ): ReturnType<StepStore['loadPage']> {
     const all = (await this.load([claim])).get(claim.id);
     if (all === undefined || all === 'large') return undefined;
-    const records = all
+    const page = withoutKnown(all, known);
+    const records = page.records
       .filter(({ name }) => name > after)
       .sort((one, other) => (one.name < other.name ? -1 : 1));
-    return { records, next: undefined };
+    return { ...page, records, next: undefined };
   }
 
   override loadResults(claim: ClaimRef, names: readonly string[]): ReturnType<StepStore['loadResults']> {

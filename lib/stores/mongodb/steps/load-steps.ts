@@ -6,8 +6,14 @@
 import type { StepInfo } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
+import { withoutKnown } from '../../../store/rules/known-records.js';
 import { type OpenRecord, openRecordOf } from '../../../store/rules/shown-steps.js';
-import type { RecordPage, StepRecord, StepStore } from '../../../store/steps/step-store.js';
+import type {
+  RecordPage,
+  RecordsFingerprint,
+  StepRecord,
+  StepStore,
+} from '../../../store/steps/step-store.js';
 import { pick } from '../../../support/collections/pick.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
 import { findByIds } from '../commands.js';
@@ -44,28 +50,45 @@ export async function loadSteps(
   return loaded;
 }
 
+/** A fingerprint covers all records, so a page that makes or checks one reads them all. */
 export function loadPage(
   database: Database,
   claim: ClaimRef,
   after: string | undefined,
+  known: RecordsFingerprint | undefined,
 ): Promise<RecordPage | undefined> {
   return whileHeld(database, claim, async (job) => {
-    const filter = { _id: { ...stepRange(job._id, 'record'), $gt: stepId(job._id, 'record', after ?? '') } };
-    const options = { sort: { _id: 1 }, limit: PAGE_RECORDS, batchSize: PAGE_RECORDS } as const;
-    const documents = job.movedEntries ? await stepsOf(database).find(filter, options).toArray() : [];
-    const next = documents[PAGE_RECORDS - 1]?._id.slice(stepId(job._id, 'record', '').length);
-    const isWanted = (name: string): boolean =>
-      compareNames(name, after ?? '') > 0 && (next === undefined || compareNames(name, next) <= 0);
-    const found = await applyLog(database, job, documents, { isWanted, awaits: 'earlier' });
-    const records = [...found.values()]
-      .filter((record) => record !== undefined)
+    const readsAll = after === undefined || known !== undefined;
+    const read = await readRange(database, job, readsAll ? undefined : after);
+    const all = await withCommits(database, job, read.records, true);
+    const unknown = readsAll ? withoutKnown(all, known) : { records: all };
+    const sorted = unknown.records
+      .filter(({ name }) => compareNames(name, after ?? '') > 0)
       .sort((one, other) => compareNames(one.name, other.name));
+    const next = sorted.length > PAGE_RECORDS ? sorted[PAGE_RECORDS - 1]?.name : read.lastName;
     // The engine fetches results later, and does not need the value of an open wait, which is only for display.
     const isNeeded = ({ kind, state }: StoredRecord): boolean =>
       kind !== 'wait' && (kind !== 'step' || state !== 'succeeded');
-    const whole = await withCommits(database, job, await withValues(database, records, isNeeded), true);
-    return { records: whole.map(toStepRecord), next };
+    const whole = await withValues(database, sorted.slice(0, PAGE_RECORDS), isNeeded);
+    return { ...unknown, records: whole.map(toStepRecord), next };
   });
+}
+
+/** Reads all records, or one page of documents after a name. `lastName` is set if more documents may follow. */
+async function readRange(
+  database: Database,
+  job: LoggedJob,
+  after: string | undefined,
+): Promise<{ readonly records: StoredRecord[]; readonly lastName: string | undefined }> {
+  const limit = after === undefined ? 0 : PAGE_RECORDS;
+  const filter = { _id: { ...stepRange(job._id, 'record'), $gt: stepId(job._id, 'record', after ?? '') } };
+  const options = { sort: { _id: 1 }, limit, batchSize: PAGE_RECORDS } as const;
+  const documents = job.movedEntries ? await stepsOf(database).find(filter, options).toArray() : [];
+  const lastName = documents[limit - 1]?._id.slice(stepId(job._id, 'record', '').length);
+  const isWanted = (name: string): boolean =>
+    compareNames(name, after ?? '') > 0 && (lastName === undefined || compareNames(name, lastName) <= 0);
+  const found = await applyLog(database, job, documents, { isWanted, awaits: 'earlier' });
+  return { records: [...found.values()].filter((record) => record !== undefined), lastName };
 }
 
 export function loadResults(

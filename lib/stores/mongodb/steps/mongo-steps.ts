@@ -34,7 +34,8 @@ export function mongoSteps(database: Database): StepStore<MongoTransaction> {
 
   return {
     load: (claims) => database.request('record', () => loadSteps(database, claims)),
-    loadPage: (claim, after) => database.request('service', () => loadPage(database, claim, after)),
+    loadPage: (claim, after, known) =>
+      database.request('service', () => loadPage(database, claim, after, known)),
     loadResults: (claim, names) => database.request('service', () => loadResults(database, claim, names)),
     /** MongoDB stores every name, because a name is only ever a value. */
     requireStorable: () => Promise.resolve(),

@@ -7,8 +7,9 @@
  * since ended, and would run all of its steps again.
  */
 import type { ClaimRef } from '../../../store/queue/exchange.js';
-import type { StepRecord, StepStore } from '../../../store/steps/step-store.js';
+import type { RecordsFingerprint, StepRecord, StepStore } from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
+import { CHECKED_GENERATION } from '../sql/generation.js';
 import type { MakeStatement, Row } from '../sql/statements.js';
 import { claimParameters, isHeld, isRolledBack } from './records.js';
 
@@ -71,9 +72,23 @@ export async function loadRecords(
   );
 }
 
+/** SQL condition: the record `s` is answered, as in `isAnsweredUpTo`. */
+const isAnswered = (schema: string): string =>
+  `s.state <> 'open' and s.answer_no is not null and not ${isRolledBack(schema)}`;
+
+/**
+ * Identifies one version of the record `s` without reading its value. Every write gives a row a new `xmin`, whoever
+ * makes it. After lost commits, the server uses the same transaction ids again. So the digest also has the generation, and
+ * `ended_at` covers a server that was put back to a snapshot of its disk.
+ */
+const ROW_HASH = `hashtextextended(s.name, hashfloat8extended(coalesce(date_part('epoch', s.ended_at), 0), s.xmin::text::bigint))`;
+const digestOf = (filter: string): string =>
+  `concat(${CHECKED_GENERATION}, ' ', bit_xor(${ROW_HASH}) ${filter})`;
+
 /**
  * Selects one page of a job's step records. `$1` is the job id, `$2` the claim number, and `$3` the last step name of
- * the previous page. The value of a wait that has not ended is left out, because that value is only for display.
+ * the previous page. `$4` and `$5` are the fields of the known fingerprint. A later page without one needs no digest.
+ * The value of a wait that has not ended is left out, because that value is only for display.
  */
 const selectPage: MakeStatement = (schema) => {
   const isLeftOut = `s.bytes > ${MAX_PAGE_RESULT_BYTES} and s.state = 'succeeded' and s.kind in ('step', 'wait')`;
@@ -81,10 +96,18 @@ const selectPage: MakeStatement = (schema) => {
   return {
     name: 'ratchet-load-step-page',
     text: `
-select (select json_agg(${recordOf(schema, value, `case when ${isLeftOut} then s.bytes end`)} order by s.name)
+select f.last_answer_no::text, f.digest, f.omits_known::text,
+       (select json_agg(${recordOf(schema, value, `case when ${isLeftOut} then s.bytes end`)} order by s.name)
           from (select s.*, case when pg_column_compression(s.value) is null then pg_column_size(s.value) else octet_length(s.value::text) end as bytes
-                  from ${schema}.step s where s.job_id = g.id and s.name > $3::text order by s.job_id, s.name limit ${PAGE_RECORDS}) s) as records
-  from (select $1::uuid as id, $2::bigint as seq) g join ${schema}.job j on ${isHeld(schema)}`,
+                  from (select * from ${schema}.step s
+                         where s.job_id = g.id and s.name > $3::text and (f.omits_known and s.answer_no <= $4::int and ${isAnswered(schema)}) is not true
+                         order by s.job_id, s.name limit ${PAGE_RECORDS}) s) s) as records
+  from (select $1::uuid as id, $2::bigint as seq) g join ${schema}.job j on ${isHeld(schema)}
+ cross join lateral (
+   select coalesce(max(s.answer_no), 0) as last_answer_no, ${digestOf('')} as digest,
+          ${digestOf('filter (where s.answer_no <= $4::int)')} = $5::text as omits_known
+     from ${schema}.step s where s.job_id = g.id and ${isAnswered(schema)} and ($3::text = '' or $5::text is not null)
+ ) f`,
   };
 };
 
@@ -92,11 +115,19 @@ export async function loadPage(
   session: PostgresSession,
   { id, claimSeq }: ClaimRef,
   after = '',
+  known?: RecordsFingerprint,
 ): ReturnType<StepStore['loadPage']> {
-  const [row] = await session.service(selectPage, [id, claimSeq, after]);
+  const parameters = [id, claimSeq, after, known?.lastAnswerNo ?? 0, known?.digest ?? null];
+  const [row] = await session.service(selectPage, parameters);
   if (!row) return undefined;
   const records = recordsOf(row);
-  return { records, next: records.length === PAGE_RECORDS ? records.at(-1)?.name : undefined };
+  const fingerprint = { lastAnswerNo: Number(row['last_answer_no']), digest: row['digest'] as string };
+  return {
+    records,
+    fingerprint: after === '' ? fingerprint : undefined,
+    omitsKnown: row['omits_known'] === 'true',
+    next: records.length === PAGE_RECORDS ? records.at(-1)?.name : undefined,
+  };
 }
 
 /**

@@ -16,7 +16,7 @@ import { checkWaits, endWaits } from './waits.js';
 export function postgresStepStore(session: PostgresSession): Required<StepStore<StoreTransaction>> {
   return {
     load: (claims) => loadRecords(session, claims),
-    loadPage: (claim, after) => loadPage(session, claim, after),
+    loadPage: (claim, after, known) => loadPage(session, claim, after, known),
     loadResults: (claim, names) => loadResults(session, claim, names),
     requireStorable: (jobName, step) =>
       session.encoding.require([step], () => [jobName, { step }], session.byService),

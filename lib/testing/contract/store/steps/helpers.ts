@@ -11,6 +11,7 @@ import {
   type NewBatch,
   type NewSignal,
   type OpenWaitsState,
+  type RecordsFingerprint,
   type SentSignal,
   type StepRecord,
   type StepWrite,
@@ -52,11 +53,15 @@ export async function recordsOf({ steps }: Scene, job: ClaimRef): Promise<readon
   return records.toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-export async function pagesOf({ steps }: Pick<Scene, 'steps'>, job: ClaimRef): Promise<StepRecord[]> {
+export async function pagesOf(
+  { steps }: Pick<Scene, 'steps'>,
+  job: ClaimRef,
+  known?: RecordsFingerprint,
+): Promise<StepRecord[]> {
   const records: StepRecord[] = [];
   let after: string | undefined;
   do {
-    const page = required(await steps.loadPage(keyOf(job), after), 'a claim that is held');
+    const page = required(await steps.loadPage(keyOf(job), after, known), 'a claim that is held');
     records.push(...page.records);
     after = page.next;
   } while (after !== undefined);

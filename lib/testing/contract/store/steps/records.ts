@@ -148,6 +148,43 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(parsed((await scene.steps.loadResults(keyOf(job), ['large']))?.get('large'))).toBe(large);
   });
 
+  it('loadPage leaves out the answered records of a matching fingerprint, also on later pages', async (scene) => {
+    const job = await scene.node.claimOne();
+    const answered = (prefix: string, from: number, length: number) =>
+      Array.from({ length }, (_, at) => step(`${prefix}${1_000 + at}`, from + at, { answerNo: from + at }));
+    const others = [step('@note', 1, { kind: 'note' }), step('open', 2, { state: 'open' })];
+    await write(scene, job, { records: [...others, ...answered('m', 3, 20)] });
+    const known = (await scene.steps.loadPage(keyOf(job), undefined))?.fingerprint;
+    expect(known?.lastAnswerNo).toBe(22);
+    const added = answered('a', 23, 600);
+    await write(scene, job, { records: added });
+    const later = await reclaim(scene, job);
+    const names = (await pagesOf(scene, later, known)).map(({ name }) => name);
+    expect(names.sort()).toEqual([...others, ...added].map(({ name }) => name).sort());
+    const first = await scene.steps.loadPage(keyOf(later), undefined, known);
+    expect(first?.omitsKnown).toBe(true);
+    expect((await pagesOf(scene, later, first?.fingerprint)).length).toBe(others.length);
+  });
+
+  it('a fingerprint stops matching when an answered record is changed, replaced, added or deleted', async (scene) => {
+    const job = await scene.node.claimOne();
+    const large = (letter: string) => step('a', 1, { answerNo: 1, value: `"${letter.repeat(5_000)}"` });
+    await write(scene, job, { records: [large('x'), step('c', 3, { answerNo: 3 })] });
+    const changes = [
+      [{ compensable: ['c'] }],
+      [{ forget: ['a'] }, { records: [large('y')] }],
+      [{ records: [step('b', 2, { answerNo: 2 })] }],
+      [{ forget: ['b'] }],
+    ];
+    for (const writes of changes) {
+      const known = (await scene.steps.loadPage(keyOf(job), undefined))?.fingerprint;
+      for (const parts of writes) await write(scene, job, parts);
+      const page = await scene.steps.loadPage(keyOf(job), undefined, known);
+      expect(page?.omitsKnown).toBe(false);
+      expect(page?.records.length).toBe((await recordsOf(scene, job)).length);
+    }
+  });
+
   it('loadResults returns only the named records that have succeeded, including those without a value', async (scene) => {
     const job = await scene.node.claimOne();
     const records = [
