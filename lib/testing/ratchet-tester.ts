@@ -196,7 +196,8 @@ export class RatchetTester {
    *
    * A chunk that is not full runs when no other job is due. If `within` allows it, the chunk first waits for its `wait`.
    *
-   * The clock stands still while a handler runs. For work that hangs until its `timeout`, use `runNext` and `advance`.
+   * The clock stands still while a handler runs, until a handler or step has exceeded its `timeout` in real time, and has
+   * run for at least a second. To let a long timeout expire at once, use `runNext` and `advance`.
    *
    * @returns The executions in the order in which they ran. The array is empty if no job was due.
    * @throws `TESTING_ENDLESS_DRAIN` if a job is still due after `limit` executions.
@@ -213,11 +214,18 @@ export class RatchetTester {
   async #drain(chunks: TestChunks, limit: number, withinMs: number): Promise<RanJob[]> {
     const ran: RanJob[] = [];
     let leftMs = withinMs;
+    const finish = async (running: Promise<RanJob[]>): Promise<void> => {
+      for (let ms; (ms = await this.#executions.timeoutExceededBy(running)) !== undefined;) {
+        leftMs = Math.max(0, leftMs - ms);
+        await this.#advance(ms);
+      }
+      ran.push(...(await running));
+    };
     for (;;) {
       if (ran.length >= limit && (await this.#isAnyDue())) throw this.#endless(limit, ran);
       const started = await this.#start(chunks, 'when full');
       if (started.ran) {
-        ran.push(...(await started.ran));
+        await finish(started.ran);
         continue;
       }
       const { fired, nextInMs = Infinity } = leftMs > 0 ? await this.#fireDueSchedules() : NOTHING;
@@ -226,7 +234,7 @@ export class RatchetTester {
       const waitMs = Math.ceil(Math.min(started.nextDueInMs ?? Infinity, nextInMs, chunks.dueInMs));
       const chunk = waitMs > leftMs || chunks.dueInMs === 0 ? chunks.takeNext() : undefined;
       if (chunk) {
-        ran.push(...(await this.#executions.startChunk(chunk)));
+        await finish(this.#executions.startChunk(chunk));
         continue;
       }
       if (waitMs > leftMs && leftMs === 0) return ran;

@@ -152,6 +152,23 @@ export class TestExecutions {
   }
 
   /**
+   * Waits until `ran` has settled, or until the running code has exceeded its timeout in real time. In that case, returns
+   * the timeout. Code that is merely slow looks like code that hangs, so a timeout never expires sooner than in production.
+   */
+  async timeoutExceededBy(ran: Promise<unknown>): Promise<number | undefined> {
+    const { clock } = this.parts;
+    let since = { count: clock.changeCount, ms: realTime.monotonicMs() };
+    while (!(await within(realTime, HANG_CHECK_MS, ran, true))) {
+      const ms = realTime.monotonicMs();
+      if (clock.changeCount !== since.count) since = { count: clock.changeCount, ms };
+      const timeouts = [...this.#running.values()].map(({ execution }) => execution.currentTimeoutMs);
+      const timeoutMs = Math.min(...timeouts);
+      if (ms - since.ms >= Math.max(timeoutMs, MIN_HANG_MS)) return timeoutMs;
+    }
+    return undefined;
+  }
+
+  /**
    * Releases the job and throws if its handler is transactional and there is no database.
    *
    * @throws `TESTING_NEEDS_DATABASE`
@@ -467,6 +484,9 @@ function keyOf(id: string, claimSeq: string): string {
 const TICKS = 3;
 /** How long to wait for a handler to end. This is enough for handlers that wait for a database or a file. */
 const END_TIMEOUT_MS = 250;
+const HANG_CHECK_MS = 100;
+/** A very short timeout must not make a test fail on a busy machine. */
+const MIN_HANG_MS = 1_000;
 
 /** Waits for a few event loop ticks, so that running handlers can make progress. */
 export async function waitForTicks(): Promise<void> {

@@ -8,6 +8,8 @@ interface Timer {
 
 /** A clock whose timers fire only when the tester moves it. Timers fire in order, each at its own due time. */
 export class VirtualClock extends Clock {
+  /** Rises whenever a timer is set or canceled, as when a step with a timeout starts or ends. */
+  changeCount = 0;
   #movedMs = 0;
   readonly #timers = new Set<Timer>();
 
@@ -30,7 +32,10 @@ export class VirtualClock extends Clock {
   override timer(ms: number, callback: () => void): () => void {
     const timer = { atMs: this.#movedMs + Math.max(0, ms), callback };
     this.#timers.add(timer);
-    return () => void this.#timers.delete(timer);
+    this.changeCount += 1;
+    return () => {
+      if (this.#timers.delete(timer)) this.changeCount += 1;
+    };
   }
 
   advance(ms: number): void {

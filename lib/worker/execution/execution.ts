@@ -157,6 +157,10 @@ export class Execution implements Stages, ContextOwner {
     return interruptions.hasTimeout ? undefined : (progress.advancedMs ?? this.beganMs);
   }
 
+  get currentTimeoutMs(): number {
+    return this.#parts.interruptions.currentTimeoutMs;
+  }
+
   // The handler's `ctx` uses the following members. `ContextOwner` describes them.
 
   get hooks(): ExecutionHooks | undefined {

@@ -67,6 +67,13 @@ export class Interruptions {
     return new Date(dateMs + (runner.steps?.clocks.restartedMs ?? monotonicMs) - monotonicMs + timeoutMs);
   }
 
+  /** The timeout of the code that is running now, which is a step or else the handler. Infinity if there is none. */
+  get currentTimeoutMs(): number {
+    const { timeoutMs = Infinity, runner } = this.parts;
+    if (runner.steps?.clocks.isRunning) return runner.steps.clocks.shortestTimeoutMs;
+    return this.#started ? timeoutMs : Infinity;
+  }
+
   startTimeout(): void {
     const { timeoutMs, clock, handler, runner, once, retryDeadline, log } = this.parts;
     if (timeoutMs === undefined) return;

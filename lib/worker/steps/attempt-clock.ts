@@ -56,7 +56,8 @@ class AttemptClock implements AttemptTime {
 }
 
 export class AttemptClocks {
-  #runningCount = 0;
+  /** The timeout of each running function. */
+  readonly #running = new Map<AttemptClock, number>();
   #notedCount = 0;
   #restartedMs: number | undefined;
 
@@ -67,7 +68,12 @@ export class AttemptClocks {
 
   /** True while a function is running that its own timeout will end. */
   get isRunning(): boolean {
-    return this.#runningCount > 0;
+    return this.#running.size > 0;
+  }
+
+  /** The shortest timeout of the running functions, or Infinity. */
+  get shortestTimeoutMs(): number {
+    return Math.min(...this.#running.values());
   }
 
   /** True if the store has a note about an abandoned function, which only a late outcome of this execution can settle. */
@@ -104,7 +110,7 @@ export class AttemptClocks {
     const usedMs = Math.floor(timeoutMs * SOFT_LIMIT);
     const stop = (): void => {
       alarm.clear();
-      this.#runningCount -= 1;
+      this.#running.delete(time);
       this.restart();
     };
     const expire = (): void => {
@@ -124,7 +130,7 @@ export class AttemptClocks {
       alarm.set(timeoutMs - usedMs, expire);
     });
     scope.time = time;
-    this.#runningCount += 1;
+    this.#running.set(time, timeoutMs);
     const ended = call().then(
       (result) => (time.abort ? undefined : (stop(), resolve(result))),
       (error: unknown) => (time.abort ? undefined : (stop(), reject(error))),

@@ -4,10 +4,12 @@ import { Injectable } from '@nestjs/common';
 import { defineJob, Job, type JobContext, type StepOptions } from 'nestjs-ratchet';
 import { StoreKit } from '../../support/store-kit.js';
 import { type Kit, ListKit } from '../../support/testing/app.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { aborted, hasRecord } from '../steps/flows.js';
 
 const Render = defineJob<Pick<StepOptions, 'atMostOnce' | 'maxRetries'>>('render');
+const Hang = defineJob<{ where: 'handler' | 'step' | 'nowhere' }>('hang', { timeout: 900, maxRetries: 0 });
 const Post = defineJob('post', { atMostOnce: true, timeout: '1m' });
 
 async function boot(kit: Kit) {
@@ -19,6 +21,14 @@ async function boot(kit: Kit) {
     render(options: Pick<StepOptions, 'atMostOnce' | 'maxRetries'>, ctx: JobContext) {
       const run = () => (started.push('render'), aborted(ctx.signal));
       return ctx.step('render', run, { ...options, timeout: '1m' });
+    }
+
+    @Job(Hang)
+    async hang({ where }: { where: string }, ctx: JobContext) {
+      if (where === 'handler') return new Promise(() => undefined);
+      if (where === 'step') return ctx.step('hang', () => aborted(ctx.signal));
+      for (const name of ['a', 'b', 'c']) await ctx.step(name, () => sleep(500));
+      return 'done';
     }
 
     @Job(Post)
@@ -47,6 +57,16 @@ describe.each([new ListKit(), new StoreKit()])('timeouts in $name', (kit) => {
     await until(() => started.length > 0);
     await tester.advance('2m');
     expect(await run).toMatchObject({ outcome: 'failed', error: { failure: { code } } });
+  });
+
+  it.each([
+    ['handler', { outcome: 'failed', error: { code: 'JOB_TIMEOUT' } }],
+    ['step', { outcome: 'failed', error: { failure: { code: 'STEP_TIMEOUT' } } }],
+    ['nowhere', { outcome: 'succeeded' }],
+  ] as const)('expire during a drain only for code that hangs, here in: %s', async (where, expected) => {
+    const { tester, scheduler } = await boot(kit);
+    await scheduler.enqueue(Hang, { where });
+    expect(await tester.drain()).toMatchObject([expected]);
   });
 
   it('fail a job with atMostOnce until it is redriven', async () => {
