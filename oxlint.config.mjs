@@ -47,6 +47,7 @@ const layerRules = layers.flatMap((folders, layer) =>
 const workerFolders = [
   'basics',
   'steps',
+  'streams',
   'heartbeat',
   'limits',
   'execution',

@@ -1358,6 +1358,22 @@ create index inbox_reader on "ratchet".inbox (job_id) where state = 3;
 create index inbox_tenant on "ratchet".inbox (tenant) where tenant <> ''::text;
 create index inbox_unread on "ratchet".inbox (inbox, no) where state < 3;
 
+-- The values of ctx.emit. A row has what one job has emitted between two writes. There is no foreign key, because a job
+-- moves from table to table.
+create table "ratchet".stream (
+  job_id uuid not null,
+  -- The row's position in the job's stream, from 1 and without gaps.
+  no integer not null,
+  -- Identifies the execution. A reader notices by this column that a failover has replaced a row.
+  writer text not null,
+  -- JSON that says which attempts have started, grown or been dropped.
+  changes text,
+  -- The values as JSON, or their envelope.
+  content text not null,
+  constraint stream_pkey primary key (job_id, no)
+);
+create index stream_changes on "ratchet".stream (job_id, no) where changes is not null;
+
 -- The signals that the ended jobs of a chain have received, so that a successor from ctx.continue skips them.
 create table "ratchet".signal_taken (
   -- The id of the first job of the chain.

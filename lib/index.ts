@@ -219,6 +219,14 @@ export type {
   WatchOptions,
   WatchedBatch,
 } from './client/results/job-watch.js';
+export type {
+  JobStream,
+  StreamDrop,
+  StreamEnd,
+  StreamEvent,
+  StreamOptions,
+  StreamValue,
+} from './client/streams/stream-events.js';
 export { RecurringScheduler } from './client/schedules/recurring-scheduler.js';
 export type {
   RecurringOccurrence,

@@ -11,6 +11,7 @@ import type { ReasonSource } from '../store/operations/reason-store.js';
 import { DebounceOrder } from './control/debounce-order.js';
 import { type ControlStore, JobControl } from './control/job-control.js';
 import type { StepParts } from './workflows/step-parts.js';
+import type { JobStreams } from './streams/job-streams.js';
 import type { JobMaker } from './enqueue/job-maker.js';
 import type { TenantRemover } from './tenants/tenant-remover.js';
 import type { JobScope, Results } from './results/result-waiter.js';
@@ -33,6 +34,7 @@ export interface JobSchedulerParts {
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   readonly events: EngineEvents;
   readonly results: Results;
+  readonly streams: Pick<JobStreams, 'stream'>;
   readonly remover: Pick<TenantRemover, 'remove'>;
   readonly reasons: ReasonSource;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
@@ -50,7 +52,7 @@ export interface JobSchedulerParts {
 export interface JobReaders extends Pick<JobSchedulerParts, 'logs' | 'reasons' | 'spoolReasons'> {
   readonly store: Pick<JobRecords, 'executions' | 'find'> & WorkflowStore;
   readonly steps: Pick<StepParts, 'store' | 'batches'>;
-  /** Set for one tenant. It narrows `handle` and `watch`, but not the handle of an enqueue, whose job may be unsaved. */
+  /** Set for one tenant. It narrows `handle`, `watch` and `stream`, but not the handle of an enqueue, whose job may be unsaved. */
   readonly scope?: JobScope;
 }
 

@@ -44,6 +44,7 @@ import type { JobSchedulerParts } from './job-scheduler-parts.js';
 import { enqueueMany, enqueueOne } from './enqueue/job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './enqueue/job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
+import type { JobStream, StreamOptions } from './streams/stream-events.js';
 import type { TenantId } from '../jobs/rules/tenants.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenants/tenant-remover.js';
 import { CallersJobs, partsWithMaker, tenantMethodsOf } from './tenants/callers-jobs.js';
@@ -309,6 +310,26 @@ export class JobScheduler extends JobActions {
   watch<Result = unknown>(id: string, options?: WatchOptions): JobWatch<Result> {
     const text = typeof id === 'string' ? id.toLowerCase() : readJobId('watch', id);
     return this.#parts.results.watch(text, options, this.#caller.readers().scope) as JobWatch<Result>;
+  }
+
+  /**
+   * Reads the values that a job passes to `ctx.emit`, in order and on any node. A late reader gets all values from the start. If a
+   * step or the handler runs again, a `drop` event names the values to remove. The last event is `end`, also for a failed job.
+   * Reading continues through database outages.
+   *
+   * @returns An Observable for an `@Sse` route, which also works with `for await`. It fails like {@link JobScheduler.watch}, and
+   * with `STREAM_NOT_KEPT` if the job is deleted before all values are read. If this application shuts down, the Observable
+   * completes early, and a `for await` loop throws `STREAM_ABANDONED`.
+   * @throws `INVALID_JOB_ID` if the id is not a string.
+   * @throws `INVALID_RESULT_OPTION` if an option is invalid.
+   * @see docs/streams.md
+   *
+   * @example
+   * for await (const { data } of scheduler.stream<string>(id)) if (data.type === 'value') console.log(data.value);
+   */
+  stream<Value = unknown>(id: string, options?: StreamOptions): JobStream<Value> {
+    const text = typeof id === 'string' ? id.toLowerCase() : readJobId('stream', id);
+    return this.#parts.streams.stream(text, options, this.#caller.readers().scope) as JobStream<Value>;
   }
 
   /**

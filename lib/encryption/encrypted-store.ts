@@ -13,6 +13,7 @@ import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
+import type { StreamStore } from '../store/streams/stream-store.js';
 import { withMembers } from '../support/with-members.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
@@ -45,10 +46,11 @@ export function encryptedStore(store: StoreConnection, parts: EncryptedStorePart
 }
 
 function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
-  const { jobs, steps, reasons, archive, statistics, limits } = store;
+  const { jobs, steps, streams, reasons, archive, statistics, limits } = store;
   return wrapStore<'client reads'>(store, {
     jobs: readableJobs(jobs, cipher),
     steps: readableSteps(steps, cipher),
+    streams: readableStreams(streams, cipher),
     reasons: readableReasons(reasons, cipher),
     archive: readableArchive(archive, cipher),
     statistics: readableStatistics(statistics, cipher),
@@ -143,6 +145,20 @@ function readableSteps(steps: StepStore, cipher: Cipher): Readers['steps'] {
         ...checked,
         unheld: checked.unheld.map((one) =>
           withFault(reader, { ...one, start: reader.jsonText('signal', one.start) }),
+        ),
+      }));
+    },
+  };
+}
+
+function readableStreams(streams: StreamStore, cipher: Cipher): Readers['streams'] {
+  return {
+    async read(...request) {
+      const page = await streams.read(...request);
+      return cipher.read((reader) => ({
+        ...page,
+        entries: page.entries.map((entry) =>
+          withFault(reader, { ...entry, values: reader.text('stream values', entry.values) }),
         ),
       }));
     },

@@ -12,6 +12,7 @@ import type { EndedAnswer, ExecutionView, JobView } from '../store/jobs/job-cont
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { JobFacts } from '../store/operations/reason-store.js';
 import { NOTES, type StepRecord } from '../store/steps/step-store.js';
+import type { StreamEntry } from '../store/streams/stream-entry.js';
 import type { LiveJob } from '../store/jobs/watched-jobs.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { payloadLabel, PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
@@ -28,9 +29,14 @@ export function storedJob(forAll: ValueWriter, job: NewJob): NewJob {
   if (job.trace !== undefined) stored.trace = withBaggage(job.trace, (text) => writer.text('baggage', text));
   if (job.fork) {
     const added = job.fork.added.map((record) => storedRecord(record.isSecret ? forAll : writer, record));
-    stored.fork = { ...job.fork, added };
+    stored.fork = { ...job.fork, added, stream: job.fork.stream?.map((entry) => storedEntry(writer, entry)) };
   }
   return stored;
+}
+
+/** The changes stay plain. They hold only counts and the names of steps. */
+export function storedEntry(writer: ValueWriter, entry: StreamEntry): StreamEntry {
+  return { ...entry, values: writer.text('stream values', entry.values) };
 }
 
 /** Converts the baggage of a trace context, which follows the ids after a space. The ids stay readable. */

@@ -185,6 +185,12 @@ export const STORE_TREATMENTS = {
     batch: 'has no values',
     batchProgress: 'has no values',
   },
+  streams: {
+    append: 'worker uses',
+    outlines: 'has no values',
+    read: 'client reads',
+    deleteDropped: 'has no values',
+  },
   waitGraph: { queuesOfAncestors: 'has no values', linksFrom: 'has no values' },
   statistics: {
     backlog: 'has no values',

@@ -15,6 +15,7 @@ import { isDecryptionFailure } from '../errors/encryption-error.js';
 import { ERROR_GROUP } from '../jobs/rules/error-group.js';
 import { jsonStartOf, resultGapsOf } from '../jobs/values/gaps.js';
 import { EXTRAS_KEY, extrasOf, type JobExtras, withMoreExtras } from '../jobs/values/job-extras.js';
+import { defined } from '../support/collections/defined.js';
 import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
 import type { KeyRing } from './key-ring.js';
 
@@ -34,6 +35,7 @@ export type Label =
   | 'rest of an error'
   | 'log line'
   | 'step value'
+  | 'stream values'
   | 'baggage'
   | 'signal';
 
@@ -195,8 +197,9 @@ export class ValueReader {
     // The store adds its own keys to the metadata of a schedule's job.
     const added = stored as object;
     if (json === undefined) return { ...added, [EXTRAS_KEY]: { ...readable, metadata: UNREADABLE } };
-    const { waitsFor } = readable;
-    const original: unknown = JSON.parse(waitsFor === undefined ? json : withMoreExtras(json, { waitsFor }));
+    const { waitsFor, hasStream } = readable;
+    const ofStore = defined({ waitsFor, hasStream });
+    const original: unknown = JSON.parse((waitsFor ?? hasStream) ? withMoreExtras(json, ofStore) : json);
     return Object.keys(added).length > 1 ? { ...added, ...(original as object) } : original;
   }
 

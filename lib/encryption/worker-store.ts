@@ -1,5 +1,5 @@
 /**
- * Wraps the parts of a store that a worker uses: claims, outcomes, steps and logs. `encryptedStore` calls this only if the
+ * Wraps the parts of a store that a worker uses: claims, outcomes, steps, streams and logs. `encryptedStore` calls this only if the
  * app has the option `encryption`.
  *
  * One request serves many jobs, so a value that cannot be decrypted must never make the request fail. A claimed job gets
@@ -20,6 +20,7 @@ import {
   readRecord,
   readRecordValue,
   readResult,
+  storedEntry,
   storedJob,
   storedRecord,
   storedSettlement,
@@ -46,13 +47,21 @@ const NO_OUTPUT = { result: undefined, error: undefined, progress: undefined };
 const NO_STEP_OUTPUT = { value: undefined, error: undefined };
 
 export function forWorker(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
-  const { queue, jobs, limits, steps, transactions, testing } = store;
+  const { queue, jobs, limits, steps, streams, transactions, testing } = store;
   const claims = new Claims(parts);
   return wrapStore<'worker uses'>(store, {
     queue: workerQueue(queue, claims, parts.cipher),
     jobs: workerJobs(jobs, claims),
     limits: workerLimits(limits, claims),
     steps: workerSteps(steps, claims, parts.cipher),
+    streams: {
+      append(appends) {
+        const writerOf = claims.writers();
+        return streams.append(
+          appends.map((one) => ({ ...one, entry: storedEntry(writerOf(one.id), one.entry) })),
+        );
+      },
+    },
     transactions: transactions && workerTransactions(transactions, claims),
     testing: {
       keepPermits: (job, ...rest) => testing.keepPermits({ ...job, ...NO_INPUT }, ...rest),

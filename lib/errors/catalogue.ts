@@ -14,6 +14,7 @@ import { RESULT_ERRORS } from './table/result-errors.js';
 import type { ErrorParts, ErrorRow } from './table/row.js';
 import { SCHEDULE_ERRORS } from './table/schedule-errors.js';
 import { STEP_ERRORS } from './table/step-errors.js';
+import { STREAM_ERRORS } from './table/stream-errors.js';
 import { TESTING_ERRORS } from './table/testing-errors.js';
 
 type Rows = typeof BOOT_ERRORS &
@@ -21,6 +22,7 @@ type Rows = typeof BOOT_ERRORS &
   typeof ENQUEUE_ERRORS &
   typeof HANDLER_ERRORS &
   typeof STEP_ERRORS &
+  typeof STREAM_ERRORS &
   typeof RESULT_ERRORS &
   typeof SCHEDULE_ERRORS &
   typeof NODE_ERRORS &
@@ -33,6 +35,7 @@ export const ERRORS: Rows = {
   ...ENQUEUE_ERRORS,
   ...HANDLER_ERRORS,
   ...STEP_ERRORS,
+  ...STREAM_ERRORS,
   ...RESULT_ERRORS,
   ...SCHEDULE_ERRORS,
   ...NODE_ERRORS,

@@ -93,6 +93,7 @@ export class BackgroundOpen {
       schedules: this.#guardPart(store.schedules),
       limits: this.#guardPart(store.limits),
       steps: this.#guardPart(store.steps),
+      streams: this.#guardPart(store.streams),
       waitGraph: this.#guardPart(store.waitGraph),
       statistics: this.#guardPart(store.statistics),
       tallies: this.#guardPart(store.tallies),

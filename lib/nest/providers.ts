@@ -44,6 +44,7 @@ import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/control/ratchet-buckets.js';
 import { RatchetLimits } from '../client/control/ratchet-limits.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
+import { JobStreams } from '../client/streams/job-streams.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { SpooledResults } from '../client/enqueue/spool/spooled-results.js';
 import { TenantRemover } from '../client/tenants/tenant-remover.js';
@@ -154,7 +155,7 @@ function eventProviders(): Provider[] {
       LogKeeper,
       ['store', 'options', 'clock', 'events', 'nodeId'],
       ({ store, options, ...rest }) =>
-        new LogKeeper({ ...rest, store: store.jobs, limits: options.engine.limits }),
+        new LogKeeper({ ...rest, store: store.jobs, streams: store.streams, limits: options.engine.limits }),
     ),
     factoryProvider(DebugPoints, [], () => new DebugPoints()),
     providerWithServices(
@@ -332,8 +333,9 @@ function enqueueProviders(): Provider[] {
         'encryption',
         'handlers',
         'plainInstance',
+        'clock',
       ],
-      ({ store, options, encryption, handlers, plainInstance, ...rest }) =>
+      ({ store, options, encryption, handlers, plainInstance, clock, ...rest }) =>
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
@@ -343,6 +345,12 @@ function enqueueProviders(): Provider[] {
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
             encryptingInstance: plainInstance.encryptingInstance,
+          }),
+          streams: new JobStreams({
+            store: store.streams,
+            results: rest.results,
+            clock,
+            events: rest.events,
           }),
           spooledResults: new SpooledResults(store.jobs, rest.results),
           encryption: options.engine.worker ? undefined : encryption,
@@ -450,11 +458,11 @@ function definitionTags(given: Services<['store', 'handlers', 'events', 'options
 }
 
 export function stepParts(
-  { store: { jobs, waitGraph, reasons }, ...rest }: Services<typeof STEP_SERVICES>,
+  { store: { jobs, streams, waitGraph, reasons }, ...rest }: Services<typeof STEP_SERVICES>,
   steps: StepStore,
 ): StepParts {
   return new StepParts(
-    { ...rest, store: steps, jobs, waitGraph },
+    { ...rest, store: steps, jobs, streams, waitGraph },
     rest.messages,
     tenantNodesCheck(reasons, rest.events.logger),
   );

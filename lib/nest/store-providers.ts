@@ -40,8 +40,8 @@ type RequiredKeys<T> = { [Key in keyof T]-?: undefined extends T[Key] ? never : 
 /** The compiler asks for every required member of a connection. */
 // prettier-ignore
 const REQUIRED_MEMBERS = Object.keys({
-  name: 0, jobs: 0, queue: 0, nodes: 0, locks: 0, buckets: 0, schedules: 0, limits: 0, steps: 0, waitGraph: 0,
-  statistics: 0, tallies: 0, reasons: 0, actions: 0, dataKeys: 0, archive: 0, testing: 0,
+  name: 0, jobs: 0, queue: 0, nodes: 0, locks: 0, buckets: 0, schedules: 0, limits: 0, steps: 0, streams: 0,
+  waitGraph: 0, statistics: 0, tallies: 0, reasons: 0, actions: 0, dataKeys: 0, archive: 0, testing: 0,
   open: 0, close: 0, coordinator: 0, location: 0,
 } satisfies Record<RequiredKeys<StoreConnection>, 0>) as (keyof StoreConnection)[];
 

@@ -216,6 +216,15 @@ export {
   type WaitEndings,
   type Woken,
 } from './steps/step-store.js';
+export type { StreamEntry } from './streams/stream-entry.js';
+export type {
+  ReadEntry,
+  StreamAppend,
+  StreamOutline,
+  StreamPage,
+  StreamRange,
+  StreamStore,
+} from './streams/stream-store.js';
 export {
   backlogOf,
   IN_INBOX,

@@ -30,6 +30,7 @@ import type { ReasonStore } from './operations/reason-store.js';
 import type { ScheduleStore } from './schedules/schedule-store.js';
 import type { StatisticsStore, TallyStore } from './operations/statistics-store.js';
 import type { StepStore } from './steps/step-store.js';
+import type { StreamStore } from './streams/stream-store.js';
 import type { TestSupport } from './upkeep/test-support.js';
 import type { Repair, StoreUpkeep } from './upkeep/store-upkeep.js';
 import type { Transactions } from './transactions/transactions.js';
@@ -68,6 +69,8 @@ export interface StoreConnection<Tx = unknown> {
   readonly schedules: ScheduleStore<Tx>;
   readonly limits: LimitStore;
   readonly steps: StepStore<Tx>;
+  /** Keeps the values of `ctx.emit`. */
+  readonly streams: StreamStore;
   /** Finds jobs that wait for each other. */
   readonly waitGraph: WaitGraph;
   /** Answers the queries of `RatchetStatistics`, the dashboard's charts and the backlog metrics. */

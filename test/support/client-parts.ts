@@ -17,6 +17,7 @@ export function testScheduler(
 ): JobScheduler {
   return new JobScheduler({
     remover: undefined as never,
+    streams: undefined as never,
     restorer: undefined as never,
     spooledResults: noResults,
     events: new EngineEvents(),

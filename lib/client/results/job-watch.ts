@@ -7,7 +7,6 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { redactErrorText } from '../../errors/secret-text.js';
 import type { Duration } from '../../support/input/values.js';
 import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
-import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type JobWithResult, withResult } from '../../jobs/values/result-codec.js';
 import { successorIn } from '../../jobs/values/continuation.js';
@@ -101,7 +100,7 @@ export class Watcher implements Awaiter {
   constructor(
     private readonly observer: Observer<JobUpdate>,
     private readonly mayStillAppear: () => boolean,
-    private readonly handlers: Pick<HandlerRegistry, 'find'> | undefined,
+    private readonly succeedsByVanishing: (jobName: string) => boolean,
   ) {}
 
   /**
@@ -137,7 +136,7 @@ export class Watcher implements Awaiter {
    * other job that disappears, and for a job that was discarded, the outcome is unknown.
    */
   miss(id: string, wasDiscarded: boolean): void {
-    if (!wasDiscarded && this.#last && this.handlers?.find(this.#last.name)?.definition.history === 'drop')
+    if (!wasDiscarded && this.#last && this.succeedsByVanishing(this.#last.name))
       this.end({ ...this.#last, status: 'succeeded', error: undefined, result: undefined });
     else this.fail(ratchetError('JOB_NOT_FOUND', id));
   }

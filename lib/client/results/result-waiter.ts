@@ -216,16 +216,22 @@ export class ResultWaiter {
   /**
    * Returns the Observable for `JobScheduler.watch()`.
    *
+   * @param succeedsByVanishing - Is asked when a live job disappears without a discard. By default, the handler's definition decides.
    * @throws `INVALID_RESULT_OPTION`
    */
-  watch(id: string, options: unknown, scope?: JobScope): JobWatch {
+  watch(
+    id: string,
+    options: unknown,
+    scope?: JobScope,
+    succeedsByVanishing = (name: string) => this.#parts.handlers?.find(name)?.definition.history === 'drop',
+  ): JobWatch {
     const settings = watchSettings(options);
     return new JobUpdates((subscriber) => {
       const untilMs = this.#pacing.monotonicMs() + (settings.appearWithin ?? APPEAR_WITHIN_MS);
       const watcher = new Watcher(
         subscriber,
         () => this.#pacing.monotonicMs() < untilMs,
-        this.#parts.handlers,
+        succeedsByVanishing,
       );
       if (!isUuid(id)) return watcher.miss(id, false);
       if (this.#watchesEnded) return watcher.abandon();
@@ -233,7 +239,7 @@ export class ResultWaiter {
       this.#watchers.set(watcher, id);
       subscriber.add(() => this.#leave(id, watcher));
       inOwnContext(() => this.#wait({ id, scope }, settings, watcher, () => this.#watchers.delete(watcher)));
-    }, this.#subscriberFailed);
+    }, this.reportSubscriber);
   }
 
   /** Polls the watched jobs now, outside the usual schedule. Never rejects. */
@@ -306,11 +312,12 @@ export class ResultWaiter {
     this.#stopListeningToSignals = undefined;
   }
 
-  readonly #subscriberFailed = (error: unknown): void => {
+  /** Logs the error of a subscriber, which must not end the process. */
+  readonly reportSubscriber = (error: unknown): void => {
     if (!this.#subscriberThrottle.allows()) return;
     const { stack } = describeError(error);
     this.#logger.error(
-      `A subscriber of watch() threw an error, or received an error and has no error callback: ${errorMessage(error)}`,
+      `A subscriber of watch() or stream() threw an error, or received an error and has no error callback: ${errorMessage(error)}`,
       stack,
     );
   };
@@ -402,7 +409,7 @@ export class ResultWaiter {
     try {
       notify();
     } catch (error) {
-      this.#subscriberFailed(error);
+      this.reportSubscriber(error);
     }
   }
 
@@ -593,12 +600,15 @@ const RESULT_RULES = {
 } satisfies RulesFor<ResultOptions>;
 
 /** Builds the error for an invalid option. If reading the option threw an error, the value is left out. */
-function refusalOf(call: 'result' | 'watch'): InputRefusal {
+export function refusalOf(call: 'result' | 'watch' | 'stream'): InputRefusal {
   return (path, value, allowed, thrown) =>
     ratchetError('INVALID_RESULT_OPTION', path, thrown ? undefined : value, allowed, { ...thrown, call });
 }
 
-const WATCH_RULES = { ...RESULT_RULES, appearWithin: accept.duration } satisfies RulesFor<WatchOptions>;
+export const WATCH_RULES = {
+  ...RESULT_RULES,
+  appearWithin: accept.duration,
+} satisfies RulesFor<WatchOptions>;
 
 /** @throws `INVALID_RESULT_OPTION` */
 function watchSettings(options: unknown): ReadFields<typeof WATCH_RULES> {

@@ -51,7 +51,7 @@ export function partsWithMaker(parts: JobSchedulerParts, maker: JobMaker): JobSc
 // prettier-ignore
 const METHODS = [
   'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal', 'signalOrStart',
-  'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
+  'get', 'handle', 'watch', 'stream', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
   'cancel', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'move', 'discard', 'fork',
 ] as const;
 

@@ -32,6 +32,7 @@ import { type SavedJob, savedJob } from '../enqueue/recorded-jobs.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 import { readJobId } from '../job-arguments.js';
 import type { JobReaders, JobSchedulerParts } from '../job-scheduler-parts.js';
+import { streamOfFork } from '../streams/fork-stream.js';
 import type { CallersJobs } from '../tenants/callers-jobs.js';
 import { submitFork, withKey } from './fork-keys.js';
 import { callNotes, companionsOf, itemRecords, noShiftOf, roundNotes } from './fork-notes.js';
@@ -127,26 +128,28 @@ export async function readOriginal(
 }
 
 async function newFork(
-  { maker, store }: JobSchedulerParts,
+  { maker, store, steps }: JobSchedulerParts,
   call: Pick<NewJob, 'id' | 'calledAtMs'>,
   { job, source, plan }: Original,
 ): Promise<NewJob> {
   const { name, version, lane, priority, tags } = job;
   const { records, backoff, timeoutMs, limitKey } = source;
   const definition = maker.knownDefinition(name);
+  const copied = [...plan.copied, ...companionsOf(records, plan)];
+  const stream =
+    extrasOf(job.metadata)?.hasStream && (await streamOfFork(steps.streams, job.id, call.id, copied));
+  const hasStream = stream?.length ? true : undefined;
   return {
     ...call,
     ...{ name, version, lane, priority, tags, delayMs: 0 },
     ...defined({ ...plainAttributesOf(job), backoff, timeoutMs, limitKey }),
     ...(await settingsOf(definition, job, limitKey)),
     payload: jsonText(job.payload ?? null),
-    metadata: metadataOf(job, call.id, plan.from.name),
+    metadata: metadataOf(job, call.id, plan.from.name, hasStream),
     fork: {
       originalId: job.id,
-      records: [...plan.copied, ...companionsOf(records, plan)].map((record) => ({
-        name: record.name,
-        no: record.no,
-      })),
+      records: copied.map((record) => ({ name: record.name, no: record.no })),
+      stream: hasStream && stream,
       noShift: noShiftOf(plan),
       added: [
         ...callNotes(records, plan),
@@ -176,7 +179,7 @@ async function settingsOf(
 }
 
 /** Keeps the app's metadata, the context, the tenant and the pins. A schedule's keys move to where no store finds them. */
-function metadataOf(job: JobView, forkId: string, step: string): string {
+function metadataOf(job: JobView, forkId: string, step: string, hasStream: true | undefined): string {
   let own = ownMetadata(job.metadata);
   let run = forkOf(job)?.run;
   if (recurrenceOf(own)) {
@@ -187,6 +190,6 @@ function metadataOf(job: JobView, forkId: string, step: string): string {
     [own, run] = [ofApp && Object.fromEntries(ofApp), Object.fromEntries(ofSchedule)];
   }
   const fork = { id: forkId, originalId: job.id, step, run };
-  const extras = jsonText({ ...pick(extrasOf(job.metadata) ?? {}, KEPT_EXTRAS), fork });
+  const extras = jsonText({ ...pick(extrasOf(job.metadata) ?? {}, KEPT_EXTRAS), fork, hasStream });
   return withExtras(own === undefined ? undefined : jsonText(own), extras);
 }

@@ -4,6 +4,7 @@
  */
 import type { Intake } from '../enqueue/intake/intake.js';
 import type { StepStore } from '../../store/steps/step-store.js';
+import type { StreamStore } from '../../store/streams/stream-store.js';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { TENANT_OPTION } from '../../jobs/rules/features.js';
 import { nodesNamed } from '../../store/findings/words.js';
@@ -20,6 +21,7 @@ import { Waker } from './waker.js';
 
 export class StepParts {
   readonly store: StepStore;
+  readonly streams: StreamStore;
   readonly intake: Intake;
   readonly maker: JobMaker;
   readonly waker: Waker;
@@ -30,13 +32,14 @@ export class StepParts {
   readonly logger: EngineLogger;
 
   constructor(
-    parts: BatchesParts,
+    parts: BatchesParts & { readonly streams: StreamStore },
     messages: ClusterMessages,
     readonly onPerTenant: () => void,
   ) {
     const { store, jobs, intake, maker, events } = parts;
     const control = new JobControl(jobs, messages, events, (id) => this.waker.childEnded(id));
     this.store = store;
+    this.streams = parts.streams;
     this.intake = intake;
     this.maker = maker;
     this.logger = events.logger.named('RatchetSteps');

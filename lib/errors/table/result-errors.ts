@@ -230,7 +230,7 @@ export const RESULT_ERRORS = {
       option: string,
       value: unknown,
       allowed: string,
-      options?: { cause?: unknown; call?: 'result' | 'watch' },
+      options?: { cause?: unknown; call?: 'result' | 'watch' | 'stream' },
     ) => ({
       text: `${options?.call ?? 'result'}: ${option} ${wrongValue(value, allowed)}`,
       fields: { option, value, allowed },

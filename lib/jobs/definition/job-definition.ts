@@ -406,6 +406,16 @@ export abstract class JobContext<out P = unknown> {
    */
   abstract progress(value: unknown): void;
   /**
+   * Adds a JSON value, such as a model's token, to the job's stream. Read the values with `scheduler.stream`. A replay does not
+   * emit a value again. If a step or the handler runs again, the values of its earlier attempt are dropped. `undefined` is skipped.
+   *
+   * The call never throws, and there is nothing to await. A value may have 1 MB, and a job 100 MB in 5 million values. Beyond that,
+   * the step or handler fails when it returns, with `INVALID_STREAM_VALUE` or `STREAM_TOO_LARGE`.
+   *
+   * @see docs/streams.md
+   */
+  abstract emit(value: unknown): void;
+  /**
    * Runs the job again after a delay or at a date, without using a retry. Return from the handler after this call. If
    * you call `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as
    * a failure.

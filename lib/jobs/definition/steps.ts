@@ -55,6 +55,11 @@ export interface StepContext {
   readonly attempt: number;
   /** Aborted when this attempt times out, or when the job is aborted. Inside the step, `ctx.signal` is the same object. */
   readonly signal: AbortSignal;
+  /**
+   * Works like `ctx.emit`, and always counts the value as a part of this attempt. Use it in the callbacks of a connection that
+   * was opened outside the step.
+   */
+  readonly emit: (value: unknown) => void;
 }
 
 /**

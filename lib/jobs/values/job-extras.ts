@@ -42,6 +42,8 @@ export interface JobExtras {
   readonly chain?: Chain | undefined;
   /** Set if `signalOrStart` has started the job or its chain, so that the key's inbox is checked as soon as the job ends. */
   readonly hasInbox?: true | undefined;
+  /** Set once the job has emitted a value, so that only such a job looks for its stream. The store adds this field, so it is never encrypted. */
+  readonly hasStream?: true | undefined;
   /** The JSON text of the job's `Pins` (pins.ts). It is a string, so that a store neither reads nor reorders it. */
   readonly pins?: string | undefined;
   /** Says where a fork came from. Read this field with `forkOf`. */

@@ -62,6 +62,8 @@ export interface ChangeListener {
   note(change: JsonChange, value: unknown, path: readonly (string | number)[]): void;
   /** Returns true for a value that must be written as null. `depth` is 0 for the whole value. */
   readonly omits?: ((value: unknown, depth: number) => boolean) | undefined;
+  /** True if the JSON is stored as plain text, which can hold the escape of any character. */
+  readonly keepsCharacters?: true;
 }
 
 /**
@@ -346,7 +348,7 @@ export class JsonWriter {
   }
 
   #text(text: string, change: 'characters' | 'key' = 'characters'): string {
-    if (isStorableText(text)) return JSON.stringify(text);
+    if (this.listener?.keepsCharacters ?? isStorableText(text)) return JSON.stringify(text);
     if (this.mode !== 'clean') {
       const fault = text.includes('\0') ? 'a NUL character' : 'an unpaired surrogate';
       this.#rejectOrReplace(`contains ${fault}, which databases cannot store.`, '');

@@ -36,7 +36,7 @@ export function recordsToCopy<Record extends StepRecord>(
   return found;
 }
 
-export function originalChanged({ originalId }: CopiedSteps): StoreError {
+export function originalChanged({ originalId }: Pick<CopiedSteps, 'originalId'>): StoreError {
   const message = `The steps of job ${originalId} were changed or deleted while they were copied.`;
   return new StoreError('rolled_back', message, undefined);
 }

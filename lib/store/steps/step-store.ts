@@ -9,6 +9,7 @@ import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { StepInfo, StepKind, StepState } from '../../jobs/definition/steps.js';
 import type { Chain } from '../../jobs/values/job-extras.js';
 import type { ClaimRef } from '../queue/claim-ref.js';
+import type { StreamEntry } from '../streams/stream-entry.js';
 import type { InboxChange, InboxesToCheck, InboxSignal, UnheldInbox } from './inbox.js';
 
 /** The names of internal entries that are saved among a job's steps. A store writes or reads these entries itself. */
@@ -171,6 +172,8 @@ export interface CopiedSteps {
   readonly noShift: number;
   /** Further records, which are written as they are. */
   readonly added: readonly StepRecord[];
+  /** The entries with which the fork's stream starts. */
+  readonly stream?: readonly StreamEntry[] | undefined;
 }
 
 /** No tenant can have this name, so a signal of this sender reaches no `perTenant` wait. A store need not index it. */

@@ -21,6 +21,7 @@ import {
   parsed,
 } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
+import type { StreamEntry } from '../../store/streams/stream-entry.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
 import type { UnservedLane } from '../../store/upkeep/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
@@ -66,6 +67,8 @@ export type JobWatcher = (
 ) => void;
 
 export class JobTable {
+  /** The entries of each job's stream, by job id. */
+  readonly emitted = new Map<string, StreamEntry[]>();
   /** The lists `all` and `live` are sorted by job id. */
   readonly all = new SortedList<MemoryJob>(compareIds);
   readonly live = new SortedList<MemoryJob>(compareIds);
@@ -156,6 +159,7 @@ export class JobTable {
       now,
     );
     if (given.fork) job.steps = JobSteps.forked(this.get(given.fork.originalId)?.steps, given.fork, now);
+    if (given.fork?.stream) this.emitted.set(job.id, [...given.fork.stream]);
     this.#byId.set(job.id, job);
     this.all.add(job);
     if (job.tenant) this.tenants.add(job.tenant);
@@ -209,8 +213,9 @@ export class JobTable {
     return claimedJobOf(job.job, job.state, now);
   }
 
-  /** Deletes a job with its executions and logs. */
-  delete(job: MemoryJob): void {
+  /** Deletes a job with its executions and logs. The stream of a job with `history: 'drop'` stays for its readers. */
+  delete(job: MemoryJob, { keepsStream = false } = {}): void {
+    if (!keepsStream) this.emitted.delete(job.id);
     this.#dequeue(job);
     if (job.isLive) this.#removeFromLive(job);
     this.#byId.delete(job.id);

@@ -174,7 +174,7 @@ export class MemoryQueue implements JobQueue {
         if (pauseRequested) jobs.update(next, { status: 'paused', pausedAt: now });
       }
       if (change.undoCause) undoing.push(job.id);
-      if (settlement.drop && change.state.status === 'succeeded') jobs.delete(job);
+      if (settlement.drop && change.state.status === 'succeeded') jobs.delete(job, { keepsStream: true });
     }
     return { recorded, skipped: [], lost, spawned, ...(undoing.length > 0 && { undoing }) };
   }

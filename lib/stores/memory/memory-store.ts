@@ -17,6 +17,7 @@ import { MemoryNodes } from './memory-nodes.js';
 import { MemoryQueue } from './memory-queue.js';
 import { MemoryReasons } from './memory-reasons.js';
 import { MemoryData, MemorySession } from './memory-session.js';
+import { memoryStreams } from './memory-streams.js';
 import { MemoryStatistics } from './memory-statistics.js';
 import { memoryTestSupport } from './memory-test-support.js';
 import { MemorySchedules } from './schedules/memory-schedules.js';
@@ -57,6 +58,7 @@ export class MemoryStore implements Store {
       schedules: new MemorySchedules(session),
       limits,
       steps: new MemorySteps(session),
+      streams: memoryStreams(session),
       waitGraph,
       statistics,
       tallies: statistics,

@@ -6,8 +6,9 @@ import { FIRST_COLLECTIONS } from './0001-collections.js';
 import { TENANT_INDEXES } from './0002-tenants.js';
 import { DEBOUNCE_INDEXES } from './0003-debounce-keys.js';
 import { INBOX_COLLECTIONS } from './0003-inboxes.js';
+import { STREAM_COLLECTIONS } from './0003-streams.js';
 
-export const COLLECTIONS = { ...FIRST_COLLECTIONS, ...INBOX_COLLECTIONS };
+export const COLLECTIONS = { ...FIRST_COLLECTIONS, ...INBOX_COLLECTIONS, ...STREAM_COLLECTIONS };
 for (const [name, added] of [...Object.entries(TENANT_INDEXES), ...Object.entries(DEBOUNCE_INDEXES)]) {
   const { indexes = [], ...plan } = COLLECTIONS[name as CollectionName];
   COLLECTIONS[name as CollectionName] = { ...plan, indexes: [...indexes, ...added.indexes] };

@@ -20,6 +20,7 @@ import { type CollectionPlan, FIRST_COLLECTIONS } from './0001-collections.js';
 import { TENANT_INDEXES } from './0002-tenants.js';
 import { DEBOUNCE_INDEXES } from './0003-debounce-keys.js';
 import { INBOX_COLLECTIONS } from './0003-inboxes.js';
+import { STREAM_COLLECTIONS } from './0003-streams.js';
 import { type CollectionName, COLLECTIONS } from './collections.js';
 import { tolerate } from './commands.js';
 import type { Database } from './database.js';
@@ -71,7 +72,7 @@ export const MIGRATIONS: readonly Migration[] = [
     version: 3,
     name: 'recent nodes',
     compatibleFrom: 2,
-    creates: { ...DEBOUNCE_INDEXES, ...INBOX_COLLECTIONS },
+    creates: { ...DEBOUNCE_INDEXES, ...INBOX_COLLECTIONS, ...STREAM_COLLECTIONS },
     check: refuseOldNodes,
     change: { locks: 'node', run: shutOutOldNodes },
   },

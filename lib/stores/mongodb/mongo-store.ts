@@ -22,6 +22,7 @@ import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
 import { MongoReasons } from './reasons/mongo-reasons.js';
+import { mongoStreams } from './steps/streams.js';
 import { mongoSteps } from './steps/mongo-steps.js';
 import { MongoWaitGraph } from './steps/wait-graph.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
@@ -75,6 +76,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     schedules: new MongoSchedules(database),
 
     steps: mongoSteps(database),
+    streams: mongoStreams(database),
     waitGraph,
 
     limits: new MongoLimits(database, claims),

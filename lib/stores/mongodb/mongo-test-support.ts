@@ -29,6 +29,7 @@ const ERASED: readonly CollectionName[] = [
   'execution',
   'log',
   'step',
+  'stream',
   'key',
   'signal',
   'inbox',

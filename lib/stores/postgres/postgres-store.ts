@@ -19,6 +19,7 @@ import { postgresLimitStore } from './limits/postgres-limit-store.js';
 import { PostgresLockStore } from './cluster/postgres-lock-store.js';
 import { postgresScheduleStore } from './schedules/postgres-schedule-store.js';
 import { PostgresStatisticsStore } from './statistics/postgres-statistics-store.js';
+import { postgresStreamStore } from './steps/streams.js';
 import { postgresStepStore } from './steps/postgres-step-store.js';
 import { postgresTestSupport } from './postgres-test-support.js';
 import { PostgresReasonStore } from './reasons/postgres-reason-store.js';
@@ -95,6 +96,7 @@ export function partsOf(
     schedules: postgresScheduleStore(session),
     limits: postgresLimitStore(session),
     steps: postgresStepStore(session),
+    streams: postgresStreamStore(session),
     waitGraph: new PostgresWaitGraph(session),
     statistics,
     tallies: statistics,

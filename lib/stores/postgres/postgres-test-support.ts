@@ -63,6 +63,7 @@ closed as (${erase('execution', 'job_id')}),
 permits as (${erase('kept_permit', 'job_id')}),
 logs as (${erase('job_log', 'job_id')}),
 steps as (${erase('step', 'job_id')}),
+streams as (${erase('stream', 'job_id')}),
 batches as (${erase('batch', 'parent_id')}),
 cancels as (${erase('batch_canceled', 'job_id')}),
 payloads as (${erase('job_payload', 'job_id')})

@@ -51,6 +51,8 @@ export interface ExecutionWrites extends ClaimRef {
    */
   readonly uncertainChildren: string[];
   owesUndo: boolean;
+  /** The number of the last entry that the execution has added to the job's stream. */
+  streamNo?: number;
   atMs: number;
 }
 
@@ -120,6 +122,11 @@ export class RecentWrites {
     if (!execution) return;
     for (const { name, state, tries } of records) execution.records.set(name, { name, state, tries });
     if (undo) execution.owesUndo = undo === 'owed';
+  }
+
+  wroteStream(claim: ClaimRef, entryNo: number): void {
+    const execution = this.#executionFor(claim);
+    if (execution) execution.streamNo = entryNo;
   }
 
   beat(heartbeat: AcknowledgedBeat): void {

@@ -34,6 +34,7 @@ import { describeBatches } from './store/steps/batches.js';
 import { describeForks } from './store/steps/forks.js';
 import { describeRecords } from './store/steps/records.js';
 import { describeInterrupts } from './store/steps/interrupts.js';
+import { describeStreams } from './store/steps/streams.js';
 import { describeUndo } from './store/steps/undo.js';
 import { describeInboxes } from './store/steps/inboxes.js';
 import { describeSignals, describeWaits } from './store/steps/waits.js';
@@ -103,6 +104,7 @@ export function describeStoreContract(
     describeCases(suite, 'steps: undo', describeUndo);
     describeCases(suite, 'steps: interrupts', describeInterrupts);
     describeCases(suite, 'steps: forks', describeForks);
+    describeCases(suite, 'streams', describeStreams);
     describeCases(suite, 'steps: retention', describeRetention);
     describeCases(suite, 'steps: wait graph', describeWaitGraph);
     describeCases(suite, 'limits: concurrency', describeConcurrency);

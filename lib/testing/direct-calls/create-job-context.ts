@@ -24,6 +24,7 @@ import type { JobPriority } from '../../jobs/definition/priority.js';
 import type { Recurrence } from '../../jobs/definition/recurrence.js';
 import type { TimerWait } from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
+import { encodeStreamValue } from '../../jobs/values/stream-value.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import {
   accept,
@@ -211,6 +212,7 @@ class DirectContext extends JobContext implements TestJobContext {
   readonly missed: number;
   readonly recorded: CallLists = {
     progress: [],
+    emitted: [],
     snoozeMs: undefined,
     cancelReason: undefined,
     continued: undefined,
@@ -311,6 +313,10 @@ class DirectContext extends JobContext implements TestJobContext {
 
   override progress(value: unknown): void {
     this.recorded.progress.push(JSON.parse(encodeProgress(value ?? null).text));
+  }
+
+  override emit(value: unknown): void {
+    if (value !== undefined) this.recorded.emitted.push(JSON.parse(encodeStreamValue(value)));
   }
 
   override snooze(delay: Duration | Date): void {

@@ -317,7 +317,12 @@ export class DirectSteps {
       const timeout = ratchetError('STEP_TIMEOUT', name, timeoutMs ?? 0);
       return atMostOnce ? unknownOutcomeOf(name, timeout) : timeout;
     };
-    const given = { idempotencyKey: this.#keyOf(name), attempt: 1, signal };
+    const given = {
+      idempotencyKey: this.#keyOf(name),
+      attempt: 1,
+      signal,
+      emit: (value: unknown) => context.emit(value),
+    };
     if (transaction !== undefined) Object.assign(given, { transaction });
     const step: RunningStep = {
       name,

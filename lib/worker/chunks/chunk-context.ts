@@ -160,6 +160,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'progress');
   }
 
+  override emit(): never {
+    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'emit');
+  }
+
   override snooze(): never {
     throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'snooze');
   }

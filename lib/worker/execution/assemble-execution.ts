@@ -115,6 +115,7 @@ export function assembleExecution(
     outcome,
     decision,
     payloads: node.payloads,
+    createStream: () => owner.createStream(),
     clock,
     claimedMs,
   });

@@ -52,6 +52,7 @@ import {
   readTimer,
   timerWait,
 } from '../steps/step-arguments.js';
+import type { StreamWriter } from '../streams/stream-writer.js';
 import { Cleanups } from './cleanups.js';
 import { guardSignal } from './guarded-signal.js';
 import { HandlerChildren } from '../steps/handler-children.js';
@@ -106,6 +107,8 @@ export interface ContextOwner extends HoldFallback {
   readonly isCanceled: boolean;
   /** Cancels the job. Returns the error that stops the handler, or undefined if the handler must continue. */
   cancel(reason: string): Error | undefined;
+  /** Creates the writer of the job's stream. */
+  createStream(): StreamWriter;
   /** Implements `ctx.continue`, once `stepsFor` has accepted the job. */
   continueAs(payload: unknown): Promise<never>;
 }
@@ -140,6 +143,8 @@ export class ExecutionContext
   override readonly idempotencyKey: string | undefined;
   override readonly tenant: string | undefined;
   override readonly instance: string;
+  /** Undefined until the job emits a value, unless an earlier execution has done so. */
+  stream: StreamWriter | undefined;
   readonly #job: ClaimedJob;
   readonly #parts: ContextParts;
   readonly #progress: ExecutionProgress;
@@ -159,6 +164,8 @@ export class ExecutionContext
   #cleanups: Cleanups | undefined;
   #earlyCalls: EarlyCalls | undefined;
   #children: HandlerChildren | undefined;
+  /** The calls of steps' functions that have not ended. */
+  #runningSteps: Set<StepScope> | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
 
@@ -295,6 +302,33 @@ export class ExecutionContext
     const { steps } = this.#owner;
     if (steps && !this.currentStep()) steps.progress(() => this.#progress.set(encoded));
     else this.#progress.set(encoded);
+  }
+
+  override emit(value: unknown): void {
+    const scope = jobStorage.getStore();
+    if (scope?.job === this) return this.emitIn(scope.step as StepScope | undefined, value);
+    // A callback of a shared connection runs outside the job's async context.
+    const [step, other] = [...(this.#runningSteps ?? [])].filter(({ time }) => !time?.abort);
+    if (!step || !other || value === undefined) return this.emitIn(step, value);
+    const problem =
+      `The call came from a callback outside the job's async context, while the steps "${step.name}" and ` +
+      `"${other.name}" were running. Call step.emit on the argument of the step instead.`;
+    (this.stream ??= this.#owner.createStream()).fail(ratchetError('INVALID_STREAM_VALUE', problem));
+  }
+
+  emitIn(step: StepScope | undefined, value: unknown): void {
+    const { steps, isCanceled } = this.#owner;
+    if (value === undefined || step?.hasThrown || step?.time?.abort) return;
+    // The values of a `catch` block must not describe an execution that is ending, or a replay that only collects compensations.
+    if (!step && (isCanceled || steps?.stopReason || steps?.isUndoing)) return;
+    if (this.#progress.stopped) {
+      if (!this.#abortReason && !steps?.records.hasOpenWait)
+        this.#log.warn('CALLED_TOO_LATE', { call: 'ctx.emit()', when: 'the execution had ended' });
+      return;
+    }
+    const stream = (this.stream ??= this.#owner.createStream());
+    if (step) stream.emitInStep(step.name, value);
+    else stream.emitInHandler(steps?.answerNo ?? 0, steps?.isRepeating ?? false, value);
   }
 
   override snooze(delay: Duration | Date): void {
@@ -466,10 +500,15 @@ export class ExecutionContext
     const { hooks } = this.#owner;
     let call: () => unknown = hooks ? () => hooks.aroundStep(step.transaction, contextValues, work) : work;
     if (step.transaction !== undefined) call = this.#withTransaction(step.transaction, call);
+    const running = (this.#runningSteps ??= new Set()).add(step);
     try {
       return (await isolated(() => jobStorage.run({ job: this, step, own: step.own }, call))) as Awaited<T>;
+    } catch (error) {
+      step.hasThrown = true;
+      throw error;
     } finally {
       step.isOver = true;
+      running.delete(step);
     }
   }
 
@@ -626,6 +665,10 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
  * and progress is not saved.
  */
 export class NodeRunContext extends ExecutionContext {
+  override emit(): void {
+    throw ratchetError('NODE_RUN_HAS_NO_JOB', 'emit', this.scheduleId, 'enqueue a job that emits the values');
+  }
+
   override snooze(): void {
     throw ratchetError('NODE_RUN_HAS_NO_JOB', 'snooze', this.scheduleId, 'return, and wait for the next run');
   }

@@ -8,7 +8,7 @@
  * 2. `startTimeout`: the handler's time starts. The runner then loads the job's recorded steps, if there are any.
  * 3. `callHandler`: the handler runs. The runner then waits for running steps, or commits or rolls back.
  * 4. `stopTimeout`: the handler has ended, and can no longer be interrupted.
- * 5. `#cleanUp`: the functions of `ctx.defer` run.
+ * 5. `#cleanUp`: the functions of `ctx.defer` run. `#finishStream` then stores the last values of `ctx.emit`.
  * 6. `#settle`: the end of the run becomes the job's outcome.
  * 7. `#freeSlot`: the node gets the slot back.
  *
@@ -19,16 +19,18 @@
 import type { AbortKind } from '../../errors/execution-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { mayBeAwaited } from '../../store/rules/interrupts.js';
 import type { JobSteps } from '../steps/job-steps.js';
 import type { FailedStep } from '../steps/step.js';
+import { StreamWriter } from '../streams/stream-writer.js';
 import { type AssembledExecution, assembleExecution } from './assemble-execution.js';
 import type { ContextOwner } from './context.js';
 import type { ExecutionParts, ListenerOf } from './executor-parts.js';
 import type { ExecutionHooks } from './hooks.js';
-import type { CommitState, RunEnd, Stages } from './runner.js';
+import { type CommitState, endOfHandler, type RunEnd, type Stages } from './runner.js';
 
 export type ExecutionListener = ListenerOf<Execution>;
 
@@ -39,7 +41,7 @@ export class Execution implements Stages, ContextOwner {
   readonly #parts: AssembledExecution;
 
   constructor(
-    node: ExecutionParts,
+    private readonly node: ExecutionParts,
     readonly job: ClaimedJob,
     readonly handler: RegisteredHandler,
     private readonly listener: ExecutionListener,
@@ -80,8 +82,21 @@ export class Execution implements Stages, ContextOwner {
   finish(end: RunEnd): void {
     this.stopTimeout();
     const cleaning = this.#cleanUp(end);
-    if (cleaning) void cleaning.then(() => this.#freeSlot(this.#settle(end)));
-    else this.#freeSlot(this.#settle(end));
+    if (cleaning) void cleaning.then(() => this.#finishStream(end));
+    else this.#finishStream(end);
+  }
+
+  /** A job must not succeed or wait with values that are missing. An error of the handler itself stays the outcome. */
+  #finishStream(end: RunEnd): void {
+    const { context, decision, progress } = this.#parts;
+    const settle = (last: RunEnd): void => this.#freeSlot(this.#settle(last));
+    if (!context.stream || !decision.isOpen) return settle(end);
+    // This also refuses later values, which could not be stored before the outcome.
+    progress.stop();
+    context.stream.finish().then(
+      () => settle(end),
+      (error: unknown) => settle(end.isFailure ? end : endOfHandler({ error })),
+    );
   }
 
   /**
@@ -193,6 +208,14 @@ export class Execution implements Stages, ContextOwner {
 
   stepsFor(method: string): JobSteps {
     return this.#parts.runner.stepsFor(method);
+  }
+
+  /** The job of a transactional handler is not marked, because that write could conflict with the handler's transaction. */
+  createStream(): StreamWriter {
+    const { node, job, handler } = this;
+    if (handler.definition.history === 'drop') node.logs.deleteAfterSuccess(job.name, 'stream');
+    const marksJob = !handler.transactional && !extrasOf(job.metadata)?.hasStream;
+    return new StreamWriter(node.streams, job, marksJob, () => !this.#parts.decision.isOpen);
   }
 
   cancel(reason: string): Error | undefined {

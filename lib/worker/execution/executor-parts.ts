@@ -6,6 +6,7 @@ import type { LateOutcome } from '../../store/queue/job-queue.js';
 import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { NodeSteps } from '../steps/node-steps.js';
+import type { NodeStreams } from '../streams/entry-queue.js';
 import type { Breakers } from '../limits/breakers.js';
 import type { ContextParts } from './context.js';
 import type { TransactionSource } from './handler-transactions.js';
@@ -52,6 +53,7 @@ export type ExecutionParts = ExecutorParts & {
   readonly logger: EngineLogger;
   readonly hungHandlers: HungHandlerWatch;
   readonly heldWorkflows: HeldWorkflows;
+  readonly streams: NodeStreams;
   readonly lostClaims: OutcomeParts['lostClaims'];
   readonly isDrainHalfOver: () => boolean;
 };

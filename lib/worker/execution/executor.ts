@@ -8,6 +8,7 @@ import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { Execution, type ExecutionListener } from './execution.js';
 import type { ExecutionParts, ExecutorParts } from './executor-parts.js';
+import { NodeStreams } from '../streams/entry-queue.js';
 import { HeldWorkflows } from './held-workflows.js';
 import { HungHandlerWatch } from './hung-handler-watch.js';
 import { Streaks } from './streaks.js';
@@ -38,6 +39,7 @@ export class Executor {
       logger,
       hungHandlers: new HungHandlerWatch(parts.clock, logger),
       heldWorkflows: new HeldWorkflows(parts.clock),
+      streams: new NodeStreams(parts.steps.journal),
       lostClaims: new Streaks(parts.clock, LOST_CLAIMS_GAP_MS),
       isDrainHalfOver: () => this.#drain?.isHalfOver === true,
     };

@@ -8,6 +8,7 @@ import type { RatchetAbort } from '../../errors/execution-errors.js';
 import { ratchetError } from '../../errors/catalogue.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { isAtMostOnce } from '../../jobs/rules/features.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import { decodePayload, needsDecoding } from '../../jobs/values/stored-payload.js';
 import type { PayloadDecoder } from '../../store/jobs/payload-decoder.js';
 import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
@@ -15,6 +16,7 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { JobSteps } from '../steps/job-steps.js';
 import type { FailedStep } from '../steps/step.js';
+import type { StreamWriter } from '../streams/stream-writer.js';
 import type { ExecutionContext } from './context.js';
 import type { Decision } from './decision.js';
 import type { ExecutionHooks } from './hooks.js';
@@ -35,6 +37,7 @@ export interface CallParts {
   readonly outcome: SettlementMaker;
   readonly decision: Pick<Decision, 'isCanceled'>;
   readonly payloads: PayloadDecoder | undefined;
+  readonly createStream: () => StreamWriter;
   readonly clock: Clock;
   /** When the node received the job, on the monotonic clock. */
   readonly claimedMs: number;
@@ -91,10 +94,19 @@ export class HandlerCall {
     const { job, handler, hooks, context, once } = this.parts;
     // The hooks see the stored payload until it is decoded.
     if (hooks) context.payload = job.payload;
-    if (!once) return this.#restoreContext(runner);
-    const calling = once.check().then(() => this.#restoreContext(runner));
+    const preparing = once ? once.check().then(() => this.#openStream(runner)) : this.#openStream(runner);
+    if (!preparing) return this.#restoreContext(runner);
+    const calling = preparing.then(() => this.#restoreContext(runner));
     handler.member?.joinLate(calling);
     return calling;
+  }
+
+  /** Continues the stream that an earlier execution may have begun. Only the job of a transactional handler has no mark that says so. */
+  #openStream(runner: Runner): Promise<void> | undefined {
+    const { job, handler, context, createStream } = this.parts;
+    const mayHaveStream =
+      extrasOf(job.metadata)?.hasStream ?? (handler.transactional && job.claimSeq !== '1');
+    return mayHaveStream ? (context.stream = createStream()).open(runner.steps?.records) : undefined;
   }
 
   #restoreContext(runner: Runner): Promise<unknown> {

@@ -15,17 +15,19 @@ import { FaultLog } from '../../store/faults/fault-log.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { StreamStore } from '../../store/streams/stream-store.js';
 import { isOutage } from '../../store/faults/store-fault.js';
-import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
+import { Alarm, type Clock, inOwnContext, realTime, sleep, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 
-/** The ids of succeeded jobs with `history: 'drop'`, whose logs or step records must still be deleted. */
-type Leftovers = Record<'logs' | 'steps', string[]>;
+/** The ids of succeeded jobs with `history: 'drop'`, whose logs, step records or stream must still be deleted. */
+type Leftovers = Record<'logs' | 'steps' | 'stream', string[]>;
 /** The errors of earlier executions are deleted with the steps. */
 type Leftover = keyof Leftovers | 'errors';
 
 export interface LogKeeperParts {
   readonly store: Pick<JobRecords, 'appendLogs' | 'deleteLogs' | 'deleteSteps' | 'logs'>;
+  readonly streams: Pick<StreamStore, 'deleteDropped'>;
   /**
    * Provides the timestamps of the lines. Writes are scheduled in real time, because this clock may be frozen in tests.
    */
@@ -48,6 +50,8 @@ export interface KeptLog {
 const WRITE_AFTER_MS = 500;
 /** The maximum time for which `read` and `close` wait until the buffered lines are written. */
 const FLUSH_TIMEOUT_MS = { read: 2_000, close: 250 };
+/** The stream of a job with `history: 'drop'` stays this long, so that its readers get the last values. */
+const STREAM_GRACE_MS = { running: 5_000, closing: 300 };
 const MAX_LINE_BYTES = 16_000;
 /** The approximate size of a line without its message. */
 const LINE_OVERHEAD_BYTES = 250;
@@ -72,7 +76,9 @@ export class LogKeeper {
   /** The buffered lines of each execution, which the next flush will write. */
   #waiting = new Map<KeptLog, Tail>();
   /** The jobs whose logs or step records the next flush will delete. */
-  #toDelete: Leftovers = { logs: [], steps: [] };
+  #toDelete: Leftovers = { logs: [], steps: [], stream: [] };
+  /** The deleted jobs whose streams are still kept for their readers, with the time of each success. The oldest comes first. */
+  readonly #lingering = new Map<string, number>();
   /** The size of all lines that are buffered or being written. */
   #bufferedBytes = 0;
   #lastRound: Promise<void> = Promise.resolve();
@@ -144,6 +150,8 @@ export class LogKeeper {
   }
 
   async close(): Promise<void> {
+    if (this.#lingering.size > 0) await sleep(realTime, STREAM_GRACE_MS.closing);
+    this.#expireStreams(0);
     await within(realTime, FLUSH_TIMEOUT_MS.close, this.flush());
     this.#closed.abort();
     if (this.#bufferedBytes > 0) this.#warn('close', 'The app closed before the lines could be written.');
@@ -171,7 +179,7 @@ export class LogKeeper {
   }
 
   /**
-   * Registers a job name, so that the logs, steps or errors of such jobs are deleted after they succeed. The deletion
+   * Registers a job name, so that the logs, steps, errors or streams of such jobs are deleted after they succeed. The deletion
    * uses its own database request. As part of the request that saves outcomes, it would also slow down jobs that have
    * no logs or steps.
    */
@@ -182,6 +190,7 @@ export class LogKeeper {
         if (!left) return;
         if (left.has('logs')) this.#toDelete.logs.push(jobId);
         if (left.has('steps') || (left.has('errors') && claimSeq !== '1')) this.#toDelete.steps.push(jobId);
+        if (left.has('stream')) this.#lingering.set(jobId, realTime.monotonicMs());
         this.#flushSoon();
       });
     }
@@ -192,12 +201,21 @@ export class LogKeeper {
     if (!this.#nextRound.isSet) this.#nextRound.set(WRITE_AFTER_MS, () => void this.flush());
   }
 
+  #expireStreams(graceMs: number): void {
+    for (const [jobId, succeededMs] of this.#lingering) {
+      if (realTime.monotonicMs() - succeededMs < graceMs) return this.#flushSoon();
+      this.#lingering.delete(jobId);
+      this.#toDelete.stream.push(jobId);
+    }
+  }
+
   async #round(): Promise<void> {
-    const { store, limits } = this.parts;
+    const { store, streams, limits } = this.parts;
+    this.#expireStreams(STREAM_GRACE_MS.running);
     const tails = [...this.#waiting.values()];
     const toDelete = this.#toDelete;
     this.#waiting = new Map();
-    this.#toDelete = { logs: [], steps: [] };
+    this.#toDelete = { logs: [], steps: [], stream: [] };
     this.#roundIsQueued = false;
     while (tails.length > 0) {
       const { lines, bytes } = takeBatch(tails);
@@ -206,6 +224,7 @@ export class LogKeeper {
     }
     if (toDelete.logs.length > 0) await this.#send(() => store.deleteLogs(toDelete.logs));
     if (toDelete.steps.length > 0) await this.#send(() => store.deleteSteps(toDelete.steps));
+    if (toDelete.stream.length > 0) await this.#send(() => streams.deleteDropped(toDelete.stream));
   }
 
   /**

@@ -100,9 +100,9 @@ export class OrdinaryRunner implements Runner {
   }
 
   settlementOfTimeout(timeout: Error): Settlement | Promise<Settlement | undefined> {
-    const { job, outcome, decision, node } = this.parts;
+    const { job, outcome, decision, node, context } = this.parts;
     const steps = this.#steps;
-    const journal = steps && node.steps.journal;
+    const journal = (steps ?? context.stream) && node.steps.journal;
     if (journal?.awaitsServer(job.id)) return this.#timeOutAfterWrites(journal, timeout);
     const cancellation = decision.cancellation();
     if (cancellation) return cancellation;
@@ -139,6 +139,7 @@ export class OrdinaryRunner implements Runner {
     // A step that is called after the end creates a `JobSteps`, which reports an end of its own.
     if (this.parts.call.hasEnded) return;
     this.#steps?.close();
+    if ('left' in end && end.left === 'waiting') this.parts.context.stream?.seal();
     this.parts.stages.finish('left' in end ? this.#endOfLeft(end) : this.#endOfHandler(end));
   }
 

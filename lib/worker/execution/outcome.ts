@@ -55,6 +55,7 @@ import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import { continuedResult } from '../../jobs/values/continuation.js';
 import { Continuation } from '../steps/continuation.js';
 import type { FailedStep, StepsLog, StepsOutcome } from '../steps/step.js';
+import { StreamUnconfirmed } from '../streams/stream-writer.js';
 import { troubleIn } from '../steps/trouble.js';
 import type { HeldWorkflows } from './held-workflows.js';
 import { MarkUnconfirmed } from './once-guard.js';
@@ -84,6 +85,8 @@ const NEVER_RETRIED_CODES = new Set([
   'INVALID_STEP',
   'STEPS_UNSUPPORTED',
   'STEPS_TOO_LARGE',
+  'INVALID_STREAM_VALUE',
+  'STREAM_TOO_LARGE',
   'JOB_EXPIRED',
   'OWN_BUSINESS_KEY',
   'OUTCOME_UNKNOWN',
@@ -226,7 +229,7 @@ export class SettlementMaker implements StepsOutcome {
 
   /** Returns the settlement for an error that the handler has thrown. */
   threw(error: unknown, nowMs: number): Settlement {
-    if (error instanceof MarkUnconfirmed) return this.lostClaim();
+    if (error instanceof MarkUnconfirmed || error instanceof StreamUnconfirmed) return this.lostClaim();
     if (error instanceof PinsNotStored) {
       if (error.cause === undefined) return this.lostClaim();
       return this.troubled('the generated values of the payload could not be stored', error.cause);

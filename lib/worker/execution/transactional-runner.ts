@@ -138,7 +138,9 @@ export class TransactionalRunner implements Runner {
     const { job } = outcome;
     let settlement = decision.settlementOf(end);
     const calls = Promise.all([context.missedRefusal(), transaction.own.close()]);
-    const [missed] = (await unlessAborted(context.signal, calls)) ?? [];
+    let [missed] = (await unlessAborted(context.signal, calls)) ?? [];
+    if (!missed && context.stream)
+      await context.stream.finish().catch((error: unknown) => (missed = { error }));
     if (missed || !this.#mayCommit()) return this.#rollBack(missed ?? end, transaction);
     try {
       const completed = await transaction.complete(() => {

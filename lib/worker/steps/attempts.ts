@@ -64,6 +64,7 @@ class AttemptContext implements StepContext {
     },
   };
   declare readonly signal: AbortSignal;
+  readonly emit = (value: unknown): void => this.#job.emitIn(this.#scope, value);
   readonly #job: StepsContext;
   readonly #scope: StepScope;
 
@@ -232,12 +233,12 @@ export class Attempts {
     const { name, transactional: settings } = step;
     const startedMs = realTime.monotonicMs();
     const tookMs = (): number => realTime.monotonicMs() - startedMs;
-    const success = (result: unknown): StepRecord => ({
-      ...record,
-      state: 'succeeded',
-      value: encodeStepValue(name, result, this.parts.resultBytes),
-      tookMs: tookMs(),
-    });
+    const success = (result: unknown): StepRecord => {
+      const fault = this.parts.context.stream?.faultOf(name);
+      if (fault) throw fault;
+      const value = encodeStepValue(name, result, this.parts.resultBytes);
+      return { ...record, state: 'succeeded', value, tookMs: tookMs() };
+    };
     // The note beside a mark only stands in for a step that has failed.
     const ifSucceeded = (): typeof write =>
       mark && step.compensate
@@ -453,6 +454,7 @@ export class Attempts {
     const given = new AttemptContext(key, record.failures + 1, context, scope);
     const asFailed = (): FailedStep => this.#asFailed(step, record);
     scope.asFailed = asFailed;
+    context.stream?.drop(name);
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
     const work = (): unknown => {
@@ -528,6 +530,7 @@ export class Attempts {
       return ended;
     }
     const { delayMs } = next;
+    context.stream?.drop(step.name);
     const outage = { outageMs: outageMs + delayMs, ...(outcome.hasBreaker && { outageSinceMs }) };
     const note: AttemptNote = { ...(next.isOutage && outage), earlier };
     const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;

@@ -67,6 +67,8 @@ type AnswerOf<T> = (record: StepRecord) => T;
 export class JobSteps {
   /** True once the handler has called `ctx.step`, even if the result came from a record. */
   hasCalledStep = false;
+  /** The number of the last result that the handler has received, or 0 before the first. */
+  answerNo = 0;
   readonly handlerReturn: HandlerReturn;
   readonly #replay: Replay;
   readonly #attempts: Attempts;
@@ -135,6 +137,15 @@ export class JobSteps {
 
   get hasRecords(): boolean {
     return this.#replay.records.size > 0;
+  }
+
+  get records(): Replay['records'] {
+    return this.#replay.records;
+  }
+
+  /** True while the handler runs code that an earlier execution has run. */
+  get isRepeating(): boolean {
+    return this.#replay.isRepeating;
   }
 
   get hasOnlyEndedBatches(): boolean {
@@ -449,6 +460,8 @@ export class JobSteps {
       this.#names.noteLateCall(givenName, options);
       return this.#refuse(callKind);
     }
+    const fault = this.parts.context.stream?.faultOf();
+    if (fault) throw fault;
     const calledAs = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const label = `ctx.${method}(${JSON.stringify(calledAs)})`;
     if (outer) {
@@ -598,6 +611,10 @@ export class JobSteps {
   #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
     if (record.kind !== 'changed') this.#position.noteResult(record.name);
     if (record.state === 'failed') this.#hasGivenFailure = true;
+    if (record.answerNo !== undefined) {
+      this.answerNo = record.answerNo;
+      this.parts.context.stream?.answered(record.answerNo);
+    }
     if (record.kind === 'batch') this.#noteIfFailed(record);
     return answerOf(record);
   }

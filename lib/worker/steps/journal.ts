@@ -1,6 +1,7 @@
 /**
  * The journal is the loop that sends all of a node's requests about steps to the store. It loads and saves step
- * results, and checks and ends waits for signals and timers. `Replay`, `RecordLoader` and `OpenWaits` call it.
+ * results, checks and ends waits for signals and timers, and writes streams. `Replay`, `RecordLoader`, `OpenWaits` and
+ * `EntryQueue` call it.
  *
  * Requests of many jobs share one database round trip. A job's requests of the same kind, such as its writes, stay in
  * order. The final outcomes of jobs are written by a different loop, the recorder.
@@ -19,6 +20,7 @@ import type {
   WaitCheck,
   WaitEndings,
 } from '../../store/steps/step-store.js';
+import type { StreamAppend, StreamOutline, StreamStore } from '../../store/streams/stream-store.js';
 import { isOutage, isServerFault, StoreError } from '../../store/faults/store-fault.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
@@ -246,10 +248,13 @@ export class Journal extends Loop {
   readonly #writes: Queue<JobWrite, undefined>;
   readonly #checks: Queue<WaitCheck, OpenWaitsState>;
   readonly #endings: Queue<WaitEndings, ReadonlyMap<string, string>>;
+  readonly #appends: Queue<StreamAppend, undefined>;
+  readonly #outlines: Queue<ClaimRef, StreamOutline>;
   readonly #finishing = new Map<string, Finishing>();
 
   constructor(
     store: Pick<StepStore, 'load' | 'write' | 'checkWaits' | 'endWaits'>,
+    streams: Pick<StreamStore, 'append' | 'outlines'>,
     clock: Clock,
     logger: EngineLogger,
   ) {
@@ -283,6 +288,21 @@ export class Journal extends Loop {
     this.#endings = new Queue(clock, logger, endWaits, {
       bytesOf: ({ endings }) => endings.length * WAIT_BYTES,
     });
+    const append = async (appends: StreamAppend[]) => ({
+      ...(await streams.append(appends)),
+      answerOf: () => undefined,
+    });
+    const outlines = async (claims: ClaimRef[]) => {
+      const found = await streams.outlines(
+        claims.map(({ id }) => id),
+        'worker',
+      );
+      return replyOfRead(claims, new Map(claims.map(({ id }, index) => [id, found[index] as StreamOutline])));
+    };
+    this.#appends = new Queue(clock, logger, append, {
+      bytesOf: ({ entry }) => RECORD_BYTES + entry.values.length,
+    });
+    this.#outlines = new Queue(clock, logger, outlines, { bytesOf: () => LOAD_BYTES });
   }
 
   load(claim: ClaimRef, isOver: () => boolean): Promise<readonly StepRecord[] | 'large' | typeof LOST> {
@@ -309,15 +329,23 @@ export class Journal extends Loop {
     return this.#endings.add(endings, isOver);
   }
 
+  append(append: StreamAppend, isOver: () => boolean): Promise<undefined | typeof LOST> {
+    this.trigger();
+    return this.#appends.add(append, isOver);
+  }
+
+  outline(claim: ClaimRef, isOver: () => boolean): Promise<StreamOutline | typeof LOST> {
+    this.trigger();
+    return this.#outlines.add(claim, isOver);
+  }
+
   /**
    * Returns true if a request of the job is being retried because the server is unreachable, read-only or out of
    * resources, or if the server does not answer a write of the job.
    */
   awaitsServer(jobId: string): boolean {
-    if (this.#writes.isUnanswered(jobId)) return true;
-    return [this.#loads, this.#writes, this.#checks, this.#endings].some((queue) =>
-      queue.awaitsServer(jobId),
-    );
+    if (this.#writes.isUnanswered(jobId) || this.#appends.isUnanswered(jobId)) return true;
+    return this.#queues().some((queue) => queue.awaitsServer(jobId));
   }
 
   /** Keeps retrying the writes of an execution that has timed out, until `isOver` or for a day. Resolves when none is pending. */
@@ -330,12 +358,14 @@ export class Journal extends Loop {
 
   protected override round(): Promise<unknown> | number {
     const nowMs = this.#clock.monotonicMs();
-    const rounds = [this.#loads, this.#writes, this.#checks, this.#endings].map((queue) =>
-      queue.round(nowMs),
-    );
+    const rounds = this.#queues().map((queue) => queue.round(nowMs));
     if (this.#finishing.size > 0) this.#resolveFinished();
     const work = rounds.filter((round) => typeof round !== 'number');
     return work.length > 0 ? Promise.all(work) : Math.min(...(rounds as number[]));
+  }
+
+  #queues(): Pick<Queue<ClaimRef, unknown>, 'awaitsServer' | 'round'>[] {
+    return [this.#loads, this.#writes, this.#checks, this.#endings, this.#appends, this.#outlines];
   }
 
   #resolveFinished(): void {

@@ -8,6 +8,7 @@ import type { ChildBatches } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { ClaimedJob, Successor } from '../../store/queue/exchange.js';
 import type { StepStore } from '../../store/steps/step-store.js';
+import type { StreamStore } from '../../store/streams/stream-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import { HoldSpacing } from './hold-spacing.js';
 import { Journal } from './journal.js';
@@ -63,6 +64,7 @@ export interface NodeSteps {
 export function nodeSteps(
   parts: {
     readonly store: StepStore;
+    readonly streams: StreamStore;
     readonly batches: ChildBatches;
     readonly successors: SuccessorMaker;
     readonly intake: AmbientIntake;
@@ -82,7 +84,7 @@ export function nodeSteps(
     store,
     batches,
     successors: parts.successors,
-    journal: new Journal(store, realTime, parts.logger),
+    journal: new Journal(store, parts.streams, realTime, parts.logger),
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),
     recordCache: new RecordCache(cache.maxBytes ?? defaultCacheBytes()),

@@ -214,6 +214,11 @@ export class Records {
     return { answers: answers.sort((a, b) => a.no - b.no), lastNo: this.#lastAnswerNo };
   }
 
+  /** Returns the `answerNo` of each result that a replay takes from its record. */
+  keptAnswerNos(): number[] {
+    return [...this.#all.values()].flatMap((record) => (needsRun(record) ? [] : (record.answerNo ?? [])));
+  }
+
   get(name: string): StepRecord | undefined {
     return this.#all.get(name);
   }

@@ -28,7 +28,7 @@ import type { HoldSpacing } from './hold-spacing.js';
 import { type Journal, LOST } from './journal.js';
 import type { KnownMismatches, Mismatch } from './known-mismatches.js';
 import { Records } from './records.js';
-import type { StepsOutcome } from './step.js';
+import type { StepsContext, StepsOutcome } from './step.js';
 import type { SurroundingTransactions } from './surrounding-transactions.js';
 
 export type HandlerEnd = { readonly result: unknown } | { readonly error: unknown };
@@ -108,7 +108,7 @@ export interface ReplayParts {
   };
   readonly log: JobWarnings;
   readonly outcome: Pick<StepsOutcome, 'holdDelayMs'>;
-  readonly context: { abort(reason: Error): void };
+  readonly context: Pick<StepsContext, 'abort' | 'stream'>;
   /** Returns the milliseconds until the job times out. */
   readonly timeLeftMs: () => number;
   /** Called when the job has made progress that resets its failure count. */
@@ -478,15 +478,18 @@ export class Replay {
   }
 
   /**
-   * Writes step records to the store, and then updates their copies in memory. Must be called inside `busy`.
+   * Writes step records to the store, and then updates their copies in memory. Must be called inside `busy`. The values
+   * that the job has emitted are stored first, because a replay does not emit the values of a recorded step again.
    *
    * @throws Halt if the claim is lost, or the store's error if the database rejects the write.
    */
   write(write: Write): Promise<void> {
-    const { job, node } = this.parts;
-    return node.journal
-      .write({ id: job.id, claimSeq: job.claimSeq, write }, this.isOver)
-      .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
+    const { job, node, context } = this.parts;
+    const { stream } = context;
+    const send = () => node.journal.write({ id: job.id, claimSeq: job.claimSeq, write }, this.isOver);
+    if (write.waits?.length) stream?.seal();
+    const writing = stream ? stream.flush().then((answer) => answer ?? send()) : send();
+    return writing.then((answer) => (answer === LOST ? this.lose() : this.written(write)));
   }
 
   /** Updates the step records in memory, after the store has committed a write. */

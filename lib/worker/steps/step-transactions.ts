@@ -131,6 +131,7 @@ export class StepTransactions {
       if (this.replay.isOver()) throw new Halt();
       const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);
       if (missed) throw missed.error;
+      if (context.stream && (await context.stream.flush())) this.replay.lose();
       const { write, strictWrite = write } = attempt;
       return await this.#commit(transaction, record, transaction.started.isStrict ? strictWrite : write);
     } catch (error) {

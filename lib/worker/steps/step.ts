@@ -12,6 +12,7 @@ import type { Trouble, Verdict } from '../../jobs/rules/verdict.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { CommitEnd } from '../../store/transactions/transactions.js';
 import type { HandlerChildren } from './handler-children.js';
+import type { LOST } from './journal.js';
 import type { EarlyCalls } from './started-call.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
@@ -64,10 +65,30 @@ export interface StepScope extends TransactionUser {
   /** Set if the attempt has a timeout. */
   time?: AttemptTime;
   isOver: boolean;
+  /** True if the function has thrown. Its callbacks may then no longer emit values. */
+  hasThrown?: true;
+}
+
+/** What steps need from the job's stream. */
+export interface StepsStream {
+  /** Returns the error of a value that this step, or by default the handler's own code, could not emit. */
+  faultOf(step?: string): Error | undefined;
+  /** Drops the values of the step's last attempt, because the step will run again. */
+  drop(step: string): void;
+  /** Called just before the handler receives the result with this number. */
+  answered(answerNo: number): void;
+  /** Notes that the handler's own values are complete, because the handler has begun to wait. */
+  seal(): void;
+  /** Resolves when all values so far are stored. The promises of several calls resolve in the order of the calls. */
+  flush(): Promise<undefined | typeof LOST>;
 }
 
 export interface StepsContext {
   readonly signal: AbortSignal;
+  /** Undefined until the job emits a value, unless an earlier execution has done so. */
+  readonly stream: StepsStream | undefined;
+  /** Implements `step.emit`. */
+  emitIn(step: StepScope, value: unknown): void;
   /** Returns the scope of the step in which the calling code runs, or undefined outside any step of this job. */
   currentStep(): StepScope | undefined;
   runInStep<T>(step: StepScope, work: () => T, contextValues?: unknown): Promise<Awaited<T>>;

@@ -112,6 +112,7 @@ describe('LogKeeper', () => {
         deleteLogs: async () => {},
         deleteSteps: () => Promise.resolve(),
       },
+      streams: { deleteDropped: () => Promise.resolve() },
       clock: realTime,
       events: new EngineEvents(),
       nodeId: 'one',

@@ -26,6 +26,7 @@ const SENDS_REQUESTS: Record<ObjectKeys<Required<StoreConnection>>, boolean> = {
   schedules: true,
   limits: true,
   steps: true,
+  streams: true,
   waitGraph: true,
   statistics: true,
   tallies: true,

@@ -180,6 +180,11 @@ export const SECTIONS: Sections = {
         at: 'Finds old signals, for retention.',
       },
     },
+    stream: {
+      about:
+        'The values of ctx.emit. A document has what one job has emitted between two writes, and its id is the job id and a number.',
+      parts: { changes: 'Finds the documents that start or drop an attempt, without reading the values.' },
+    },
     signal_taken: {
       about:
         'The signals that the ended jobs of a chain have received, so that a successor from ctx.continue skips them.',

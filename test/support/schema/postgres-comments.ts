@@ -363,6 +363,17 @@ export const SECTIONS: Sections = {
           'Describes the unread signals for which a job was last started. The same signals start no second job.',
       },
     },
+    stream: {
+      about:
+        'The values of ctx.emit. A row has what one job has emitted between two writes. There is no foreign key, because a job moves from table to table.',
+      parts: {
+        no: "The row's position in the job's stream, from 1 and without gaps.",
+        writer:
+          'Identifies the execution. A reader notices by this column that a failover has replaced a row.',
+        changes: 'JSON that says which attempts have started, grown or been dropped.',
+        content: 'The values as JSON, or their envelope.',
+      },
+    },
     signal_taken: {
       about:
         'The signals that the ended jobs of a chain have received, so that a successor from ctx.continue skips them.',

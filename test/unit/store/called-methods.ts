@@ -14,6 +14,7 @@ export const PARTS: Readonly<Record<string, string>> = {
   'StoreConnection.schedules': 'ScheduleStore',
   'StoreConnection.limits': 'LimitStore',
   'StoreConnection.steps': 'StepStore',
+  'StoreConnection.streams': 'StreamStore',
   'StoreConnection.waitGraph': 'WaitGraph',
   'StoreConnection.statistics': 'StatisticsStore',
   'StoreConnection.tallies': 'TallyStore',

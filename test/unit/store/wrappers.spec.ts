@@ -87,7 +87,7 @@ describe('withMembers', () => {
 });
 
 const PART_NAMES =
-  `jobs queue nodes locks buckets schedules limits steps waitGraph statistics tallies reasons actions
+  `jobs queue nodes locks buckets schedules limits steps streams waitGraph statistics tallies reasons actions
   dataKeys archive testing`.split(/\s+/);
 
 /** Returns a connection in which the other parts have no methods. */

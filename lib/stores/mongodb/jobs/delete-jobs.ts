@@ -10,6 +10,7 @@ import type { Database } from '../database.js';
 import { noteSuccesses } from '../schedules/last-success.js';
 import { deleteCounting, readBatchUses } from '../steps/deleted-jobs.js';
 import { stepRange, stepsOf } from '../steps/step-documents.js';
+import { deleteStreams } from '../steps/stream-documents.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
 import { HEAD } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
@@ -104,6 +105,11 @@ async function finish(database: Database, { _id, jobIds }: DeletionDocument): Pr
 
 /** Deletes the documents that belong to jobs which no longer exist. */
 export async function deleteDetails(database: Database, jobIds: readonly string[]): Promise<void> {
+  await Promise.all([deleteRecords(database, jobIds), deleteStreams(database, jobIds)]);
+}
+
+/** Works like `deleteDetails`, but leaves the streams, which the readers of a job with `history: 'drop'` still need. */
+export async function deleteRecords(database: Database, jobIds: readonly string[]): Promise<void> {
   if (jobIds.length === 0) return;
   const ofJobs = { jobId: { $in: jobIds } };
   await Promise.all([
@@ -118,13 +124,17 @@ export async function deleteDetails(database: Database, jobIds: readonly string[
  * after the success. No tag leads to those documents, so a discard by tag calls this function.
  */
 export async function deleteLeftovers(database: Database, signal?: AbortSignal): Promise<void> {
-  const jobIdsIn = async (name: 'job' | 'execution' | 'log' | 'step', range: object, limit: number) => {
+  const jobIdsIn = async (
+    name: 'job' | 'execution' | 'log' | 'step' | 'stream',
+    range: object,
+    limit: number,
+  ) => {
     // In these collections, each id starts with the id of the job.
     const owners = { $group: { _id: null, ids: { $addToSet: { $substrBytes: ['$_id', 0, ID_LENGTH] } } } };
     const pipeline = [{ $match: { _id: range } }, { $sort: { _id: 1 } }, { $limit: limit }, owners];
     return (await database.collection(name).aggregate<{ ids: string[] }>(pipeline).next())?.ids ?? [];
   };
-  for (const name of ['execution', 'log', 'step'] as const) {
+  for (const name of ['execution', 'log', 'step', 'stream'] as const) {
     const deletePage = async (from: string): Promise<string | undefined> => {
       const ids = (await jobIdsIn(name, { $gte: from }, PAGE_SIZE)).sort();
       const last = ids.at(-1);

@@ -15,7 +15,7 @@ import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows, failedWorkflows } from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
-import { deleteDetails, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
+import { deleteRecords, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
 import { cancelJob, cancelWithin, controlStep, redriveJob } from './job-actions.js';
 import { VIEW } from './job-document.js';
@@ -24,7 +24,7 @@ import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.j
 import { findIds, inSnapshot } from './scan-jobs.js';
 import { declareScopes, needsScopes, withScopes } from '../insert/job-scopes.js';
 import { isProduction } from '../../../support/input/environment.js';
-import { pinPayloads } from './pin-payloads.js';
+import { addExtras } from './add-extras.js';
 
 export function mongoJobRecords(database: Database): JobRecords<MongoTransaction> {
   const app = <T>(work: () => Promise<T>): Promise<T> => database.request('app', work);
@@ -96,12 +96,12 @@ export function mongoJobRecords(database: Database): JobRecords<MongoTransaction
       );
     },
     addTags: (jobs, purpose) => (purpose === 'claim' ? service : app)(() => addTags(database, jobs, purpose)),
-    pinPayloads: (jobs) => service(() => pinPayloads(database, jobs)),
+    pinPayloads: (jobs) => service(() => addExtras(database, jobs, ({ pins }) => ({ pins }))),
 
     appendLogs: (lines, limits) => service(() => appendLogs(database, lines, limits)),
     logs: (id) => app(() => readLogs(database, id.toLowerCase())),
     deleteLogs: (ids) => service(() => deleteLogs(database, ids)),
-    deleteSteps: (ids) => service(() => deleteDetails(database, ids)),
+    deleteSteps: (ids) => service(() => deleteRecords(database, ids)),
     retain: (request, signal) => new Retention(database, request, signal).run(),
 
     now: () =>

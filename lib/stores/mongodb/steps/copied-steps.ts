@@ -10,6 +10,7 @@ import type { Database } from '../database.js';
 import { toStepRecord, withCommits, withValues } from './load-steps.js';
 import { type StepDocument, stepId, stepRange, stepsOf, type StoredRecord } from './step-documents.js';
 import { LOGGED_JOB, readRecords } from './step-log.js';
+import { entriesOf, entryDocument } from './stream-documents.js';
 import { LargeValues } from './write-steps.js';
 
 /** The approximate size of the values that are in memory at once. */
@@ -68,6 +69,8 @@ export async function copySteps(
       finishedAt: one.state === 'open' ? undefined : now,
     })),
   );
+  const entries = steps.stream?.map((entry) => entryDocument(forkId, entry));
+  if (entries?.length) await entriesOf(database).insertMany(entries, { session });
   const moved = await stepsOf(database).distinct('_id', { _id: stepRange(original._id, 'took') });
   const received = new Set([
     ...moved.map((id) => id.slice(stepId(original._id, 'took', '').length)),

@@ -21,7 +21,7 @@ import { notedCancels } from '../steps/batches.js';
 import { matching, MAX_LOCK_WAIT_MS, sourceOf } from './many-jobs.js';
 
 /** The tables in which a job can have many rows. */
-const DETAIL_TABLES = ['execution', 'step', 'job_log'];
+const DETAIL_TABLES = ['execution', 'step', 'job_log', 'stream'];
 const PARTITIONED_TABLES = ['job_history', 'execution'];
 /** A transaction takes no more jobs once they have this many rows in one of `DETAIL_TABLES`. */
 export const MAX_DETAIL_ROWS = 10_000;

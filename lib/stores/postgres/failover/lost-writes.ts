@@ -63,6 +63,8 @@ select exists (select from ${schema}.generation g where g.is_only and (g.lost_co
     or exists (select from ${given('enqueued', 'id uuid')} where ${isMissing('w.id')})
     or exists (select from ${given('batches', 'id uuid')} where not exists (select from ${schema}.batch b where b.id = w.id and b.closed))
     or exists (select from ${given('undos', claim)} where (w.id, w."claimSeq") in (select id, claim_seq from own where undo is null))
+    or exists (select from ${given('entries', `${claim}, no int`)}
+                where ${isOwn} and not exists (select from ${schema}.stream s where s.job_id = w.id and s.no = w.no))
     or exists (select from ${given('records', `${claim}, name text, state text, tries int`)}
                 where ${isOwn} and not exists (
                   select from ${schema}.step s where s.job_id = w.id and s.name = w.name
@@ -88,6 +90,7 @@ export async function findLostWrites(
     enqueued: writes.enqueuedIds.values.map((id) => ({ id })),
     batches: writes.closedBatchIds.values.map((id) => ({ id })),
     undos: executions.flatMap(({ id, claimSeq, owesUndo }) => (owesUndo ? [{ id, claimSeq }] : [])),
+    entries: executions.flatMap(({ id, claimSeq, streamNo: no }) => (no ? [{ id, claimSeq, no }] : [])),
     records: executions.flatMap(({ id, claimSeq, records }) =>
       [...records.values()].map((record) => ({ id, claimSeq, ...record })),
     ),

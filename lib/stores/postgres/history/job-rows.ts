@@ -1,5 +1,5 @@
 /**
- * Deletes the log lines and step records of jobs, for retention and `postgresJobRecords`. A job can have many rows in
+ * Deletes the log lines, step records and streams of jobs, for retention and `postgresJobRecords`. A job can have many rows in
  * these tables, and no foreign key deletes the rows together with the job.
  */
 import type { PostgresSession } from '../session.js';
@@ -55,3 +55,4 @@ select count(*)::int as deleted, (select job_id from page order by job_id desc l
 
 export const LOG_ROWS = new JobRows('job_log');
 export const STEP_ROWS = new JobRows('step');
+export const STREAM_ROWS = new JobRows('stream');

@@ -25,7 +25,7 @@ export const eraseErrors: MakeStatement = (schema) => ({
 });
 
 /**
- * Reads one page of the three tables after the job id `$1`. Returns the page's last id, which is null at the end, and the ids
+ * Reads one page of the four tables after the job id `$1`. Returns the page's last id, which is null at the end, and the ids
  * of the deleted jobs. One range of the history's index rules out most ids, which is far cheaper than a lookup for each.
  * The last job is always checked, because the page may end before its errors.
  */
@@ -34,7 +34,8 @@ const findDeleted: MakeStatement = (schema) => ({
 with page as materialized (
   select job_id as id, bool_or(has_text) as has_text from (
     select * from (select job_id, ${HAS_ERROR} as has_text from ${schema}.execution
-                   union all select job_id, true from ${schema}.job_log union all select job_id, true from ${schema}.step) t
+                   union all select job_id, true from ${schema}.job_log union all select job_id, true from ${schema}.step
+                   union all select job_id, true from ${schema}.stream) t
      where job_id > $1::uuid order by job_id limit ${PAGE_ROWS}) r
    group by job_id
 ),
@@ -48,7 +49,8 @@ select (select id::text from last) as last, to_json(array(
 const deleteRows: MakeStatement = (schema) => ({
   text: `
 with no_lines as (delete from ${schema}.job_log where job_id = any ($1::uuid[])),
-no_steps as (delete from ${schema}.step where job_id = any ($1::uuid[]))
+no_steps as (delete from ${schema}.step where job_id = any ($1::uuid[])),
+no_stream as (delete from ${schema}.stream where job_id = any ($1::uuid[]))
 ${eraseErrors(schema).text}`,
 });
 

@@ -15,7 +15,7 @@ import { INBOX } from '../sql/job-codes.js';
 import type { PostgresSession } from '../session.js';
 import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { findExpiredDays, type Partition, spanOf } from './expired-days.js';
-import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
+import { LOG_ROWS, STEP_ROWS, STREAM_ROWS } from './job-rows.js';
 import { needInDeadLetter, needInHistory, oldestJob } from './needed.js';
 import { readArchiveState } from './postgres-archive.js';
 
@@ -44,7 +44,7 @@ const MIN_FREED_BYTES = 1_000_000;
 /** A rewrite blocks the readers of the history, so it gives up early. The index leads it past the empty pages. */
 const REWRITE_SETTINGS = `set local lock_timeout = 200; set local statement_timeout = 1500; set local enable_sort = off;`;
 
-const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS];
+const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS, STREAM_ROWS];
 
 /** Collects the results and the failures of one run of retention. */
 class Round {
@@ -140,6 +140,9 @@ export class Retention {
     );
     await round.step('steps without a job', () =>
       this.#sweepOrphans(deleteOrphanedSteps, request.historyMs, signal),
+    );
+    await round.step('streams without a job', () =>
+      this.#sweepOrphans(deleteOrphanedStreams, request.historyMs, signal),
     );
     await round.step('waits without a job', () => this.#sweepOrphans(deleteOrphanedWaits, 0, signal));
     await round.step('signals', () =>
@@ -554,6 +557,7 @@ select (select count(*) from page)::int as read, (select count(*) from gone)::in
 const deleteOrphanedPayloads = deleteOrphans('job_payload');
 const deleteOrphanedLogs = deleteOrphans('job_log');
 const deleteOrphanedSteps = deleteOrphans('step');
+const deleteOrphanedStreams = deleteOrphans('stream');
 /**
  * Deletes the rows of `step_wait`, which say what a job is waiting for, if the job is no longer live. A trigger
  * normally deletes these rows together with the job, but triggers can be turned off, for example on a replica or during

@@ -123,6 +123,16 @@ create table if not exists "ratchet".signal_taken (
 );
 create index if not exists signal_taken_at on "ratchet".signal_taken (at);
 
+create table if not exists "ratchet".stream (
+  job_id uuid not null,
+  no integer not null,
+  writer text not null,
+  changes text,
+  content text not null,
+  constraint stream_pkey primary key (job_id, no)
+);
+create index if not exists stream_changes on "ratchet".stream (job_id, no) where changes is not null;
+
 -- <changed functions and views>
 
 create or replace trigger held_key_kept before delete on "ratchet".idempotency_key
@@ -137,7 +147,7 @@ begin
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
       join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
-                   ('DELETE', 'select, insert, update, delete on key_lock, inbox, signal_taken')) g (held, what) on g.held = a.privilege_type
+                   ('DELETE', 'select, insert, update, delete on key_lock, inbox, signal_taken, stream')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
 end

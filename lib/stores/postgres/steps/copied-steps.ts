@@ -11,6 +11,7 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { extrasIn, hasRunOptions, runOptionsOf, withRunOptions } from '../sql/stored-extras.js';
 import { isRolledBack } from './records.js';
+import { insertStream } from './streams.js';
 
 /** The approximate size of the added records that one statement carries. */
 const CHUNK_BYTES = 8_000_000;
@@ -87,4 +88,5 @@ export async function copySteps(
   for (const chunk of splitBySize(added, ({ value = '' }) => value.length, CHUNK_BYTES))
     if (chunk.length > 0)
       await session.app(insertAdded, [session.offsetMs, forkId, JSON.stringify(chunk)], transaction);
+  await insertStream(session, forkId, steps.stream ?? [], transaction);
 }

@@ -1,15 +1,18 @@
-/** Stores the pins of claimed jobs, for `mongoJobRecords.pinPayloads`. */
-import { withPins } from '../../../jobs/values/job-extras.js';
-import type { ClaimPins } from '../../../store/jobs/job-records.js';
+/** Sets fields of the extras of claimed jobs, such as the pins of `JobRecords.pinPayloads`. */
+import { type JobExtras, withMoreExtras } from '../../../jobs/values/job-extras.js';
+import type { ClaimRef } from '../../../store/queue/claim-ref.js';
 import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
 import { fenceOf, newRevision } from './job-document.js';
 
-export async function pinPayloads(
+/** Returns the claims whose jobs now have these fields. */
+export async function addExtras<Claim extends ClaimRef>(
   database: Database,
-  claims: readonly ClaimPins[],
-): Promise<readonly ClaimPins[]> {
+  claims: readonly Claim[],
+  extrasFor: (claim: Claim) => JobExtras,
+): Promise<readonly Claim[]> {
+  if (claims.length === 0) return claims;
   const read = async () => {
     const ids = claims.map(({ id }) => id);
     const jobs = await findByIds(database.jobs, ids, { projection: { metadata: 1, claimSeq: 1, status: 1 } });
@@ -18,7 +21,7 @@ export async function pinPayloads(
   const before = await read();
   const changes = claims.map((claim) => {
     const old = before.get(claim.id)?.metadata;
-    return { claim, old, metadata: withPins(old, claim.pins) };
+    return { claim, old, metadata: withMoreExtras(old, extrasFor(claim)) };
   });
   const operations = changes.map(({ claim, old, metadata }) => ({
     updateOne: {

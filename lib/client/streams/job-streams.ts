@@ -1,0 +1,122 @@
+/**
+ * Implements `JobScheduler.stream`: checks the options, and gives each subscription or `for await` loop a `StreamReader`. All
+ * readers of a process share their queries.
+ */
+import type { Subscriber } from 'rxjs';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import { GuardedObservable } from '../../events/guarded-observable.js';
+import type { StreamStore } from '../../store/streams/stream-store.js';
+import { accept, type ReadFields, readInput, type RulesFor } from '../../support/input/reader.js';
+import { abortReason, isAborted } from '../../support/input/values.js';
+import { type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
+import { type JobScope, refusalOf, type ResultWaiter, WATCH_RULES } from '../results/result-waiter.js';
+import { SsePace } from './sse-pace.js';
+import { EVENT_ID } from './stream-cursor.js';
+import type { JobStream, StreamEvent, StreamOptions } from './stream-events.js';
+import { StreamPolls } from './stream-polls.js';
+import { StreamReader } from './stream-reader.js';
+
+export interface JobStreamsParts {
+  readonly store: Pick<StreamStore, 'outlines' | 'read'>;
+  readonly results: Pick<ResultWaiter, 'watch' | 'status' | 'reportSubscriber'>;
+  /** The clock for the callers' timeouts. */
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+}
+
+const isEventId = (value: unknown): value is string | null =>
+  value === null || value === '' || (typeof value === 'string' && EVENT_ID.test(value));
+
+const STREAM_RULES = {
+  ...WATCH_RULES,
+  lastEventId: accept.when(isEventId, 'the id of an event of this stream, such as the header Last-Event-ID'),
+} satisfies RulesFor<StreamOptions>;
+
+type StreamSettings = ReadFields<typeof STREAM_RULES>;
+
+/** A reader, with the function that frees all that the reader holds. */
+type OpenReader = readonly [reader: StreamReader, close: () => void];
+
+export class JobStreams {
+  readonly #polls: StreamPolls;
+
+  constructor(private readonly parts: JobStreamsParts) {
+    this.#polls = new StreamPolls(parts.store, parts.events);
+  }
+
+  /** @throws `INVALID_RESULT_OPTION` */
+  stream(jobId: string, options: unknown, scope: JobScope | undefined): JobStream {
+    const settings = readInput(options, 'options', refusalOf('stream'), (input) =>
+      input.orEmpty().fields(STREAM_RULES, {
+        allowed: 'an object with the optional keys lastEventId, timeout, signal and appearWithin',
+      }),
+    );
+    const open = (): OpenReader => inOwnContext(() => this.#open(jobId, settings, scope));
+    const observable = new GuardedObservable<StreamEvent>((subscriber) => {
+      const [reader, close] = open();
+      void inOwnContext(() => push(reader, subscriber));
+      return close;
+    }, this.parts.results.reportSubscriber);
+    return Object.assign(observable, { [Symbol.asyncIterator]: () => iterate(open) });
+  }
+
+  /** The timeout and the signal also cover the pages that are read after the job has ended, so the watch gets neither. */
+  #open(
+    jobId: string,
+    { lastEventId, timeout, signal, appearWithin }: StreamSettings,
+    scope?: JobScope,
+  ): OpenReader {
+    const { results, clock } = this.parts;
+    const reader = new StreamReader(
+      {
+        jobId,
+        polls: this.#polls,
+        watch: (onVanished) => results.watch(jobId, { appearWithin }, scope, () => (onVanished(), true)),
+        exists: async () => (await results.status(jobId)) !== undefined,
+      },
+      lastEventId ?? undefined,
+    );
+    const abort = (): void => signal && reader.stop(abortReason(signal));
+    if (signal && isAborted(signal)) abort();
+    signal?.addEventListener('abort', abort);
+    const cancelTimer =
+      timeout === undefined
+        ? undefined
+        : clock.timer(timeout, () => reader.stop(ratchetError('RESULT_TIMEOUT', jobId, timeout)), true);
+    const close = (): void => {
+      cancelTimer?.();
+      signal?.removeEventListener('abort', abort);
+      reader.close();
+    };
+    return [reader, close];
+  }
+}
+
+async function* iterate(open: () => OpenReader): AsyncGenerator<StreamEvent> {
+  const [reader, close] = open();
+  try {
+    for await (const events of reader.pages()) {
+      for (const event of events) {
+        reader.throwIfStopped();
+        yield event;
+      }
+    }
+  } finally {
+    close();
+  }
+}
+
+/** At a shutdown the Observable completes without an error, so that a browser reconnects to another process. Never rejects. */
+async function push(reader: StreamReader, subscriber: Subscriber<StreamEvent>): Promise<void> {
+  const pace = new SsePace();
+  try {
+    for await (const events of reader.pages()) {
+      const taking = isolated(() => pace.deliver(events, (event) => subscriber.next(event)));
+      if (taking) await reader.waitFor(taking);
+    }
+  } catch (error) {
+    if (!isRatchetError(error, 'STREAM_ABANDONED')) return subscriber.error(error);
+  }
+  subscriber.complete();
+}

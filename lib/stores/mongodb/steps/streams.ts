@@ -1,0 +1,122 @@
+/**
+ * Implements `StreamStore` for MongoDB. An entry is a document of its own, so that emitting does not write the job, and never
+ * conflicts with a handler's transaction. So the claim is checked just before the insert. If a node loses its claim in between,
+ * the entry's id still keeps that node from writing after the next execution has begun to write.
+ */
+import type { Unserved } from '../../../store/steps/step-store.js';
+import type {
+  ReadEntry,
+  StreamAppend,
+  StreamOutline,
+  StreamPage,
+  StreamRange,
+  StreamStore,
+} from '../../../store/streams/stream-store.js';
+import { duplicatesOf, findByIds, ONE_BATCH, readAll, tolerate } from '../commands.js';
+import type { Database } from '../database.js';
+import { CODE } from '../faults.js';
+import { addExtras } from '../jobs/add-extras.js';
+import { missingAmong } from '../jobs/delete-jobs.js';
+import { stepRange } from './step-documents.js';
+import { deleteStreams, entriesOf, entryDocument, entryId, positionOf } from './stream-documents.js';
+import { readHeld } from './write-steps.js';
+
+export function mongoStreams(database: Database): StreamStore {
+  return {
+    append: (appends) => database.request('record', () => append(database, appends)),
+    outlines: (jobIds, caller) =>
+      database.request(caller === 'worker' ? 'record' : 'app', () => outlines(database, jobIds)),
+    read: (ranges, maxBytes) => database.request('app', () => read(database, ranges, maxBytes)),
+    deleteDropped: (jobIds) =>
+      database.request('service', async () => deleteStreams(database, await missingAmong(database, jobIds))),
+  };
+}
+
+async function append(database: Database, appends: readonly StreamAppend[]): Promise<Unserved> {
+  const unmarked = await mark(
+    database,
+    appends.filter(({ marksJob }) => marksJob),
+  );
+  const held = await readHeld(database, appends, {});
+  const toWrite = appends.filter(({ id }) => held.has(id) && !unmarked.has(id));
+  const documents = toWrite.map(({ id, entry }) => entryDocument(id, entry));
+  const lost = appends.map(({ id }) => id).filter((id) => !held.has(id));
+  const skipped = [...unmarked].filter((id) => held.has(id));
+  if (documents.length === 0) return { lost, skipped };
+  const duplicates = await duplicatesOf(entriesOf(database).insertMany(documents, { ordered: false }));
+  if (duplicates.size === 0) return { lost, skipped };
+  await database.awaitMajority();
+  const taken = documents.filter((_, index) => duplicates.has(index));
+  const stored = await findByIds(
+    entriesOf(database),
+    taken.map(({ _id }) => _id),
+    { projection: { writer: 1 } },
+  );
+  const writers = new Map(stored.map(({ _id, writer }) => [_id, writer]));
+  const ofOthers = taken.filter(({ _id, writer }) => writers.get(_id) !== writer);
+  return { lost: [...lost, ...ofOthers.map(({ _id }) => positionOf(_id).jobId)], skipped };
+}
+
+/** Returns the ids of the jobs that could not be marked, for example because a transaction holds them. */
+async function mark(database: Database, appends: readonly StreamAppend[]): Promise<Set<string>> {
+  const unmarked = new Set(appends.map(({ id }) => id));
+  if (unmarked.size === 0) return unmarked;
+  const blocked = await database.held.among([...unmarked]);
+  const free = appends.filter(({ id }) => !blocked.has(id));
+  const marked = await tolerate(
+    CODE.timeLimit,
+    addExtras(database, free, () => ({ hasStream: true })),
+  );
+  if (!marked) await database.held.noteWait(free.map(({ id }) => id));
+  for (const { id } of marked ?? []) unmarked.delete(id);
+  return unmarked;
+}
+
+/** The last entry is read first. Otherwise the outline could miss the changes of an entry that it counts. */
+async function outlines(database: Database, jobIds: readonly string[]): Promise<StreamOutline[]> {
+  const lasts = await readAll<{ _id: string }>(
+    entriesOf(database),
+    jobIds.map((id) => [
+      { $match: { _id: stepRange(id) } },
+      { $sort: { _id: -1 } },
+      { $limit: 1 },
+      { $project: { _id: 1 } },
+    ]),
+  );
+  const lastNos = new Map(lasts.map(({ _id }) => positionOf(_id)).map(({ jobId, no }) => [jobId, no]));
+  const options = { ...ONE_BATCH, projection: { changes: 1, changedJob: 1 } };
+  const changed =
+    lastNos.size === 0
+      ? []
+      : await entriesOf(database)
+          .find({ changedJob: { $in: [...lastNos.keys()] } }, options)
+          .toArray();
+  changed.sort((one, other) => (one._id < other._id ? -1 : 1));
+  const byJob = Map.groupBy(changed, ({ changedJob }) => changedJob);
+  return jobIds.map((id) => ({
+    changes: byJob.get(id)?.flatMap(({ changes }) => changes ?? []) ?? [],
+    lastNo: lastNos.get(id) ?? 0,
+  }));
+}
+
+/** The numbers have no gaps, so the ids are known. One list of ids costs the server less than a range for each job. */
+async function read(
+  database: Database,
+  ranges: readonly StreamRange[],
+  maxBytes: number,
+): Promise<StreamPage> {
+  const ids = ranges.flatMap(({ jobId, from, count }) =>
+    Array.from({ length: count }, (_, index) => entryId(jobId, from + index)),
+  );
+  const entries: ReadEntry[] = [];
+  let bytes = 0;
+  for await (const { _id, writer, changes, values } of entriesOf(database).find(
+    { _id: { $in: ids } },
+    ONE_BATCH,
+  )) {
+    if (bytes > maxBytes) return { entries, isCut: true };
+    entries.push({ ...positionOf(_id), writer, changes, values });
+    bytes += values.length;
+  }
+  return { entries, isCut: false };
+}

@@ -1,0 +1,57 @@
+/**
+ * Decides which values of a job's earlier executions still count, and which values of a replayed handler are repeats.
+ * `StreamWriter` calls this. A value must be either kept and skipped, or dropped and emitted again.
+ *
+ * The values of a step count as long as its record does. The handler's own code is cut into stretches by the results that it
+ * receives, and every replay delivers those results in the same order. So a stretch is known by the result before it.
+ */
+import type { StreamAttempt } from '../../store/streams/entries.js';
+import { needsRun, type Records } from '../steps/records.js';
+
+type JobRecords = Pick<Records, 'get' | 'keptAnswerNos' | 'isUndoing'>;
+
+export class EarlierValues {
+  readonly kept: StreamAttempt[] = [];
+  readonly toDrop: StreamAttempt[] = [];
+  /** The results that the replay takes from records. The start of the handler counts as the result 0. */
+  readonly #answerNos: ReadonlySet<number>;
+  /** The last stretch that has kept values. Values are stored in order, so nothing is missing before that stretch. */
+  #lastStretch = -1;
+  /** The number of the handler's kept values that the replay has not repeated yet. */
+  #unrepeatedCount = 0;
+
+  /** @param records - Undefined if the job has no steps, so that its handler starts over. */
+  constructor(attempts: Iterable<StreamAttempt>, records: JobRecords | undefined) {
+    const answerNos = records?.keptAnswerNos() ?? [];
+    const lastAnswerNo = answerNos.reduce((last, no) => Math.max(last, no), 0);
+    this.#answerNos = new Set([0, ...answerNos]);
+    const counts = ({ step, after = 0, isSealed }: StreamAttempt): boolean => {
+      if (!records) return false;
+      // An undo does not repeat the job, so a canceled answer keeps the text that it has so far.
+      if (records.isUndoing) return true;
+      if (step === undefined) return this.#answerNos.has(after) && (isSealed ?? after < lastAnswerNo);
+      const record = records.get(step);
+      return record !== undefined && !needsRun(record);
+    };
+    for (const attempt of attempts)
+      if (!attempt.isDropped) (counts(attempt) ? this.kept : this.toDrop).push(attempt);
+    for (const { after, count } of this.kept) {
+      if (after === undefined) continue;
+      this.#lastStretch = Math.max(this.#lastStretch, after);
+      this.#unrepeatedCount += count;
+    }
+  }
+
+  /**
+   * Returns true if the stream already has the value that the handler emits now, after the result `answerNo`. A parallel branch
+   * that awaits other work can reach its value in a later stretch than before. The count covers that case.
+   *
+   * @param isRepeating - True if the handler runs code that an earlier execution has run.
+   */
+  takeRepeat(answerNo: number, isRepeating: boolean): boolean {
+    if (!this.#answerNos.has(answerNo)) return false;
+    if (answerNo > this.#lastStretch && !(isRepeating && this.#unrepeatedCount > 0)) return false;
+    this.#unrepeatedCount -= 1;
+    return true;
+  }
+}
