@@ -215,7 +215,13 @@ export class Execution implements Stages, ContextOwner {
     const { node, job, handler } = this;
     if (handler.definition.history === 'drop') node.logs.deleteAfterSuccess(job.name, 'stream');
     const marksJob = !handler.transactional && !extrasOf(job.metadata)?.hasStream;
-    return new StreamWriter(node.streams, job, marksJob, () => !this.#parts.decision.isOpen);
+    return new StreamWriter(
+      node.streams,
+      node.steps.journal,
+      job,
+      marksJob,
+      () => !this.#parts.decision.isOpen,
+    );
   }
 
   cancel(reason: string): Error | undefined {

@@ -39,7 +39,7 @@ export class Executor {
       logger,
       hungHandlers: new HungHandlerWatch(parts.clock, logger),
       heldWorkflows: new HeldWorkflows(parts.clock),
-      streams: new NodeStreams(parts.steps.journal),
+      streams: new NodeStreams(),
       lostClaims: new Streaks(parts.clock, LOST_CLAIMS_GAP_MS),
       isDrainHalfOver: () => this.#drain?.isHalfOver === true,
     };

@@ -25,8 +25,6 @@ export class NodeStreams {
   readonly #due = new Set<EntryQueue>();
   readonly #alarm = new Alarm(realTime);
 
-  constructor(readonly journal: Pick<Journal, 'append' | 'outline'>) {}
-
   sendSoon(queue: EntryQueue): void {
     this.#due.add(queue);
     if (!this.#alarm.isSet) this.#alarm.set(WRITE_AFTER_MS, () => this.#sendDue());
@@ -59,6 +57,7 @@ export class EntryQueue {
   /** @param marksJob - True if the first write must note in the job that it has a stream. */
   constructor(
     private readonly node: NodeStreams,
+    private readonly journal: Pick<Journal, 'append'>,
     private readonly claim: ClaimRef,
     private marksJob: boolean,
     private readonly isOver: () => boolean,
@@ -99,7 +98,7 @@ export class EntryQueue {
     if (this.isOver()) return this.#fail(Promise.resolve(LOST));
     const { id, claimSeq } = this.claim;
     const entry = first.draft.toEntry(this.lastNo + 1, this.#writer);
-    const writing = this.node.journal.append({ id, claimSeq, entry, marksJob: this.marksJob }, this.isOver);
+    const writing = this.journal.append({ id, claimSeq, entry, marksJob: this.marksJob }, this.isOver);
     this.#sentAtMs = realTime.monotonicMs();
     writing.then(
       (answer) => (answer === LOST ? this.#fail(writing) : this.#sent(first)),

@@ -8,7 +8,7 @@ import { encodeStreamValue, STREAM_LIMITS } from '../../jobs/values/stream-value
 import { StoreError } from '../../store/faults/store-fault.js';
 import type { ClaimRef } from '../../store/queue/claim-ref.js';
 import { attemptsIn, type StreamAttempt } from '../../store/streams/entries.js';
-import { LOST } from '../steps/journal.js';
+import { type Journal, LOST } from '../steps/journal.js';
 import type { Records } from '../steps/records.js';
 import type { StepsStream } from '../steps/step.js';
 import { EarlierValues } from './earlier-values.js';
@@ -40,12 +40,13 @@ export class StreamWriter implements StepsStream {
    * @param isOver - Returns true once the execution has an outcome or has lost its claim.
    */
   constructor(
-    private readonly node: NodeStreams,
+    node: NodeStreams,
+    private readonly journal: Pick<Journal, 'append' | 'outline'>,
     private readonly claim: ClaimRef,
     marksJob: boolean,
     private readonly isOver: () => boolean,
   ) {
-    this.#entries = new EntryQueue(node, claim, marksJob, isOver);
+    this.#entries = new EntryQueue(node, journal, claim, marksJob, isOver);
   }
 
   /**
@@ -55,7 +56,7 @@ export class StreamWriter implements StepsStream {
    */
   async open(records: Records | undefined): Promise<void> {
     const { id, claimSeq } = this.claim;
-    const outline = await this.node.journal.outline({ id, claimSeq }, this.isOver);
+    const outline = await this.journal.outline({ id, claimSeq }, this.isOver);
     if (outline === LOST) throw new StreamUnconfirmed();
     const attempts = attemptsIn(outline.changes);
     const { kept, toDrop } = (this.#earlier = new EarlierValues(attempts.values(), records));
