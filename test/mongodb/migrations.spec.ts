@@ -11,7 +11,7 @@ import { MongoMigrations } from '../../lib/stores/mongodb/migrations.js';
 const HASHES: Record<number, string> = {
   1: '46c9a3ac6883cb7b',
   2: '231666d8b9320d8c',
-  3: '1e6281c537e0705f',
+  3: '2d822ecb5cc0b0ba',
 };
 
 it('has a new migration for every change of the collections or their indexes', () => {

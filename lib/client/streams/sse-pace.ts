@@ -30,10 +30,10 @@ export class SsePace {
   }
 
   #marked(event: StreamEvent): StreamEvent {
-    const { promise, resolve } = Promise.withResolvers<void>();
+    const { promise, resolve } = Promise.withResolvers<undefined>();
     const { data } = event;
     this.#unmarkedCount = 0;
     this.#unread = promise;
-    return Object.defineProperty(event, 'data', { get: () => (resolve(), data) });
+    return Object.defineProperty(event, 'data', { get: () => (resolve(undefined), data) });
   }
 }

@@ -98,13 +98,9 @@ export class StreamReader {
       if (reaches === 'gap' || (this.#hasVanished && cursor.entryNo === 0))
         throw ratchetError('STREAM_NOT_KEPT', jobId);
       const { status, error, continuedAs } = job;
-      return yield [
-        cursor.event({
-          type: 'end',
-          status: status as TerminalJobStatus,
-          ...defined({ error, continuedAs }),
-        }),
-      ];
+      const ending = { status: status as TerminalJobStatus, ...defined({ error, continuedAs }) };
+      yield [cursor.event({ type: 'end', ...ending })];
+      return;
     }
   }
 

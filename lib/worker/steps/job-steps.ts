@@ -11,8 +11,9 @@ import type { BatchResult } from '../../jobs/definition/batches.js';
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/definition/steps.js';
 import { callValueOf } from '../../store/steps/call-records.js';
-import { ENQUEUED, NOTES, type StepRecord } from '../../store/steps/step-store.js';
+import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
+import { BackgroundNotes } from './background-notes.js';
 import { BatchSteps } from './batch-steps.js';
 import { CallPosition } from './call-position.js';
 import { answerOfCall } from './child-calls.js';
@@ -23,11 +24,11 @@ import { LostWaits } from './lost-waits.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
 import { RecordedCalls } from './recorded-calls.js';
-import { CANCEL, type CancelNote, isInternal, needsRun, owedNote } from './records.js';
+import { CANCEL, type CancelNote, isInternal, needsRun } from './records.js';
 import { adoptInbox } from './redriven-inbox.js';
 import { RepeatableCalls } from './repeatable-calls.js';
 import { RepeatedLines } from './repeated-lines.js';
-import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
+import { Halt, type HandlerEnd, Replay, type ReplayParts } from './replay.js';
 import {
   type Branch,
   readFormerly,
@@ -75,6 +76,7 @@ export class JobSteps {
   readonly #batches: BatchSteps;
   readonly #warnings: StepWarnings;
   readonly #names: StepNames;
+  readonly #notes: BackgroundNotes;
   readonly #repeatable: RepeatableCalls;
   #waits: OpenWaits | undefined;
   #lost: LostWaits | undefined;
@@ -91,11 +93,6 @@ export class JobSteps {
   #isLoading = false;
   #isSnoozed = false;
   #undo: Undo | undefined;
-  /**
-   * The names of the failed steps whose errors the handler did not catch, or that failed while the execution was
-   * ending.
-   */
-  #escaped: Set<string> | undefined;
   /** The promise of the write for the most recent `ctx.commit`. */
   #committing: Promise<unknown> | undefined;
   /** True once `ctx.changed` has found that an older version of the handler started this job. */
@@ -111,6 +108,7 @@ export class JobSteps {
     replay.setHandlerAwaited(true);
     this.#replay = replay;
     this.#names = new StepNames(replay, parts.log);
+    this.#notes = new BackgroundNotes(replay);
     this.#repeatable = new RepeatableCalls(replay, parts.node.surrounding);
     this.#warnings = new StepWarnings(parts.log, replay);
     this.handlerReturn = new HandlerReturn(replay, this.#warnings);
@@ -247,7 +245,7 @@ export class JobSteps {
         value: JSON.stringify(note),
       };
       records.put(record);
-      this.#writeInBackground({ records: [record] });
+      this.#notes.write({ records: [record] });
     }
     if (!isOpen) return 'ignored';
     this.endAsCanceled(reason);
@@ -291,8 +289,8 @@ export class JobSteps {
       if (calledAs !== name) Object.assign(step, { calledAs });
       const answerOf =
         calledAs === name ? resultOf : (ended: StepRecord) => resultOf({ ...ended, name: calledAs });
-      if (record?.state === 'failed' && step.compensatesFailure) this.#noteOwed(record);
-      if (record && step.compensate && !record.compensates) this.#noteCompensation(record);
+      if (record?.state === 'failed' && step.compensatesFailure) this.#notes.noteOwed(record);
+      if (record && step.compensate && !record.compensates) this.#notes.noteCompensation(record);
       this.#undo?.reached(step);
       const answer =
         record && (this.#undo ? replay.records.answerInUndo(record) : !needsRun(record) && record);
@@ -395,7 +393,7 @@ export class JobSteps {
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
       const failed = 'error' in end && failedStepsIn(end.error).map((name) => this.#names.recordNameOf(name));
-      if (failed) this.#noteEscaped([...failed, ...this.#failedBatches]);
+      if (failed) this.#notes.noteEscaped([...failed, ...this.#failedBatches]);
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
   }
@@ -508,7 +506,7 @@ export class JobSteps {
   /** A handler that is already ending cannot catch the failure. */
   #noteIfFailed({ state, kind, name }: StepRecord): void {
     if (state !== 'failed') return;
-    if (this.#replay.isEnding) this.#noteEscaped([name]);
+    if (this.#replay.isEnding) this.#notes.noteEscaped([name]);
     else if (kind === 'batch') this.#failedBatches.push(name);
   }
 
@@ -645,43 +643,6 @@ export class JobSteps {
     this.#wasStartedByOlderCode = true;
     await replay.write({ records: [record] });
     return record;
-  }
-
-  /**
-   * Records that a step which has already run now has a `compensate` function, because a deploy added one. From then
-   * on, the job must run its compensations if it fails permanently or is canceled.
-   */
-  #noteCompensation(record: StepRecord): void {
-    const { records } = this.#replay;
-    if (!records.isUndoable(record)) return;
-    records.put({ ...record, compensates: true });
-    this.#writeInBackground({ records: [], compensable: [record.name], undo: 'owed' });
-  }
-
-  /** Records that a deploy has added `compensateAlways` to a step that had already failed. */
-  #noteOwed(record: StepRecord): void {
-    const { records } = this.#replay;
-    const note = owedNote(record);
-    if (records.get(note.name)) return;
-    records.put(note);
-    if (records.isUndoable(record)) this.#writeInBackground({ records: [note], undo: 'owed' });
-  }
-
-  /** Records which failed steps the handler did not catch, so that a redrive runs those steps again. */
-  #noteEscaped(names: readonly string[]): void {
-    const { records, isOver } = this.#replay;
-    const failed = names.filter((name) => records.get(name)?.state === 'failed');
-    if (failed.length === 0 || isOver()) return;
-    // Each write replaces the whole list, so the set also keeps the names from earlier executions and from writes that
-    // are still in flight.
-    const escaped = (this.#escaped ??= new Set(records.valueOf(NOTES.escaped) as string[] | undefined));
-    for (const name of failed) escaped.add(name);
-    const note = records.get(NOTES.escaped) ?? records.begin(NOTES.escaped, 'note');
-    this.#writeInBackground({ records: [{ ...note, value: JSON.stringify([...escaped]) }] });
-  }
-
-  #writeInBackground(write: Write): void {
-    this.#replay.inBackground(() => this.#replay.write(write));
   }
 
   #recordLoader(): RecordLoader {

@@ -5,7 +5,7 @@ import { defineJob, type JobContext, type StreamEvent } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { testKey } from '../../support/encryption-key.js';
 import { deferred } from '../../support/engine-node.js';
-import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { aborted, hurry } from '../steps/flows.js';
@@ -94,7 +94,7 @@ describe('a reader', () => {
     });
     await readAll(scheduler, job);
     expect(queued.length).toBeLessThan(1_000);
-    await until(() => (queued.at(-1)?.data as { type: string }).type === 'end');
+    await until(() => (queued.at(-1)?.data as { type: string } | undefined)?.type === 'end');
     await reading;
     expect(queued).toHaveLength(2_001);
   });
@@ -145,16 +145,16 @@ describe('a reader', () => {
       run: (values: unknown, _job: unknown, work: () => unknown) => storage.run(values as object, work),
       tenant: 'tenant',
     };
-    const { scheduler } = await apps.boot({ answer: [Answer, (_, ctx) => ctx.emit('secret')] }, {
-      context,
-    } as Options);
+    const { scheduler } = await apps.boot(
+      { answer: [Answer, (_, ctx) => ctx.emit('secret')] },
+      {
+        context,
+      },
+    );
     const job = await scheduler.forTenant('acme').enqueue(Answer);
     expect(valuesAfter(await readAll(scheduler.forTenant('acme'), job))).toEqual(['secret']);
-    const first = scheduler
-      .forTenant('other')
-      .stream(job.id, { appearWithin: 0 })
-      [Symbol.asyncIterator]()
-      .next();
+    const stream = scheduler.forTenant('other').stream(job.id, { appearWithin: 0 });
+    const first = stream[Symbol.asyncIterator]().next();
     await expect(first).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
   });
 });

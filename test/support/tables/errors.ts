@@ -14,6 +14,7 @@ const SECTIONS = {
   enqueueing: 'enqueue-errors.ts',
   handlers: 'handler-errors.ts',
   steps: 'step-errors.ts',
+  streams: 'stream-errors.ts',
   results: 'result-errors.ts',
   schedules: 'schedule-errors.ts',
   nodes: 'node-errors.ts',
