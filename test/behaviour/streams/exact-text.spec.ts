@@ -306,6 +306,25 @@ describeWithTransactions('values in a transaction', () => {
     expect(done).toEqual(['row']);
   });
 
+  it("are exact in a step with a snapshot, which the job's first value can make run again", async () => {
+    const data = await apps.testStore.appData();
+    const gate = deferred();
+    const { start, scheduler } = await bootFlow(
+      apps,
+      (ctx) =>
+        ctx.step('write', () => (ctx.emit('once'), gate.promise), {
+          transactional: { isolation: 'REPEATABLE READ' },
+        }),
+      { options: { handlerTransactions: data.handlerTransactions } },
+    );
+    const job = await start();
+    const live = follow(scheduler, job);
+    await live.sees('once');
+    gate.resolve();
+    expect(valuesAfter(await live.all)).toEqual(['once']);
+    expect(await scheduler.steps(job.id)).toMatchObject([{ state: 'succeeded', failures: 0 }]);
+  });
+
   it("are emitted anew and in order if the app's transaction around a step is rolled back", async () => {
     const app = await bootTenantApp(apps, CLS, async (ctx, { insert }) => {
       await ctx.step('one', () => insert('one').then(() => ctx.emit(`one ${ctx.execution}`)));
