@@ -10,6 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { makeAgent } from './agent.mjs';
 import { now } from './numbers.mjs';
+import { makeWriters, startReaders } from './tokens.mjs';
 
 const { adapter, ...settings } = JSON.parse(process.argv[2]);
 const system = await import(`./systems/${adapter}.mjs`);
@@ -30,6 +31,8 @@ let executions = [];
 const starts = [];
 let claims;
 let agent;
+let writers;
+let readers;
 let connections = [];
 
 function cpuMicros() {
@@ -128,6 +131,21 @@ const commands = {
     queue = await system.open({ ...settings, slots: 4, handler() {}, agent });
   },
   converse: () => agent.converse(queue.startAgent),
+
+  /** Starts the jobs of scenarios/streams.mjs, and returns their ids. */
+  async startWriters({ jobs, ...workload }) {
+    writers = makeWriters(workload);
+    queue = await system.open({ ...settings, slots: jobs, handler() {}, writers });
+    return Promise.all(Array.from({ length: jobs }, (_, job) => queue.startWriter(job)));
+  },
+  emitTokens: () => writers.go(),
+  finishWriters: () => writers.finish(),
+  async startReaders(workload) {
+    queue = await system.open({ ...settings, readsStreams: true });
+    readers = await startReaders(queue.readStream, workload);
+  },
+  untilTokensRead: () => readers.untilComplete(),
+  tokenDelays: () => readers.delays(),
 
   progress: () => ({ handled, claims, cpuMicros: cpuMicros() }),
   rss: () => process.memoryUsage.rss(),

@@ -23,6 +23,7 @@ import { MONGODB } from './mongodb.mjs';
 import { BUSY_SLOTS } from './slots.mjs';
 import { STEADY } from './steady.mjs';
 import { STEPS } from './steps.mjs';
+import { STREAMS } from './streams.mjs';
 import { TRANSACTIONS } from './transactions.mjs';
 import { MONGODB_TRICKLES, TRICKLES } from './trickle.mjs';
 import { AGENT_TURNS, MONGODB_TURNS } from './turns.mjs';
@@ -45,6 +46,7 @@ export const SCENARIOS = {
   ...LATENCIES,
   ...LARGE_BACKLOGS,
   ...MANY_NODES,
+  ...STREAMS,
   ...AGENT_TURNS,
   ...MONGODB,
   ...MONGODB_TURNS,
@@ -59,6 +61,7 @@ export const GROUPS = {
   steady: Object.keys(STEADY),
   trickle: Object.keys(TRICKLES),
   'many-nodes': Object.keys(MANY_NODES),
+  streams: Object.keys(STREAMS),
   turns: Object.keys(AGENT_TURNS),
   groups: Object.keys(SERVER_GROUPS),
   mongodb: Object.keys({ ...MONGODB, ...MONGODB_TURNS, ...MONGODB_TRICKLES }),

@@ -13,6 +13,9 @@ import { sqlStorage } from '../sql-storage.mjs';
 
 const APPLICATION = 'bench';
 const TARGET = { queueName: 'noop', workflowName: 'noop' };
+const STREAM = 'tokens';
+/** A connection for each of 1 000 jobs would exceed the server's limit. This is twice DBOS's default. */
+const STREAM_POOL_SIZE = 20;
 const POLL_MS = 100;
 
 // DBOS sends a query on each new connection without awaiting it, for which `pg` would print a deprecation warning.
@@ -52,10 +55,29 @@ async function startAgent() {
   };
 }
 
-export const open = (options) => (options.handler ? openWorker(options) : openClient(options));
+const writer = DBOS.registerWorkflow(
+  async (job) => {
+    const emit = (token) => DBOS.writeStream(STREAM, token);
+    await DBOS.runStep(() => worker.writers.write(job, emit), { name: 'model' });
+    await DBOS.closeStream(STREAM);
+  },
+  { name: 'writer' },
+);
 
-async function openWorker({ url, mode, slots, handler, steps = 0, jobs, agent }) {
-  worker = { handler, steps, agent };
+const streams = {
+  startWriter: async (job) => (await DBOS.startWorkflow(writer)(job)).workflowID,
+  async readStream(id, onToken) {
+    for await (const token of DBOS.readStream(id, STREAM)) onToken(token);
+  },
+};
+
+// A reader launches DBOS, and so gets notifications. A `DBOSClient` would poll once a second.
+export const open = (options) =>
+  options.handler || options.readsStreams ? openWorker(options) : openClient(options);
+
+async function openWorker({ url, mode, slots, handler, steps = 0, jobs, agent, writers, readsStreams }) {
+  worker = { handler, steps, agent, writers };
+  const hasStreams = writers || readsStreams;
   DBOS.setConfig({
     name: APPLICATION,
     systemDatabaseUrl: url,
@@ -63,10 +85,11 @@ async function openWorker({ url, mode, slots, handler, steps = 0, jobs, agent })
     // A process that launches takes over the running workflows of its executor id, so each process needs its own id.
     executorID: `process-${process.pid}`,
     logLevel: 'error',
-    ...(mode === 'direct' && { systemDatabasePoolSize: slots + 1 }),
+    ...(mode === 'direct' && { systemDatabasePoolSize: hasStreams ? STREAM_POOL_SIZE : slots + 1 }),
   });
   await DBOS.launch();
   const close = () => DBOS.shutdown();
+  if (hasStreams) return { ...streams, close };
   if (agent) return { startAgent, close };
   if (mode !== 'direct') {
     await DBOS.registerQueue(TARGET.queueName, { workerConcurrency: slots, minPollingIntervalMs: POLL_MS });
@@ -104,7 +127,7 @@ export async function storage({ url, mode }) {
   await (await open({ url, mode, slots: 1, handler() {} })).close();
   const tables = await sqlStorage(url, {
     table: 'dbos.workflow_status',
-    others: ['dbos.workflow_input', 'dbos.workflow_output', 'dbos.operation_outputs'],
+    others: ['dbos.workflow_input', 'dbos.workflow_output', 'dbos.operation_outputs', 'dbos.streams'],
     unfinished: `status <> 'SUCCESS'`,
     succeeded: `dbos.workflow_status where status = 'SUCCESS'`,
   });

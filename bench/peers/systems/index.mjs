@@ -17,6 +17,8 @@
  * - `limit`: This many jobs of one key run at a time instead, in any order.
  * - `hasLimitedHandler`: The worker has a second handler, which has a limit and gets no jobs.
  * - `agent`: The worker also runs the conversation of agent.mjs, which `startAgent` starts.
+ * - `writers`: The worker also runs the jobs of tokens.mjs, which `startWriter` starts.
+ * - `readsStreams`: The process reads the streams of those jobs with `readStream`.
  * - `hasContext`: Ratchet carries a value from each enqueue to its handler, with the option `context`.
  */
 export const SYSTEMS = {

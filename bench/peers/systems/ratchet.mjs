@@ -39,6 +39,10 @@ export async function open({
   if (hasLimitedHandler) providers.push(providerOf(Job(defineKeyedJob(1)), handler));
   const agent = workload.agent && (await agentOf(build, workload.agent));
   if (agent) providers.push(...agent.providers);
+  const Writer = defineJob('bench.writer');
+  const write = ({ job }, context) =>
+    context.step('model', (step) => workload.writers.write(job, (token) => step.emit(token)));
+  if (workload.writers) providers.push(providerOf(Job(Writer), write));
 
   class App {}
   const options = {
@@ -65,6 +69,10 @@ export async function open({
   const scheduler = app.get(JobScheduler);
   return {
     startAgent: () => agent.start(scheduler),
+    startWriter: async (job) => (await scheduler.enqueue(Writer, { job })).id,
+    async readStream(id, onToken) {
+      for await (const { data } of scheduler.stream(id)) if (data.type === 'value') onToken(data.value);
+    },
     enqueue: hasContext
       ? (payload) =>
           request.run({ userId: `user-${payload.n}` }, () => scheduler.enqueue(definition, payload))
@@ -171,8 +179,14 @@ export async function storage({ build, url, mode }) {
     succeeded: mode !== 'drop' && `ratchet.job_history where outcome = 'succeeded'`,
     insert: insertJobs(`date_trunc('milliseconds', now())`),
   });
+  // An older baseline does not have this table.
+  const [{ streams }] = await tables.query(`select to_regclass('ratchet.stream')::text as streams`);
   return {
     ...tables,
+    async clear() {
+      await tables.clear();
+      if (streams) await tables.query(`truncate ${streams}`);
+    },
     async fill(jobs, { keys, limit } = {}) {
       if (!keys) return tables.fill(jobs);
       await prepare('ratchet', { build, url, mode, keys, limit }, jobs);
