@@ -208,7 +208,7 @@ begin
   right_line := new.line;
   if new.line_order = 0 and new.version > 2050000000 then
     right_line := left(encode(sha256(convert_to(
-      row(new.name, new.version, new.lane, new.priority, new.turns, new.rate_turns, (new.waits is not null or new.undo is not distinct from 2))::text, 'UTF8')), 'hex'), 32)::uuid;
+      row(new.name, new.version, new.lane, new.priority, new.turns, new.rate_turns, is_resumed(new))::text, 'UTF8')), 'hex'), 32)::uuid;
   end if;
   if new.status <> 0 or right_line <> new.line then
     insert into line_change (line, name) values (new.line, new.name);
@@ -1016,6 +1016,46 @@ create table "ratchet".limit_start (
 create index limit_start_kept on "ratchet".limit_start (keep_until);
 create index limit_start_unconfirmed on "ratchet".limit_start (bucket) where bucket is not null;
 
+-- The costs under one key of a rate with a cost. A row has the sum for one two-hundredth of the window, so the number
+-- of rows does not depend on the number of jobs.
+create table "ratchet".limit_cost (
+  turn text collate "C" not null,
+  -- When that part of the window begins, in milliseconds since 1970.
+  slot_ms bigint not null,
+  cost numeric not null,
+  -- The latest start or report. The whole sum counts for one window from this time.
+  at timestamptz not null,
+  keep_until timestamptz not null,
+  -- The buckets that have yet to confirm that the handlers were called.
+  buckets uuid[] not null,
+  constraint limit_cost_pkey primary key (turn, slot_ms)
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index limit_cost_kept on "ratchet".limit_cost (keep_until);
+create index limit_cost_unconfirmed on "ratchet".limit_cost (turn) where buckets <> '{}'::uuid[];
+
+-- The first job that does not fit into one key of a rate with a cost. Later jobs must leave its cost free. A row counts
+-- only while its job waits.
+create table "ratchet".limit_waiter (
+  turn text collate "C" not null,
+  job_id uuid not null,
+  claim_seq bigint not null,
+  line uuid not null,
+  cost numeric not null,
+  priority smallint not null,
+  since timestamptz not null,
+  -- When an admission will check the job again. The row stops counting 5 seconds later.
+  check_at timestamptz not null,
+  -- The key queues that were last skipped for this key. A lower cost wakes them.
+  lines uuid[] not null default '{}'::uuid[],
+  constraint limit_waiter_pkey primary key (turn)
+) with (
+  fillfactor = 70
+);
+
 -- The state of each circuit breaker that has had a failure.
 create table "ratchet".limit_breaker (
   turn text collate "C" not null,
@@ -1654,12 +1694,36 @@ returns setof "ratchet".contender language sql stable as $ratchet$
    order by c.bucket
 $ratchet$;
 
+-- Adds a cost to an entry of a budget. "confirmer" is the bucket that will confirm the start, or null for a cost that a handler has reported.
+-- A new entry makes room by deleting the budget's expired entries. Those of an idle budget are deleted when a node declares its limits.
+create or replace function "ratchet".add_cost(
+  of_turn text, of_slot_ms bigint, amount numeric, window_ms float8, clock timestamptz, confirmer uuid
+)
+returns void language plpgsql as $ratchet$
+declare
+  total numeric;
+begin
+  insert into limit_cost as c (turn, slot_ms, cost, at, keep_until, buckets)
+  values (of_turn, of_slot_ms, amount, clock, to_timestamp((of_slot_ms + ceil(window_ms / 200) + window_ms + 10000) / 1000), array_remove(array[confirmer], null))
+  on conflict (turn, slot_ms) do update
+     set cost = c.cost + amount, at = greatest(c.at, clock), keep_until = greatest(c.keep_until, excluded.keep_until),
+         buckets = array_remove(c.buckets, confirmer) || excluded.buckets
+  returning c.cost into total;
+  if total > amount then return; end if;
+  delete from limit_cost c where c.ctid = any (array(
+    select o.ctid from limit_cost o
+     where o.turn = of_turn collate "C" and o.slot_ms < of_slot_ms - window_ms::bigint and (o.keep_until < least(clock, now())) is true
+     order by o.turn, o.slot_ms for update skip locked));
+end
+$ratchet$;
+
 -- Claims jobs that wait for limits. This is a function for two reasons: permits must be counted in a snapshot that is
 -- taken after the lock, and the lock must not be held across a round trip.
 -- "limits" holds the limits that the node declares:
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
---    "breakers": {name: scope}}
--- Every node sends "hashed_keys". Nodes without a breaker leave out "breakers".
+--    "breakers": {name: scope}, "costs": [name]}
+-- Every node sends "hashed_keys". Nodes without a breaker leave out "breakers", and nodes without a rate with a cost leave out "costs".
+-- Such a rate counts no starts here, so it only keeps its jobs from being claimed ahead. The files in costs/ apply it.
 -- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.
@@ -1800,12 +1864,15 @@ begin
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
+    if search.spent_budgets is not null then
+      a.limits := jsonb_set(a.limits, '{spent_budgets}', coalesce(a.limits -> 'spent_budgets', '{}') || search.spent_budgets);
+    end if;
     if search.left_permits is not null or search.left_rates is not null or search.left_trials is not null then
       has_left := true;
       a.full_permits := a.full_permits || coalesce(search.left_permits, '{}');
       a.spent_rates := a.spent_rates || coalesce(search.left_rates, '{}');
       if search.left_trials is not null then a := find_open_names(block_breakers(a, search.left_trials)); end if;
-    else
+    elsif search.spent_budgets is null then
       exit when not (search.has_moved_queues and a.has_rates);
       spent := find_spent_rates(a);
       a.next_at := spent.next_at;
@@ -2035,6 +2102,55 @@ begin
 end
 $ratchet$;
 
+-- Charges the costs of the jobs that "admit" has just claimed, and confirms the bucket's earlier charges, except under the rates of the jobs
+-- in "uncalled". "weighed" is the result "charges" of weigh_costs. Returns the charges of each claimed job, by the job's id.
+--
+-- Call this after "admit", in the same transaction. A bucket that confirmed first would hold rows that the admission before it needs, while
+-- it waits for that admission's lock. Every writer of limit_cost takes its rows in the order of the primary key.
+create or replace function "ratchet".charge_costs(
+  bucket_id uuid, clock timestamptz, jobs "ratchet".job[], weighed jsonb, uncalled jsonb
+)
+returns jsonb language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set enable_bitmapscan to 'off' set jit to 'off' as $ratchet$
+declare
+  charges jsonb;
+  -- A job that was canceled can still be called, but no longer shows its rates. Its entry is null, so nothing is confirmed.
+  uncalled_turns text[] := '{}';
+  entry record;
+begin
+  if weighed is not null then
+    select jsonb_object_agg(j.id, (
+             select jsonb_agg(jsonb_strip_nulls(n) || jsonb_build_object(
+                      'slotMs', cost_slot((n -> 'windowMs')::float8, clock), 'cost', case when (w -> 'mustFail')::boolean then '0' else n -> 'cost' end))
+               from jsonb_array_elements(w -> 'needs') as n))
+      into charges from unnest(jobs) j cross join lateral (select weighed -> j.id::text) as x (w) where w is not null;
+  end if;
+  if uncalled is not null then
+    uncalled_turns := array(
+      select t.turn from jsonb_array_elements_text(uncalled) as o (id)
+        left join lateral (select coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j on true
+        left join unnest(j.rate_turns) as t (turn) on true);
+  end if;
+
+  for entry in
+    select c.turn, c.slot_ms, null::numeric as cost, null::float8 as window_ms from limit_cost c
+     where c.buckets <> '{}' and bucket_id = any (c.buckets) and c.turn <> all (uncalled_turns)
+    union all
+    select n.turn collate "C", n."slotMs", sum(n.cost), max(n."windowMs")
+      from jsonb_each(charges) as j cross join jsonb_to_recordset(j.value) as n (turn text, "slotMs" bigint, cost numeric, "windowMs" float8)
+     where n.cost > 0 group by 1, 2
+     order by 1, 2, 3 nulls first
+  loop
+    if entry.cost is null then
+      update limit_cost c set buckets = array_remove(c.buckets, bucket_id), at = greatest(c.at, least(clock, c.at + interval '5 seconds'))
+       where c.turn = entry.turn and c.slot_ms = entry.slot_ms;
+    else
+      perform add_cost(entry.turn, entry.slot_ms, entry.cost, entry.window_ms, clock, bucket_id);
+    end if;
+  end loop;
+  return charges;
+end
+$ratchet$;
+
 -- Returns the jobs that the bucket "rival" would claim now with "slots" free slots, under the limits that it declares. The
 -- steps are those of the rival's own admission. Returns null if that bucket has no key queue at all.
 -- The only write is that apply_breakers notes ended trials, which any admission may do under the exclusive lock.
@@ -2068,12 +2184,13 @@ $ratchet$;
 --
 -- For the bucket that asks, the function locks the row versions that it ranks, so only those versions can be claimed.
 -- "places" has the chosen rows, and "beginning" those of them that start at once. "lines" has the queues to update.
+-- "charges" and spent_budgets come from weigh_costs.
 -- For a rival, the function locks nothing, and describes the chosen jobs in rival_jobs.
 create or replace function "ratchet".choose_in_fair_order(
   a "ratchet".admission_state, is_rival boolean, out places tid[], out beginning tid[], out rival_jobs jsonb,
   out cut_off boolean, out more boolean, out next_at timestamptz, out lines uuid[], out line_rows tid[],
   out skip_until timestamptz[], out left_permits jsonb, out left_rates jsonb, out left_trials text[],
-  out winning_buckets uuid[], out idle_buckets uuid[]
+  out winning_buckets uuid[], out idle_buckets uuid[], out charges jsonb, out spent_budgets jsonb
 )
 returns record language plpgsql as $ratchet$
 begin
@@ -2219,13 +2336,23 @@ begin
        where t.room is not null and (c.is_suspect or not (select is_simple from kind))
     ) t where nth > room
   ),
+  weighed as materialized (
+    select w.* from (
+      select array_agg(c.place) as places, array_agg(c.since) as sinces from (
+        select c.place, c.since from candidates c where c.id not in (select id from crowded)
+         order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) c
+    ) c cross join lateral weigh_costs(a, c.places, c.sinces, is_rival) w
+     where a.limits ? 'costs' and c.places is not null
+  ),
   contest as materialized (
     select r.* from rank_against_rivals(
       a, (select jsonb_agg(c) from (select id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns from candidates) c),
-      array(select id from crowded), (select room from rated), (select max(l.priority) from open_queues l where l.is_trial)) r
+      array(select id from crowded) || (select refused_ids from weighed), (select room from rated), (select max(l.priority) from open_queues l where l.is_trial)) r
      where a.has_rivals
   ),
-  refused as materialized (select id from crowded union all select unnest(outranked_ids) from contest),
+  refused as materialized (
+    select id from crowded union all select unnest(outranked_ids) from contest union all select unnest(refused_ids) from weighed
+  ),
 
   -- Part 4: give the bucket's slots to the other candidates.
   standing as materialized (
@@ -2271,34 +2398,37 @@ begin
   ),
   to_update as materialized (
     -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
-    -- startable job is skipped until its rate allows a start, or else for one second.
+    -- startable job is skipped until its rate allows a start, or else for one second. weigh_costs sets the time for a budget.
     select f.id as line, f.line_row,
-           case when not f.has_claim then case when r.free_at[f.rank] > a.clock then r.free_at[f.rank] else a.clock + interval '1 second' end
+           case when not f.has_claim and f.skip_until is not null then f.skip_until
+                when not f.has_claim then case when r.free_at[f.rank] > a.clock then r.free_at[f.rank] else a.clock + interval '1 second' end
                 when right(f.turns[1], 1) <> E'\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\t')
                 then a.clock end as not_before
-      from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns,
+      from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns, ((select skips from weighed) ->> f.id::text)::timestamptz as skip_until,
                                       f.rank in (select rank from taken) as has_claim from fronts f where not is_rival offset 0) f
-     where f.has_claim or (a.among is null and f.rank not in (select c.rank from candidates c where a.suspect or not c.is_suspect))
+     where f.has_claim or (a.among is null and (f.skip_until is not null
+                                                or f.rank not in (select c.rank from candidates c where a.suspect or not c.is_suspect)))
   )
   select t.places, t.beginning,
          (select jsonb_agg(to_jsonb(c) || jsonb_build_object('lane', a.lane)) from candidates c where is_rival and c.place = any (t.places)),
-         (select slot from cut) is not null, exists (select from slots) or l.ids is not null, least(a.next_at, (select min(free_at) from needs)),
-         l.ids, l.places, l.not_before, r.left_permits, r.left_rates, r.left_trials, r.winning_buckets, r.idle_buckets
+         (select slot from cut) is not null, exists (select from slots) or l.ids is not null, least(a.next_at, (select min(free_at) from needs), w.next_at),
+         l.ids, l.places, l.not_before, r.left_permits, r.left_rates, r.left_trials, r.winning_buckets, r.idle_buckets, w.charges, nullif(w.spent, '{}')
     into places, beginning, rival_jobs, cut_off, more, next_at,
-         lines, line_rows, skip_until, left_permits, left_rates, left_trials, winning_buckets, idle_buckets
+         lines, line_rows, skip_until, left_permits, left_rates, left_trials, winning_buckets, idle_buckets, charges, spent_budgets
     from (select array_agg(place) as places, array_agg(place) filter (where slot <= a.free) as beginning from taken) t
    cross join (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from to_update k) l
-    left join contest r on true;
+    left join contest r on true left join weighed w on true;
 end
 $ratchet$;
 
 -- One search for jobs under any limits: claims what choose_in_fair_order has chosen and locked, and counts the starts
 -- against the rates. "more" is true if another admission may find jobs at once. left_permits, left_rates and left_trials
 -- list what the search has left to rivals. moved_queues and start_rows list what the search has written in "line" and "limit_start".
+-- The result of "admit" must keep its columns, so large_payloads also carries the argument "weighed" of charge_costs, as "charges".
 create or replace function "ratchet".claim_in_fair_order(
   a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
   out cut_off boolean, out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb,
-  out left_rates jsonb, out left_trials text[], out moved_queues uuid[], out start_rows tid[]
+  out left_rates jsonb, out left_trials text[], out moved_queues uuid[], out start_rows tid[], out spent_budgets jsonb
 )
 returns record language plpgsql as $ratchet$
 declare
@@ -2310,6 +2440,7 @@ begin
   left_permits := choice.left_permits;
   left_rates := choice.left_rates;
   left_trials := choice.left_trials;
+  spent_budgets := choice.spent_budgets;
   moved_queues := choice.lines;
   has_moved_queues := moved_queues is not null;
 
@@ -2330,12 +2461,13 @@ begin
                                 a.keep_ms[array_position(a.limit_names, split_part(t.turn, E'\t', 1))]) * interval '1 millisecond'
                      + interval '5 seconds', a.bucket_id
         from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where a.has_rates) c group by turn) t
-       where permit_rate(a, t.turn) is not null
+       where permit_rate(a, t.turn) is not null and (a.limits -> 'costs' ? split_part(t.turn, E'\t', 1)) is not true
       returning ctid as start_row
     )
     select array_agg(c.job), jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) filter (where c.is_large),
            exists (select from started), array(select s.start_row from started s)
       into jobs, large_payloads, counted, start_rows from claimed c;
+    if choice.charges <> '{}' then large_payloads := coalesce(large_payloads, '{}') || jsonb_build_object('charges', choice.charges); end if;
   end if;
 
   if choice.winning_buckets <> '{}' then update contender c set offered_at = a.clock where c.bucket = any (choice.winning_buckets); end if;
@@ -2533,6 +2665,58 @@ begin
 end
 $ratchet$;
 
+-- Applies the corrections of costs that handlers have reported, and returns the slot of each. "corrections" is a JSON array of
+-- {turn, amount, windowMs, slotMs}. A lower cost wakes the key queues that wait for its budget.
+--
+-- The function takes no lock of admissions. An admission that overlaps with it counts as having come first.
+create or replace function "ratchet".correct_costs(offset_ms float8, corrections jsonb)
+returns jsonb language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set jit to 'off' as $ratchet$
+declare
+  clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  slotted constant jsonb := (
+    select jsonb_agg(jsonb_build_object('slotMs', cost_slot((c.value -> 'windowMs')::float8, clock)) || c.value order by c.ordinality)
+      from jsonb_array_elements(corrections) with ordinality as c);
+  entry record;
+  lowered text[] := '{}';
+begin
+  for entry in
+    select c.turn collate "C" as turn, c."slotMs" as slot_ms, c.amount > 0 as is_higher, sum(c.amount) as amount, max(c."windowMs") as window_ms
+      from jsonb_to_recordset(slotted) as c (turn text, "slotMs" bigint, amount numeric, "windowMs" float8) group by 1, 2, 3 order by 1, 2, 3
+  loop
+    if entry.is_higher then
+      perform add_cost(entry.turn, entry.slot_ms, entry.amount, entry.window_ms, clock, null);
+    else
+      update limit_cost c set cost = greatest(0, c.cost + entry.amount) where c.turn = entry.turn and c.slot_ms = entry.slot_ms;
+      lowered := lowered || entry.turn;
+    end if;
+  end loop;
+  -- The table "line" may not show yet that an overlapping admission has skipped a queue, so every listed queue gets a change.
+  insert into line_change (line, name)
+  select distinct l.id, l.name from limit_waiter w cross join lateral (select l.id, l.name from line l where l.id = any (w.lines) offset 0) l
+   where w.turn = any (lowered) and w.check_at + interval '5 seconds' > clock;
+  return jsonb_path_query_array(slotted, '$[*].slotMs');
+end
+$ratchet$;
+
+-- When the costs that count against a rate will have fallen to "room", or null if they are not above it now.
+create or replace function "ratchet".cost_fits_at(of_turn text, room numeric, span_ms float8, clock timestamptz)
+returns timestamptz language plpgsql stable as $ratchet$
+begin
+  return (
+    select greatest(c.at + span_ms * interval '1 millisecond', case when c.buckets <> '{}' then clock + interval '20 milliseconds' end)
+      from (select c.at, c.buckets, sum(c.cost) over (order by c.at desc, c.slot_ms desc) as total from limit_cost c
+             where c.turn = of_turn collate "C"
+               and c.at > clock - (span_ms + case when c.buckets = '{}' then 0 else 5000 end) * interval '1 millisecond') c
+     where c.total > greatest(room, 0) order by c.total, c.at desc limit 1);
+end
+$ratchet$;
+
+-- The beginning of the slot that a cost belongs to, in milliseconds since 1970, as in slotOf of store/rules/budgets.ts.
+create or replace function "ratchet".cost_slot(window_ms float8, clock timestamptz)
+returns bigint language sql stable as $ratchet$
+  select (floor(date_part('epoch', clock) * 1000 / ceil(window_ms / 200)) * ceil(window_ms / 200))::bigint
+$ratchet$;
+
 -- Counts the holders of each permit that is in use.
 create or replace function "ratchet".count_permits(inout a "ratchet".admission_state)
 returns "ratchet".admission_state language plpgsql as $ratchet$
@@ -2554,6 +2738,19 @@ returns table(no bigint, may_renew boolean, queues jsonb, changes_from timestamp
                                  where pg_visible_in_snapshot(t.key::xid8, pg_current_snapshot()))),
          c.holders || c.new_holders, c.unconfirmed_starts
     from (select * from admission_cursor c order by c.no desc limit 1) c
+$ratchet$;
+
+-- The waiter of a budget, if that job still has its share, as in isStillWaiting of store/rules/budgets.ts.
+create or replace function "ratchet".current_waiter(of_turn text, most integer, clock timestamptz)
+returns "ratchet".limit_waiter language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  waiter limit_waiter;
+begin
+  select w.* into waiter from limit_waiter w
+   where w.turn = of_turn collate "C" and w.cost <= most and w.check_at + interval '5 seconds' > clock
+     and (select j.status = 3 and j.claim_seq = w.claim_seq and j.scheduled_at <= clock from job j where j.id = w.job_id);
+  return waiter;
+end
 $ratchet$;
 
 -- A counter of the index entries that this session has read in vain, because their rows are dead. Only a difference within one
@@ -3606,12 +3803,24 @@ returns boolean language sql stable as $ratchet$
 $ratchet$;
 
 -- Like is_handler_queue, but the queue must also be due, and need no permit that is known to be used up.
+-- A job that continues after a wait costs nothing, so no budget closes its queue.
 create or replace function "ratchet".is_open_queue(
   a "ratchet".admission_state, l "ratchet".line, job_name text, handler_version integer, stream_no integer
 )
 returns boolean language sql stable as $ratchet$
   select is_handler_queue(a, l, job_name, handler_version, stream_no) and l.due_at <= a.clock
-     and not a.full_permits ?| l.turns and not (a.has_rates and a.spent_rates ?| coalesce(l.rate_turns, l.turns))
+     and not a.full_permits ?| l.turns and not (a.has_rates and (
+       a.spent_rates ?| coalesce(l.rate_turns, l.turns)
+       or (l.resumed_after is null and (a.limits -> 'spent_budgets' ?| coalesce(l.rate_turns, l.turns)) is true)))
+$ratchet$;
+
+-- True if the job's next execution continues after a wait, or runs its compensations, as in isResumedJob of store/rules/budgets.ts.
+-- A job with a cost is not resumed while it waits for a retry, because it pays for that retry.
+create or replace function "ratchet".is_resumed(j "ratchet".job)
+returns boolean language sql stable as $ratchet$
+  select j.undo is not distinct from 2
+      or (j.waits is not null and (j.failures + j.crashes = 0 or E'#feature\trate-cost' <> all (j.turns)
+                                   or j.metadata #>> '{ratchet:extras,waitedIn}' is not distinct from j.executions::text))
 $ratchet$;
 
 -- Returns the name and tenant of a live job. The function runs as its owner, because a role that may only enqueue
@@ -3856,7 +4065,7 @@ begin
         select * from (
           select j.id, j.ctid as head_row, j.name, j.version % 2100000000 as version, j.lane, j.priority, j.turns, j.rate_turns, j.line,
                  j.line_order, j.scheduled_at, j.status, key_queue_position(j) as place,
-                 case when j.waits is not null or j.undo = 2 then j.executions end as resumed_after
+                 case when is_resumed(j) then j.executions end as resumed_after
             from job j where j.line = l.id and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1
         ) j where j.status = 3
               and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
@@ -4799,6 +5008,16 @@ begin
 end
 $ratchet$;
 
+-- The sum of the costs that count against a rate with a window of "span_ms" at "clock".
+create or replace function "ratchet".used_cost(of_turn text, span_ms float8, clock timestamptz)
+returns numeric language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return (select coalesce(sum(c.cost), 0) from limit_cost c
+           where c.turn = of_turn collate "C"
+             and c.at > clock - (span_ms + case when c.buckets = '{}' then 0 else 5000 end) * interval '1 millisecond');
+end
+$ratchet$;
+
 -- Returns a UUIDv7 for a time, for the jobs that a statement creates.
 create or replace function "ratchet".uuid_at(at timestamptz)
 returns uuid language sql parallel safe set search_path to pg_catalog, pg_temp as $ratchet$
@@ -4819,6 +5038,120 @@ begin
                          else jsonb_build_object('ratchet:extras', note || jsonb_build_object('metadata', j.metadata)) end
    where j.id = job_id;
   return reserve_job(job_id, 'awaits-predecessor', false);
+end
+$ratchet$;
+
+-- Decides which candidates fit into the rates with a cost, as weighCosts in store/rules/budgets.ts does. That file has the rules.
+-- "places" has the rows of the candidates in fair order, and "sinces" the times from which they have waited.
+--
+-- "charges" has what a claim of each other job must charge. "skips" says until when to skip the queues of the refused jobs, and
+-- "spent" lists the budgets that lack room. Unless the search is for a rival, the function saves the waiters, which needs the exclusive lock.
+create or replace function "ratchet".weigh_costs(
+  a "ratchet".admission_state, places tid[], sinces timestamptz[], is_rival boolean, out refused_ids uuid[],
+  out charges jsonb, out skips jsonb, out spent jsonb, out next_at timestamptz
+)
+returns record language plpgsql as $ratchet$
+declare
+  job record;
+  -- These arrays have one entry for each budget that a candidate needs.
+  turns text[] := '{}';
+  used numeric[] := '{}';
+  taken numeric[] := '{}';
+  is_full boolean[] := '{}';
+  check_ats timestamptz[] := '{}';
+  waiters limit_waiter[] := '{}';
+  no integer;
+  waiter limit_waiter;
+  is_ahead boolean;
+  -- The positions of the job's budgets in which the job may become the waiter.
+  open_needs integer[];
+  lacking integer;
+  started_ids uuid[] := '{}';
+  overdue_lines uuid[] := '{}';
+begin
+  select '{}', '{}', '{}', '{}' into refused_ids, charges, skips, spent;
+  for job in
+    select j.id, j.claim_seq, j.line, j.priority, c.since, j.priority + priority_boost(a, c.since) as level, n.*
+      from unnest(places, sinces) with ordinality as c (place, since, nth)
+     cross join lateral (select j.*, is_resumed(j) as is_free from job j where j.ctid = c.place offset 0) j
+     cross join lateral (
+       select array_agg(n.turn) as turns, array_agg(n.cost) as costs, array_agg(n.most) as mosts, array_agg(n.span_ms) as spans_ms,
+              bool_or(n.cost > n.most) as must_fail,
+              jsonb_agg(jsonb_build_object('turn', n.turn, 'cost', n.cost, 'windowMs', n.window_ms,
+                                           'exceededMax', case when n.cost > n.most then n.most end)) as charges
+         from (
+           select n.*, greatest(n.span_ms, a.keep_ms[array_position(a.limit_names, split_part(n.turn, E'\t', 1))]) as window_ms from (
+             -- A job that has its id as its rate key is only claimed to get its permits.
+             select t.turn, permit_rate(a, t.turn) as most, permit_window_ms(a, t.turn) as span_ms,
+                    case when j.is_free or right(t.turn, 36) = j.id::text then 0
+                         else coalesce((j.metadata #>> array['ratchet:extras', 'costs', split_part(t.turn, E'\t', 1)])::numeric, 0) end as cost
+               from unnest(coalesce(j.rate_turns, j.turns)) as t (turn) where a.limits -> 'costs' ? split_part(t.turn, E'\t', 1)
+           ) n order by right(n.turn, 1) = E'\t', n.span_ms desc, n.most, n.turn collate "C" offset 0
+         ) n) n
+     where n.turns is not null order by c.nth
+  loop
+    lacking := null;
+    open_needs := '{}';
+    for need in 1 .. case when job.must_fail then 0 else cardinality(job.turns) end loop
+      continue when job.costs[need] = 0;
+      no := array_position(turns, job.turns[need]);
+      if no is null then
+        no := cardinality(turns) + 1;
+        turns[no] := job.turns[need];
+        used[no] := used_cost(turns[no], job.spans_ms[need], a.clock);
+        taken[no] := 0;
+        is_full[no] := false;
+        waiters[no] := current_waiter(turns[no], job.mosts[need], a.clock);
+      end if;
+      waiter := waiters[no];
+      is_ahead := (waiter.job_id <> job.id and waiter.job_id <> all (started_ids)
+                   and (waiter.priority + priority_boost(a, waiter.since), job.since) >= (job.level, waiter.since)) is true;
+      if not is_ahead and check_ats[no] is null then open_needs := open_needs || need; end if;
+      if is_full[no] or used[no] + taken[no] + job.costs[need] + (case when is_ahead then waiter.cost else 0 end) > job.mosts[need] then
+        lacking := need;
+        exit;
+      end if;
+    end loop;
+
+    if lacking is null then
+      started_ids := started_ids || job.id;
+      charges := charges || jsonb_build_object(job.id, jsonb_build_object('mustFail', job.must_fail, 'needs', job.charges));
+      for need in 1 .. case when job.must_fail then 0 else cardinality(job.turns) end loop
+        continue when job.costs[need] = 0;
+        no := array_position(turns, job.turns[need]);
+        taken[no] := taken[no] + job.costs[need];
+      end loop;
+      continue;
+    end if;
+
+    refused_ids := refused_ids || job.id;
+    is_full[no] := true;
+    -- The earlier jobs may not get a slot, so only the next admission knows whether this job has to wait.
+    continue when is_rival or taken[no] > 0;
+    if check_ats[no] is null then
+      check_ats[no] := least(
+        a.clock + least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds'),
+        case when is_ahead and waiter.check_at > a.clock then waiter.check_at when is_ahead then a.clock + interval '100 milliseconds' end,
+        cost_fits_at(turns[no], job.mosts[lacking] - job.costs[lacking] - case when is_ahead then waiter.cost else 0 end, job.spans_ms[lacking], a.clock));
+      spent := spent || jsonb_build_object(turns[no], true);
+      next_at := least(next_at, check_ats[no]);
+      if is_ahead and waiter.check_at <= a.clock then overdue_lines := overdue_lines || waiter.line; end if;
+    end if;
+    foreach lacking in array open_needs loop
+      insert into limit_waiter as w (turn, job_id, claim_seq, line, cost, priority, since, check_at)
+      values (job.turns[lacking], job.id, job.claim_seq, job.line, job.costs[lacking], job.priority, job.since, check_ats[no])
+      on conflict (turn) do update set (job_id, claim_seq, line, cost, priority, since, check_at)
+        = (excluded.job_id, excluded.claim_seq, excluded.line, excluded.cost, excluded.priority, excluded.since, excluded.check_at)
+      returning w.* into waiter;
+      waiters[array_position(turns, waiter.turn collate "default")] := waiter;
+    end loop;
+    continue when skips ? job.line::text;
+    skips := skips || jsonb_build_object(job.line, check_ats[no]);
+    update limit_waiter w set lines = job.line || w.lines[:15] where w.turn = turns[no] collate "C" and job.line <> all (w.lines);
+  end loop;
+
+  -- A queue that was skipped has moved behind the others, where a search may not reach it. A change gives the queue its position back.
+  insert into line_change (line, name) select l.id, l.name from line l where l.id = any (overdue_lines) and l.due_at > l.since;
 end
 $ratchet$;
 

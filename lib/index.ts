@@ -91,6 +91,7 @@ export {
   defineLimit,
   type HoldOptions,
   type JobLimit,
+  type LimitCost,
   type LimitDefinition,
   type LimitKey,
   type LimitOrder,

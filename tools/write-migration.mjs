@@ -70,13 +70,17 @@ const landmarkSql = (version) =>
   `-- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_${version}($schema$.job) returns boolean language sql immutable return true;`;
 
-function changedDefinitionsSql(releasedSql) {
+function changedDefinitionsSql(releasedSql, handWritten) {
   const released = new Map(definitionsIn(releasedSql).map(({ key, text }) => [key, text]));
   const changed = [...sourceFiles().values()]
     .flatMap((path) => definitionsIn(readSql(path)))
     .filter(({ key, text }) => released.get(key) !== text)
     .sort((one, other) => one.isView - other.isView);
-  const added = changed.filter(({ key, isView }) => !isView && !released.has(key)).map(({ name }) => name);
+  // A function that is dropped and created again has lost its grants.
+  const dropped = handWritten.match(/^drop function if exists [^;]*/gm)?.join() ?? '';
+  const added = changed
+    .filter(({ key, name, isView }) => !isView && (!released.has(key) || dropped.includes(`.${name}(`)))
+    .map(({ name }) => name);
   return [
     "-- A function may call a function that comes later, and may rely on its caller's search path.\nset local check_function_bodies = off;",
     ...changed.map(({ statement }) => statement),
@@ -106,7 +110,7 @@ export function generateFiles() {
   const version = Number(number);
   const all = Array.from({ length: version }, (_, index) => fileNameOf(index + 1));
   const releasedSql = all.slice(0, -1).map((file) => read(join(GENERATED, `${file}.ts`)).split('`')[1]);
-  const sql = `${body.replace(PLACEHOLDER, () => changedDefinitionsSql(releasedSql.join('\n')))}\n${landmarkSql(version)}\n`;
+  const sql = `${body.replace(PLACEHOLDER, () => changedDefinitionsSql(releasedSql.join('\n'), body))}\n${landmarkSql(version)}\n`;
   const imports = all.map((file) => `import migration${file} from './${file}.js';\n`).join('');
   const list = all.map((file) => `  migration${file},\n`).join('');
   return new Map([

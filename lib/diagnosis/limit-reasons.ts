@@ -62,7 +62,7 @@ function describeCause(
   waitingFor: WaitingForLimit,
   now: Date,
 ): Pick<Because, 'sentence' | 'fix'> | undefined {
-  const { limit, cause, behind, until } = waitingFor;
+  const { limit, cause, behind, until, cost } = waitingFor;
   // A tenant's view leaves out the jobs that are not its own.
   const [first] = behind;
   const checkFirst = (which: string): string =>
@@ -120,7 +120,10 @@ function describeCause(
       };
     case 'rate':
       return {
-        sentence: `The job is waiting, because ${where} has reached its maximum rate.${others}${time ? ` The rate allows the next start in ${time}.` : ''}`,
+        sentence: cost
+          ? `The job is waiting, because it costs ${cost.needed}, and ${where} has used ${cost.used} of ${cost.max}.${others} ` +
+            `The job can start in ${time} at the earliest, unless a handler reports a lower cost.`
+          : `The job is waiting, because ${where} has reached its maximum rate.${others}${time ? ` The rate allows the next start in ${time}.` : ''}`,
         fix: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.${ownNumbersAdvice(waitingFor, '--rate', 'MAX/DURATION')}`,
       };
     case 'order':

@@ -137,6 +137,7 @@ export const STORE_TREATMENTS = {
     forgetQueues: 'has no values',
     waitingNames: 'has no values',
     hold: 'has no values',
+    correctCosts: 'has no values',
     names: 'has no values',
     list: 'has no values',
     keys: 'has no values',

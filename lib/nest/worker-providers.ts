@@ -130,12 +130,13 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
     groupMembers: services.route.groupMembers,
     resources: resources.filter((resource) => resource !== undefined),
     createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs, events.logger),
-    createExecutor: (holdLimit, breakers) =>
+    createExecutor: (holdLimit, breakers, correctCost) =>
       new Executor({
         ...services,
         settings,
         payloads,
         holdLimit,
+        correctCost,
         breakers,
         steps: nodeSteps(steps, {
           maxBytes: settings.limits.stepCacheBytes,

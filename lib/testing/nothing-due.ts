@@ -53,7 +53,7 @@ function formatWait({ step, signal, key, batchId, until = new Date(0), retry }: 
 }
 
 function limitObstacle(
-  { limit, key, cause, behind, keptBy, until }: WaitingForLimit,
+  { limit, key, cause, behind, keptBy, until, cost }: WaitingForLimit,
   now: Date,
 ): string | undefined {
   if (cause === 'claim') return undefined;
@@ -65,7 +65,9 @@ function limitObstacle(
     breaker: until
       ? `The circuit breaker is open${time}`
       : `The circuit breaker waits for the trial job ${jobs}`,
-    rate: `The rate limit is used up${time}`,
+    rate: cost
+      ? `The job costs ${cost.needed}, and ${cost.used} of ${cost.max} are used, so the job waits${time}`
+      : `The rate limit is used up${time}`,
     blocked:
       `The key queue is blocked by a failed or paused job (${jobs}). ` +
       'Redrive or resume that job, or call RatchetLimits.unblock()',

@@ -3,6 +3,7 @@
  * execution as a `RanJob`. It must emit the same job events as a real node.
  */
 
+import { refundsOf } from '../store/rules/budgets.js';
 import { setImmediate } from 'node:timers';
 import { ratchetError, type RatchetErrorOf } from '../errors/catalogue.js';
 import { currentJob } from '../jobs/current-job.js';
@@ -192,6 +193,7 @@ export class TestExecutions {
     if (!refusal) return 'run';
     const { settlement, error } = await refusal;
     const settled = await this.parts.source.settle(settlement);
+    await this.#refund(job);
     if (
       reservedFor(job.permits).includes(AWAITS_PREDECESSOR) &&
       (settlement.limits?.delayMs ?? settlement.delayMs)
@@ -223,7 +225,7 @@ export class TestExecutions {
       if (!job) return;
       if ((await this.passGate(job)) !== 'run' || (await chunks.gather(job))) continue;
       // The job has crashed too often to share a call, and would be claimed first again.
-      await this.parts.source.settle({ id: job.id, claimSeq: job.claimSeq, outcome: 'released' });
+      await this.#releaseUnstarted(job);
       return;
     }
   }
@@ -275,6 +277,12 @@ export class TestExecutions {
       transactions: transactions ?? noTransactions,
       steps: this.parts.steps.node,
       holdLimit: (name, key, forMs) => this.runExclusive(() => source.store.limits.hold(name, key, forMs)),
+      // A handler can outlive the tester, which then has no budget to correct.
+      correctCost: (correction) =>
+        this.runExclusive(() => source.store.limits.correctCosts([correction])).then(
+          ([slotMs]) => slotMs,
+          () => undefined,
+        ),
     });
     emitStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed, standIn && thrown.watched(standIn), gatheredMs);
@@ -338,8 +346,17 @@ export class TestExecutions {
   }
 
   async #releaseGathered(chunks: TestChunks, which?: (job: ClaimedJob) => boolean): Promise<void> {
-    for (const { id, claimSeq } of chunks.takeJobs(which))
-      await this.runExclusive(() => this.parts.source.settle({ id, claimSeq, outcome: 'released' }));
+    for (const job of chunks.takeJobs(which)) await this.runExclusive(() => this.#releaseUnstarted(job));
+  }
+
+  async #releaseUnstarted(job: ClaimedJob): Promise<void> {
+    await this.parts.source.settle({ id: job.id, claimSeq: job.claimSeq, outcome: 'released' });
+    await this.#refund(job);
+  }
+
+  async #refund(job: ClaimedJob): Promise<void> {
+    const refunds = refundsOf(job);
+    if (refunds.length > 0) await this.parts.source.store.limits.correctCosts(refunds);
   }
 
   async #ran(

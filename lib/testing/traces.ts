@@ -91,6 +91,7 @@ export class Traces {
       },
       admit: 'belongs to a job',
       releasePermits: 'belongs to a job',
+      correctCosts: 'belongs to a job',
       declare: 'is a lasting setting',
       change: 'is a lasting setting',
       changeKey: 'is a lasting setting',

@@ -29,6 +29,7 @@ import { FallbackBuckets } from './node/fallback-buckets.js';
 import { Rescuer } from './maintenance/rescuer.js';
 import { Claimer } from './claiming/claimer.js';
 import type { Breakers } from './limits/breakers.js';
+import type { CorrectCost } from './execution/cost-reports.js';
 import type { HoldLimit } from './execution/context.js';
 import { ClaimGate } from './execution/claim-gate.js';
 import type { Executor } from './execution/executor.js';
@@ -81,7 +82,11 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   /** The version of this package. */
   readonly version: string;
   readonly groupMembers: readonly string[] | undefined;
-  readonly createExecutor: (holdLimit: HoldLimit, breakers: Pick<Breakers, 'watch'>) => Executor;
+  readonly createExecutor: (
+    holdLimit: HoldLimit,
+    breakers: Pick<Breakers, 'watch'>,
+    correctCost: CorrectCost,
+  ) => Executor;
   readonly createBeater: () => Promise<Beater>;
 }
 
@@ -118,9 +123,13 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
   const { served, logger, faults } = plan;
   const claiming = assembleClaiming(input, plan);
   const { claimer, limits, source, slots } = claiming;
-  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), {
-    watch: (...execution) => limits.breakers?.watch(...execution),
-  });
+  const executor = input.createExecutor(
+    (name, key, forMs) => limits.hold(name, key, forMs),
+    {
+      watch: (...execution) => limits.breakers?.watch(...execution),
+    },
+    (correction) => limits.costs.add(correction),
+  );
   const recording = assembleRecording(input, plan, claiming);
   const { registration, retries, buckets } = assembleMembership(input, plan, {
     members: claiming.members,

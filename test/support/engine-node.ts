@@ -188,11 +188,12 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
       abandonAll: () => {},
     },
     createBeater: options.parts?.beater ?? (() => Promise.resolve(new MainThreadBeater(store.nodes, clock))),
-    createExecutor: (holdLimit) =>
+    createExecutor: (holdLimit, _breakers, correctCost) =>
       new Executor({
         ...plainExecutorParts(),
         schedules: store.schedules,
         holdLimit,
+        correctCost,
         nodeId: 'one',
         settings,
         handlers,

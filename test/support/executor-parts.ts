@@ -21,6 +21,7 @@ export function plainExecutorParts(): Omit<
       },
       deleteAfterSuccess: () => {},
     },
+    correctCost: () => Promise.resolve(undefined),
     holdLimit: () => Promise.reject(new Error('these tests hold no limit')),
     transactions: {
       context: undefined,

@@ -28,7 +28,7 @@ export async function keysOfTenant(
 export async function limitOfKey(store: LimitStore, info: LimitInfo, key: string): Promise<LimitInfo> {
   const [ofKey] = await store.keys(info.name, { maxKeys: 1, key });
   if (!ofKey) return info;
-  const { running, waiting, approximate, heldUntil, nextFreeAt, changed } = ofKey;
+  const { running, waiting, approximate, heldUntil, nextFreeAt, usedCost, changed } = ofKey;
   return {
     ...info,
     concurrency: changed?.concurrency ?? info.concurrency,
@@ -41,6 +41,7 @@ export async function limitOfKey(store: LimitStore, info: LimitInfo, key: string
     approximate,
     heldUntil,
     nextFreeAt,
+    ...(usedCost !== undefined && { usedCost }),
   };
 }
 

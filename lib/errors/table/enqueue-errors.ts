@@ -308,6 +308,15 @@ export const ENQUEUE_ERRORS = {
       },
     }),
   },
+  /** The `cost` function of a rate threw or returned no cost, or a call of `reportCost` is invalid. See docs/limits-reference.md#costs. */
+  INVALID_COST: {
+    name: 'InvalidCostError',
+    describe: (jobName: string, problem: string, fix: string, options?: WithCause) => ({
+      text: `Job ${showValue(jobName)}: ${withFullStop(problem)} ${fix}`,
+      fields: { jobName },
+      options,
+    }),
+  },
   /** The `key` function of a limit or of `debounce` threw, or returned no key. See docs/limits-reference.md#options. */
   INVALID_LIMIT_KEY: {
     name: 'InvalidLimitKeyError',

@@ -94,6 +94,24 @@ export const HANDLER_ERRORS = {
       allowed: string,
     ) => `Job ${showValue(jobName)}: The delay of ctx.snooze ${wrongValue(value, allowed)}`,
   },
+  /** A job's cost is above the `max` of its rate, so the job could never start. See docs/limits-reference.md#costs. */
+  COST_ABOVE_LIMIT: {
+    name: 'CostAboveLimitError',
+    describe: (
+      jobName: string,
+      { limit, cost, max }: { readonly limit: string; readonly cost: number; readonly max: number },
+      { key, tenant }: { readonly key?: string; readonly tenant?: string },
+    ) => {
+      const owners = [key && `the key ${showValue(key)}`, tenant && `the tenant ${showValue(tenant)}`];
+      const owner = owners.filter(Boolean).join(' of ');
+      return {
+        text:
+          `Job ${showValue(jobName)} has a cost of ${cost}, but the rate of the limit ${showValue(limit)} has a max of ` +
+          `${max}${owner && ` for ${owner}`}, so the job could never start. Split the work into smaller jobs, or raise max and redrive the job.`,
+        fields: { jobName, limit, cost, max },
+      };
+    },
+  },
   /** An interceptor ended without a result of the handler, as a cache does. See docs/jobs/enhancers.md. */
   HANDLER_SKIPPED: {
     name: 'HandlerSkippedError',

@@ -431,6 +431,21 @@ export abstract class JobContext<out P = unknown> {
    */
   abstract limit(limit: string | LimitDefinition): JobLimit;
   /**
+   * Replaces the estimate of `rateLimit.cost` with what the job has really used. A lower cost lets waiting jobs start, and a
+   * higher cost delays them. Rates without a `cost` do not change.
+   *
+   * A later report replaces an earlier one. In a workflow, the reports of different steps add up, and a replay reports nothing
+   * again. `null` and `undefined` change nothing. You need not await the promise, which never rejects.
+   *
+   * @throws `INVALID_COST` synchronously, if `actual` is not a number of 0 or more, if the job has no rate with a `cost`, or
+   * if its rates have different estimates. In the last case, use `ctx.limit(name).reportCost`.
+   * @see docs/limits-reference.md#costs
+   *
+   * @example
+   * await ctx.reportCost(completion.usage?.total_tokens);
+   */
+  abstract reportCost(actual: number | null | undefined): Promise<void>;
+  /**
    * Enqueues a child job, which records this job as its parent. The child is created only if this execution still owns
    * the job. In contrast, `JobScheduler.enqueue` creates an independent job, even inside a handler.
    *

@@ -24,11 +24,12 @@ import { SCOPE_PREFIX } from '../rules/tenants.js';
 export type LimitKey<Payload> = KeyMethod<Payload>['key'];
 
 /**
- * The key function is declared as a method, because TypeScript checks method parameters bivariantly. That keeps a
+ * The functions are declared as methods, because TypeScript checks method parameters bivariantly. That keeps a
  * policy for a specific payload assignable to `JobPolicy`.
  */
 interface KeyMethod<Payload> {
   key(payload: Payload, context?: unknown): string | number | bigint;
+  cost(payload: Payload, context?: unknown): number;
 }
 
 /**
@@ -67,9 +68,15 @@ export interface ConcurrencyLimit<Payload = unknown> {
   onFailure?: 'continue' | 'hold' | undefined;
 }
 
+/**
+ * Estimates how much of a rate a job uses, such as a number of tokens. The cost must be 0 or more, and may be a fraction.
+ * The function receives the same arguments as a key function.
+ */
+export type LimitCost<Payload> = KeyMethod<Payload>['cost'];
+
 /** Limits how many jobs start in the whole cluster within a sliding time window. A retry also counts as a start. */
 export interface RateLimit<Payload = unknown> {
-  /** How many jobs may start within `duration`. */
+  /** How many jobs may start within `duration`. With `cost`, the most that their costs may add up to. */
   max: number;
   /** A sliding period of up to a year. */
   duration: Duration;
@@ -81,6 +88,16 @@ export interface RateLimit<Payload = unknown> {
    * @defaultValue none: all jobs share the rate
    */
   key?: LimitKey<Payload> | undefined;
+  /**
+   * A function from the validated payload to the job's cost, such as an estimate of its tokens.
+   *
+   * The rate then adds up costs instead of counting starts. The handler can correct the estimate with `ctx.reportCost`. A job
+   * whose cost is above `max` fails with `COST_ABOVE_LIMIT`.
+   *
+   * @see docs/limits-reference.md#costs
+   * @defaultValue none: the rate counts starts
+   */
+  cost?: LimitCost<Payload> | undefined;
 }
 
 /**
@@ -159,15 +176,21 @@ export type LimitOrder = 'none' | 'kept' | 'held';
  * after the job.
  *
  * @typeParam Key - Leave this out. It shortens the compiler's error when a job's payload lacks a field of the key.
+ * @typeParam Cost - Leave this out too. It does the same for the cost.
  */
-export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>> {
+export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>, Cost = LimitCost<Payload>> {
   readonly name: string;
   readonly perTenant?: boolean | undefined;
   readonly concurrency:
     | { readonly limit: number; readonly key: Key | undefined; readonly order: LimitOrder }
     | undefined;
   readonly rateLimit:
-    | { readonly max: number; readonly durationMs: number; readonly key: Key | undefined }
+    | {
+        readonly max: number;
+        readonly durationMs: number;
+        readonly key: Key | undefined;
+        readonly cost?: Cost;
+      }
     | undefined;
   readonly breaker?:
     | (BreakerNumbers & { readonly key?: Key | undefined; readonly scope?: BreakerOptions['scope'] })
@@ -218,7 +241,7 @@ const definedLimits = new WeakSet();
 /**
  * Defines a cluster-wide limit that several kinds of jobs can share. Add it to the `limits` option of each job.
  *
- * @typeParam Payload - The part of the payload that the limit's `key` functions need.
+ * @typeParam Payload - The part of the payload that the limit's `key` and `cost` functions need.
  * @throws `INVALID_LIMIT` if the name or an option is invalid.
  *
  * @example
@@ -311,7 +334,7 @@ export function areSameLimit(first: LimitDefinition, other: LimitDefinition): bo
     [
       perTenant === true,
       concurrency && [concurrency.limit, concurrency.order, !concurrency.key].join(),
-      rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key].join(),
+      rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key, !rateLimit.cost].join(),
       breaker && [breaker.failures, breaker.windowMs, breaker.holdMs, breaker.scope, !breaker.key].join(),
     ].join(';');
   return text(first) === text(other);
@@ -358,12 +381,13 @@ function readRateLimit(input: Input): NonNullable<LimitDefinition['rateLimit']> 
     max: LIMIT_RULES.count,
     duration: LIMIT_RULES.duration,
     key: readKeyFunction,
+    cost: accept.callable<LimitCost<unknown>>('a function that takes the payload and returns a number'),
   } satisfies RulesFor<RateLimit>;
-  const { max, duration, key } = input.fields(rules, {
+  const { max, duration, key, cost } = input.fields(rules, {
     required: ['max', 'duration'],
     onUnknown: refuseMisplacedChoice,
   });
-  return Object.freeze({ max, durationMs: duration, key });
+  return Object.freeze({ max, durationMs: duration, key, ...(cost && { cost }) });
 }
 
 function readBreaker(input: Input): NonNullable<LimitDefinition['breaker']> {
@@ -423,6 +447,13 @@ export interface JobLimit {
    * missing or is not a valid time, the hold lasts as long as the job's backoff.
    */
   hold(duration: number | string | null | undefined, options?: HoldOptions): Promise<void>;
+  /**
+   * Works like `ctx.reportCost`, but only for this limit. Use it if the job's rates count different things, such as input
+   * tokens and output tokens.
+   *
+   * @throws `INVALID_COST` synchronously, if the cost is invalid, or if this limit has no rate with a `cost`.
+   */
+  reportCost(actual: number | null | undefined): Promise<void>;
 }
 
 /** Validates a limit key that a caller has passed, and returns it as a string. */

@@ -26,6 +26,9 @@ export const ARCHIVE_OPTION = 'archive-option';
  */
 export const AT_MOST_ONCE = 'at-most-once';
 
+/** Nodes of 0.4.0 lack this feature, and would count a job as one start whatever it costs. Every job with a cost is reserved for it. */
+export const RATE_COST = 'rate-cost';
+
 /** Returns the features that a node with these settings registers with. */
 export function featuresOf(settings: {
   readonly context?: { readonly tenant?: string | undefined } | undefined;
@@ -35,6 +38,7 @@ export function featuresOf(settings: {
   return [
     ...FEATURES,
     AT_MOST_ONCE,
+    RATE_COST,
     ...(settings.archives ? [ARCHIVE_OPTION] : []),
     ...(settings.context ? [CONTEXT_OPTION] : []),
     ...(settings.context?.tenant ? [TENANT_OPTION] : []),
@@ -64,7 +68,10 @@ export const SUPERSEDED = 'superseded';
 
 /** Adds the permits that reserve a job for the nodes that have all of the features. These permits always come last. */
 export function reserveFor(features: readonly string[], limits: JobPermits | undefined): JobPermits {
-  const permits = features.map((key): Permit => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
+  const reserved = reservedFor(limits?.turns);
+  const permits = features
+    .filter((key) => !reserved.includes(key))
+    .map((key): Permit => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
   return { ...limits, turns: [...(limits?.turns ?? []), ...permits], order: limits?.order ?? 'none' };
 }
 

@@ -8,6 +8,8 @@ import { invalidKeyError, keyFunctionError } from '../../errors/limit-key-errors
 import { showValue } from '../../errors/wording.js';
 import type { JobDefinition } from '../definition/job-definition.js';
 import { extrasOf, type SavedOrigin, tenantInText, tenantOf } from '../values/job-extras.js';
+import { estimateCost } from './costs.js';
+import { RATE_COST, reserveFor } from './features.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import {
   ALLOWED_KEYS,
@@ -27,6 +29,8 @@ export interface Permit {
   readonly key: string;
   /** The key under which the job counts against the limit's `rateLimit`. */
   readonly rateKey: string;
+  /** The job's estimate, if the limit's `rateLimit` has a `cost`. Jobs that differ only in their costs share a key queue. */
+  readonly cost?: number;
 }
 
 /**
@@ -44,6 +48,8 @@ export interface JobPermits {
    * of its key, and the older payload would run last.
    */
   readonly delayMs?: number;
+  /** The last execution that has ended with a wait, if the job has a cost and had failed or crashed before. See `isResumedJob`. */
+  readonly waitedIn?: number;
 }
 
 /**
@@ -73,9 +79,20 @@ function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
   return limits.some((limit) => !isForDebounce(limit) && keyFunctionsOf(limit).some(Boolean));
 }
 
-/** True if `permitsOf` will call a key function, and so needs the decoded payload. */
+/** True if `permitsOf` will call a key or cost function, and so needs the decoded payload. */
 export function needsPayloadForPermits(definition: JobDefinition, limitKey: string | undefined): boolean {
-  return definition.debounce !== undefined || (limitKey === undefined && hasKeyFunction(definition));
+  if (definition.debounce !== undefined || definition.limits?.some(({ rateLimit }) => rateLimit?.cost))
+    return true;
+  return limitKey === undefined && hasKeyFunction(definition);
+}
+
+export function hasCost(permits: readonly Permit[] | undefined): boolean {
+  return permits?.some(({ cost }) => cost !== undefined) === true;
+}
+
+/** Returns the permits as a key queue has them. */
+export function withoutCosts(permits: readonly Permit[] = []): readonly Permit[] {
+  return hasCost(permits) ? permits.map(({ limit, key, rateKey }) => ({ limit, key, rateKey })) : permits;
 }
 
 function isForDebounce({ name }: LimitDefinition): boolean {
@@ -104,6 +121,7 @@ export function takesLimitKey(definition: JobDefinition): boolean {
  *
  * @param payload - The payload as the handler receives it.
  * @throws `INVALID_LIMIT_KEY` if a key function throws or returns an invalid key.
+ * @throws `INVALID_COST` if a cost function throws or returns an invalid cost.
  * @throws `TENANT_CHOICE_MISSING` if a tenant's job has a key in a limit that does not say whether tenants share it.
  */
 export function permitsOf(
@@ -129,10 +147,14 @@ export function permitsOf(
     const rateKey = rateBy === by ? key : keyBy(rateBy);
     if (tenant !== undefined && (key || rateKey) && lacksChoice(limit))
       refuseMissingChoices([limitChoice(definition, limit)]);
-    if (!isScoped(limit, tenant)) return { limit: limit.name, key, rateKey };
-    return { limit: limit.name, key: tenantKey(tenant, key), rateKey: tenantKey(tenant, rateKey) };
+    const permit = isScoped(limit, tenant)
+      ? { limit: limit.name, key: tenantKey(tenant, key), rateKey: tenantKey(tenant, rateKey) }
+      : { limit: limit.name, key, rateKey };
+    const costOf = limit.rateLimit?.cost;
+    return costOf ? { ...permit, cost: estimateCost(name, limit.name, costOf, payload, context) } : permit;
   });
-  return { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
+  const needed = { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
+  return hasCost(permits) ? reserveFor([RATE_COST], needed) : needed;
 }
 
 /** Returns the stored form of a key of a `perTenant` limit. Jobs without a tenant count as one more tenant. */
@@ -180,7 +202,7 @@ function coversLimits(definition: JobDefinition, { permits = [], limitKey, metad
   const tenant = tenantOf(metadata);
   return (definition.limits ?? []).every((limit) => {
     const permit = permits.find((candidate) => candidate.limit === limit.name);
-    if (!permit) return false;
+    if (!permit || (limit.rateLimit?.cost && permit.cost === undefined)) return false;
     const hasOwnKey = mayHaveOwnKey(definition, limit);
     const covers = (keyOf: LimitKey<unknown> | undefined, key: string): boolean => {
       if (isScoped(limit, tenant))

@@ -123,6 +123,11 @@ export interface WaitingForLimit {
    * running.
    */
   readonly keptBy?: readonly string[] | undefined;
+  /**
+   * Set for the cause `rate` if the rate has a `cost`. `needed` is this job's cost, and `used` is how much of `max` the recent
+   * jobs have used. `until` is then the earliest time at which the job can start, unless a handler reports a lower cost.
+   */
+  readonly cost?: { readonly needed: number; readonly used: number; readonly max: number } | undefined;
   /** When the cause is expected to end, if that is known. See `cause`. */
   readonly until: Date | undefined;
 }

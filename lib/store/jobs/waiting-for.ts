@@ -6,6 +6,10 @@ import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
 import type { LimitOrder } from '../../jobs/definition/limits.js';
 import { holdKeyOf, type Permit, shownKey } from '../../jobs/rules/permits.js';
 import { SCOPE_PREFIX } from '../../jobs/rules/tenants.js';
+import type { PriorityRank } from '../../jobs/definition/priority.js';
+import { roundCost } from '../../jobs/rules/costs.js';
+import type { ShownBudget } from '../limits/budget-use.js';
+import { waiterAhead, whenCostFits } from '../rules/budgets.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from '../steps/step-store.js';
 
@@ -27,6 +31,8 @@ export interface PermitFacts extends Permit {
    * Undefined if a job may start now.
    */
   readonly nextFreeAt?: Date | undefined;
+  /** Set if the rate has a cost. `nextFreeAt` does not take the budget into account. */
+  readonly budget?: ShownBudget | undefined;
   /** The number of jobs that hold a permit for this key. `holders` lists the ids of the first few. */
   readonly running?: number | undefined;
   readonly holders?: readonly string[] | undefined;
@@ -40,7 +46,17 @@ export interface PermitFacts extends Permit {
   readonly breaker?: { readonly key: string; readonly trialId?: string | undefined } | undefined;
 }
 
+export interface WaitingJob {
+  readonly id: string;
+  readonly priority: PriorityRank;
+  readonly scheduledAt: Date;
+  /** True if the job continues after a wait, which costs nothing. */
+  readonly isResumed: boolean;
+}
+
 export interface WaitingFacts {
+  readonly job: WaitingJob;
+  readonly now: Date;
   /** The state of each limit of the job, in the order of the job's limits. The list has at least one entry. */
   readonly permits: readonly PermitFacts[];
   readonly order: LimitOrder;
@@ -79,19 +95,25 @@ export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
 
 function longestDelayOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const { order, ahead, headDueAt, blockedBy } = facts;
-  const permits = facts.permits.filter(({ limit }) => limit !== FEATURE_LIMIT);
+  const permits = facts.permits
+    .filter(({ limit }) => limit !== FEATURE_LIMIT)
+    .map((permit) => ({ ...permit, lack: lackOf(permit, facts) }));
   const [first] = permits;
   if (!first) return undefined;
   const paused = permits.find((permit) => permit.paused);
   if (paused) return because('paused', paused.limit, paused.key || paused.rateKey);
   if (blockedBy !== undefined) return because('blocked', first.limit, first.key, [blockedBy]);
 
-  const freeMs = ({ heldUntil, nextFreeAt }: PermitFacts): number =>
-    Math.max(heldUntil?.getTime() ?? 0, nextFreeAt?.getTime() ?? 0);
+  const freeMs = ({ heldUntil, nextFreeAt, lack }: typeof first): number =>
+    Math.max(heldUntil?.getTime() ?? 0, nextFreeAt?.getTime() ?? 0, lack?.untilMs ?? 0);
   const latest = permits.reduce((one, other) => (freeMs(other) > freeMs(one) ? other : one));
   const isInOrder = order !== 'none' && first.concurrency === 1 && ahead.length > 0;
   if (freeMs(latest) > (isInOrder ? (headDueAt?.getTime() ?? 0) : 0)) {
     const until = new Date(freeMs(latest));
+    if (latest.lack?.untilMs === until.getTime()) {
+      const behind = [...new Set([...latest.lack.behind, ...ahead])];
+      return { ...because('rate', latest.limit, latest.rateKey, behind, until), cost: latest.lack.cost };
+    }
     if (latest.heldUntil?.getTime() !== until.getTime())
       return because('rate', latest.limit, latest.rateKey, ahead, until);
     return latest.breaker
@@ -110,6 +132,30 @@ function longestDelayOf(facts: WaitingFacts): WaitingForLimit | undefined {
   return full
     ? { ...because('concurrency', full.limit, full.key, full.holders, full.keptUntil), ...keptOf(full) }
     : because('claim', first.limit, first.key || first.rateKey);
+}
+
+/** Says until when a budget lacks room for the job and for the waiter ahead of the job. Returns undefined if it has room. */
+function lackOf({ budget, cost = 0 }: PermitFacts, { job, now, ahead }: WaitingFacts) {
+  if (!budget || job.isResumed) return undefined;
+  const { max, used, durationMs } = budget;
+  const nowMs = now.getTime();
+  const rank = { jobId: job.id, priority: job.priority, sinceMs: job.scheduledAt.getTime() };
+  const isQueuedBehind = ahead.includes(budget.waiter?.jobId ?? '');
+  const waiter = isQueuedBehind ? budget.waiter : waiterAhead(budget, rank, nowMs, 0);
+  // A job that needs nothing of the budget only waits for the jobs before it in its queue.
+  const own = cost > max ? 0 : cost;
+  const sum = own === 0 && !isQueuedBehind ? 0 : roundCost(own + (waiter?.cost ?? 0));
+  if (sum === 0) return undefined;
+  const untilMs =
+    waiter && sum > max
+      ? (whenCostFits(budget, waiter.cost, nowMs) ?? nowMs) + durationMs
+      : whenCostFits(budget, sum, nowMs);
+  if (untilMs === undefined) return undefined;
+  return {
+    untilMs: Math.ceil(untilMs),
+    behind: waiter ? [waiter.jobId] : [],
+    cost: { needed: cost, used, max },
+  };
 }
 
 function keptOf({ keptBy = [] }: PermitFacts): Pick<WaitingForLimit, 'keptBy'> {

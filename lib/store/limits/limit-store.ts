@@ -8,7 +8,7 @@ import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/definition/limits.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import { type QueueRule, queueRuleOf, sharedKeysOf, type Permit } from '../../jobs/rules/permits.js';
-import type { ClaimedJob, ClaimRef, HandlerFilter, StreamCursor } from '../queue/exchange.js';
+import type { ClaimedJob, ClaimRef, CostCharge, HandlerFilter, StreamCursor } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 
 /** The concurrency and the rate of a limit. */
@@ -16,8 +16,8 @@ export interface LimitNumbers {
   /** The maximum number of jobs that run at the same time. If the limit has keys, the maximum applies to each key. */
   readonly concurrency?: number | undefined;
   /**
-   * Allows at most `max` starts within any period of `durationMs`. If the limit has keys, the maximum applies to each
-   * key.
+   * Allows at most `max` starts within any period of `durationMs`, or costs that add up to `max` if the limit has costs. If
+   * the limit has keys, the maximum applies to each key.
    */
   readonly rateLimit?: { readonly max: number; readonly durationMs: number } | undefined;
 }
@@ -27,6 +27,8 @@ export interface DeclaredLimit extends LimitNumbers {
   readonly name: string;
   /** True if the limit is separate for each tenant. */
   readonly perTenant?: boolean | undefined;
+  /** True if the rate adds up the costs of jobs instead of counting their starts, by the rules in `rules/budgets.ts`. */
+  readonly hasCost?: boolean | undefined;
   /** Whether the concurrency and the rate are counted per key, using a key function. */
   readonly keyed: { readonly concurrency: boolean; readonly rateLimit: boolean };
   /**
@@ -152,6 +154,15 @@ export interface AdmissionAnswer {
   readonly pendingInMs: number | undefined;
 }
 
+/**
+ * Corrects what a job was charged. A positive `amount` counts from now. A negative one is taken out of the entry `slotMs`,
+ * unless that entry has expired.
+ */
+export interface CostCorrection extends Pick<CostCharge, 'limit' | 'rateKey' | 'windowMs'> {
+  readonly amount: number;
+  readonly slotMs?: number | undefined;
+}
+
 /** A permit that a job holds. `concurrency` is the value that the code of the job's node declares for the limit. */
 export type HeldPermit = Permit & Pick<LimitNumbers, 'concurrency'>;
 
@@ -170,6 +181,11 @@ export interface LimitUse {
   readonly heldUntil: Date | undefined;
   /** When the rate limit and any hold allow the next start. Undefined if a job may start now. */
   readonly nextFreeAt: Date | undefined;
+  /**
+   * The sum of the costs that count against the rate now. Absent if the rate has no `cost`, and for a whole limit whose keys or
+   * tenants each have their own rate.
+   */
+  readonly usedCost?: number | undefined;
 }
 
 /** The current state of a limit. `concurrency` and `rateLimit` are the values that apply now. */
@@ -180,6 +196,8 @@ export interface LimitInfo extends LimitNumbers, LimitUse {
   readonly keyed: DeclaredLimit['keyed'];
   /** True if the limit is separate for each tenant. */
   readonly perTenant?: boolean | undefined;
+  /** True if the rate has a `cost`, so that its `max` is a sum of costs. */
+  readonly hasCost?: boolean | undefined;
   /** The values that are declared in the code. */
   readonly declared: LimitNumbers;
   /** The values that were set at run time. They override `declared`. */
@@ -273,6 +291,12 @@ export abstract class LimitStore {
    * shortens an existing hold.
    */
   abstract hold(name: string, key: string, forMs: number): Promise<void>;
+
+  /**
+   * Applies corrections of costs, and returns the `slotMs` of the entry that each has changed. After a negative amount, the next
+   * admission must check the jobs that wait for that rate again. Must not use the app's pool.
+   */
+  abstract correctCosts(corrections: readonly CostCorrection[]): Promise<readonly number[]>;
 
   /** Returns the names of all declared limits. */
   abstract names(): Promise<readonly string[]>;
@@ -441,6 +465,7 @@ export function declaredLimits(
       ...(queues.length > 0 && { queues }),
       ...(breaker && { breaker }),
       ...(limit.perTenant && { perTenant: true }),
+      ...(rateLimit?.cost && { hasCost: true }),
     };
   });
 }

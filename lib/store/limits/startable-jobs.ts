@@ -4,6 +4,9 @@
  * file, which does no I/O.
  */
 import type { PriorityRank } from '../../jobs/definition/priority.js';
+import { roundCost } from '../../jobs/rules/costs.js';
+import type { Quota } from '../rules/admission.js';
+import { freeCost } from './budget-use.js';
 
 /**
  * A group of due jobs that all need the same permits, and that nothing else holds back. None of their limits is paused
@@ -17,6 +20,22 @@ export interface ReadyJobs {
   readonly isLanePaused: boolean;
   /** The ids of the permits that each job needs: one for each concurrency limit, and one for each rate limit. */
   readonly permits: readonly string[];
+  /** How much each job needs of a permit, by id, if that is not 1. Only a rate with a cost has an entry. */
+  readonly costs?: Readonly<Record<string, number>> | undefined;
+}
+
+/** Adds the free permits of a job's quotas to `free`, and returns what the job needs. */
+export function needsOf(
+  quotas: readonly Quota[],
+  costOf: (limit: string) => number | undefined,
+  free: Map<string, number>,
+): Pick<ReadyJobs, 'permits' | 'costs'> {
+  const costs: Record<string, number> = {};
+  for (const { id, capacity, budget } of quotas) {
+    free.set(id, budget ? freeCost(budget) : capacity);
+    if (budget) costs[id] = costOf(budget.limit) ?? 0;
+  }
+  return { permits: quotas.map(({ id }) => id), costs };
 }
 
 /**
@@ -37,9 +56,15 @@ export function startableJobs<Group extends ReadyJobs>(
     (a, b) => Number(a.isLanePaused) - Number(b.isLanePaused) || b.priority - a.priority || b.dueMs - a.dueMs,
   );
   return inOrder.flatMap((group) => {
-    const count = Math.min(group.count, ...group.permits.map((permit) => left.get(permit) ?? Infinity));
+    const fitting = (permit: string): number => {
+      const [room, cost] = [left.get(permit) ?? Infinity, group.costs?.[permit]];
+      if (cost === undefined) return room;
+      return cost > 0 ? Math.floor(roundCost(room / cost)) : Infinity;
+    };
+    const count = Math.min(group.count, ...group.permits.map(fitting));
     if (count <= 0) return [];
-    for (const permit of group.permits) left.set(permit, (left.get(permit) ?? Infinity) - count);
+    for (const permit of group.permits)
+      left.set(permit, (left.get(permit) ?? Infinity) - count * (group.costs?.[permit] ?? 1));
     return [{ ...group, count }];
   });
 }

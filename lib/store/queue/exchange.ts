@@ -232,6 +232,18 @@ export interface ExchangeAnswer {
 /** For up to this many new jobs, only one node claims immediately, and that node tries a cheaper claim. */
 export const FEW_JOBS = 4;
 
+/** What an admission has charged for one job under a rate with a cost. */
+export interface CostCharge extends Pick<Permit, 'limit' | 'rateKey'> {
+  /** 0 for a job that continues after a wait, and for a job that must fail because one of its costs is above `max`. */
+  readonly cost: number;
+  /** Identifies the entry that the cost was added to. */
+  readonly slotMs: number;
+  /** The longest window that may apply to the key. Costs are kept for that long. */
+  readonly windowMs: number;
+  /** Set to the rate's `max` if the job's cost is above it. */
+  readonly exceededMax?: number | undefined;
+}
+
 /** A job that a node has claimed and may run. */
 export interface ClaimedJob extends JobAttributes {
   readonly id: string;
@@ -276,6 +288,8 @@ export interface ClaimedJob extends JobAttributes {
   readonly outageMs?: number | undefined;
   /** The permits of concurrency and rate limits that the job was given. The job keeps them until this claim ends. */
   readonly permits?: readonly Permit[] | undefined;
+  /** One entry for each of the job's rates that the admission's request has declared with a cost. */
+  readonly charges?: readonly CostCharge[] | undefined;
   /** True if the job is the trial of an open circuit breaker. */
   readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;

@@ -9,18 +9,16 @@ import { isDeepStrictEqual } from 'node:util';
 import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/definition/priority.js';
 import { holdKeyOf, type JobPermits, LOOP_EXECUTIONS, type Permit } from '../../jobs/rules/permits.js';
 import type { AdmissionRequest, DeclaredLimit, HeldPermit, LimitNumbers } from '../limits/limit-store.js';
+import {
+  type Budget,
+  CONFIRMATION_MS,
+  type Spender,
+  UNCONFIRMED_MS,
+  weighCosts,
+  type Weighing,
+} from './budgets.js';
 
-/**
- * A claimed job counts against a rate limit for the length of the limit's window. This extra time is added as long as
- * the node has not confirmed that it has called the job's handler.
- */
-export const UNCONFIRMED_MS = 5_000;
 const WOKEN_HEAD_START_MS = 0.001;
-/**
- * The delay before an exhausted rate limit is checked again, if a node has yet to confirm the start of a job under that
- * limit.
- */
-const CONFIRMATION_MS = 20;
 /** The search for the jobs of other buckets counts at most this many free slots for each kind of bucket. */
 const MAX_RIVAL_SLOTS = 1_000;
 /** `LimitStore.hasWaitingJobs` reads at most this many queues, and returns true if there may be more. */
@@ -31,11 +29,12 @@ export const MAX_WAITING_READ = 1_000;
  * job, or a pause or hold must be over.
  */
 export interface Quota {
-  readonly kind: 'pause' | 'hold' | 'rate' | 'concurrency' | 'breaker' | 'suspect';
+  readonly kind: 'pause' | 'hold' | 'rate' | 'cost' | 'concurrency' | 'breaker' | 'suspect';
   /** All jobs that compete for this quota use the same id. */
   readonly id: string;
-  /** The number of jobs that this quota lets start now. */
+  /** The number of jobs that this quota lets start now. For a rate with a cost, `budget` decides instead. */
   readonly capacity: number;
+  readonly budget?: Budget;
   /** When the quota lets a job start again, if that depends only on time. */
   readonly freeAtMs?: number | undefined;
   /** True if a job that counts against this quota must start immediately, and so may not wait in the node's buffer. */
@@ -58,6 +57,8 @@ export interface LimitKeyState extends LimitNumbers {
   readonly running: number;
   /** The job starts that count against the rate limit for this key, earliest first. */
   readonly starts: readonly Start[];
+  /** Replaces `starts` if the rate has a cost. */
+  readonly budget?: Budget | undefined;
   /**
    * When the hold on the whole limit ends, or 0 if there is none. `keyHeldUntilMs` is the same for the hold on this
    * key.
@@ -71,19 +72,24 @@ export interface LimitKeyState extends LimitNumbers {
 /** Lists the quotas that must all have capacity before a job gets this permit. */
 export function quotasOf(permit: Permit, state: LimitKeyState, nowMs: number): Quota[] {
   const { limit, key, rateKey } = permit;
-  const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs, breaker } = state;
+  const { concurrency, rateLimit, running, starts, budget, allHeldUntilMs, keyHeldUntilMs, breaker } = state;
   const quotas: Quota[] = [];
   const add = (kind: Quota['kind'], quotaKey: string, fields: Omit<Quota, 'kind' | 'id'>): void =>
-    void quotas.push({ kind, id: `${kind} ${limit}\t${quotaKey}`, isShared: quotaKey === '', ...fields });
+    void quotas.push({ kind, id: quotaId(kind, limit, quotaKey), isShared: quotaKey === '', ...fields });
   if (state.isPaused) add('pause', '', { capacity: 0 });
   if (allHeldUntilMs > nowMs) add('hold', '', { capacity: 0, freeAtMs: allHeldUntilMs });
   if (keyHeldUntilMs > nowMs) add('hold', holdKeyOf(permit), { capacity: 0, freeAtMs: keyHeldUntilMs });
-  if (rateLimit) add('rate', rateKey, { ...rateCapacity(starts, rateLimit, nowMs), needsSlot: true });
+  if (budget) add('cost', rateKey, { capacity: Infinity, budget, needsSlot: true });
+  else if (rateLimit) add('rate', rateKey, { ...rateCapacity(starts, rateLimit, nowMs), needsSlot: true });
   if (concurrency)
     add('concurrency', key, { capacity: Math.max(0, concurrency - running), needsSlot: key === '' });
   // A job in a node's buffer would still start after the breaker has opened.
   if (breaker) add('breaker', breaker.key, { capacity: breaker.capacity, needsSlot: true });
   return quotas;
+}
+
+export function quotaId(kind: Quota['kind'], limit: string, key: string): string {
+  return `${kind} ${limit}\t${key}`;
 }
 
 /** True if the key of the permit has used up its concurrency. `quotasUnder` lists the quotas of that permit. */
@@ -149,6 +155,8 @@ export interface Candidate extends DueJob {
   /** True if the job was running during two or more node crashes. */
   readonly isSuspect: boolean;
   readonly quotas: readonly Quota[];
+  /** Set if the job has a rate with a cost. */
+  readonly spender?: Spender | undefined;
 }
 
 /**
@@ -193,6 +201,8 @@ export interface Admissions<Job> {
    */
   readonly leftPermits: ReadonlySet<string>;
   readonly leftTo: readonly Job[];
+  /** Undefined if no job has a rate with a cost. */
+  readonly weighing: Weighing | undefined;
 }
 
 export function chooseAdmissions<Job extends Candidate>(
@@ -234,7 +244,10 @@ export function chooseAdmissions<Job extends Candidate>(
   const crowded = findLosers(candidates, (job) =>
     job.isSuspect ? [...job.quotas, ...suspects] : job.quotas,
   );
-  const own = candidates.filter((job) => !crowded.has(job));
+  const permitted = candidates.filter((job) => !crowded.has(job));
+  const spenders = permitted.flatMap(({ spender }) => spender ?? []);
+  const weighing = spenders.length > 0 ? weighCosts(spenders, nowMs, request.priorityBoostMs) : undefined;
+  const own = weighing ? permitted.filter(({ id }) => !weighing.refused.has(id)) : permitted;
   const outranked = findLosers(
     rivals.length > 0 ? inFairOrder([...own, ...rivals]) : [],
     (job) => job.quotas,
@@ -266,6 +279,7 @@ export function chooseAdmissions<Job extends Candidate>(
       .flatMap(({ job }, index) => (job ? [{ job, started: index < request.want }] : [])),
     cutOff: cut >= 0,
     hadPermits: winners.length > 0,
+    weighing,
     leftPermits,
     leftTo: rivals.filter((job) => !outranked.has(job) && job.quotas.some(({ id }) => leftPermits.has(id))),
   };

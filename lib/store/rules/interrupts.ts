@@ -48,7 +48,7 @@ export function asSuccessor(job: NewJob, waitsFor: string | undefined): NewJob {
   if (waitsFor === undefined) return job;
   const { turns = [], order = 'none' } = job.limits ?? {};
   const position =
-    order === 'none' ? [] : turns.slice(0, 1).map((permit) => ({ ...permit, rateKey: job.id }));
+    order === 'none' ? [] : turns.slice(0, 1).map(({ limit, key }) => ({ limit, key, rateKey: job.id }));
   const limits = reserveFor([...reservedFor(turns), AWAITS_PREDECESSOR], { turns: position, order });
   return { ...job, limits, metadata: withMoreExtras(job.metadata, { waitsFor }) };
 }

@@ -5,7 +5,8 @@
 import { FAIR_ROUND_EVERY, type Permit } from '../../jobs/rules/permits.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../limits/limit-store.js';
-import type { Quota } from './admission.js';
+import type { Admissions, Quota } from './admission.js';
+import type { Spender } from './budgets.js';
 import { canRun } from './claims.js';
 import type { LimitView } from './limit-view.js';
 
@@ -29,7 +30,7 @@ export const RECHECK_MS = 100;
 export const RESERVE_MS = 1_000;
 /**
  * One claim searches for jobs with limits at most this many times. A search is repeated if it chose no job and left
- * permits to other buckets. The repeat skips the queues that need those permits.
+ * permits to other buckets, or has found a budget that lacks room. The repeat skips the queues that need those permits.
  */
 export const MAX_ROUNDS = 5;
 
@@ -40,6 +41,8 @@ export abstract class LimitSearch {
   /** The permits that the bucket leaves to other buckets. */
   readonly leftPermits = new Set<string>();
   protected readonly max: number;
+  /** For each budget that lacks room for a job, when to check it again. */
+  readonly #spentBudgets = new Map<string, number>();
 
   constructor(
     private readonly asked: Pick<AdmissionRequest, 'want' | 'wantAhead' | 'limits'>,
@@ -52,10 +55,46 @@ export abstract class LimitSearch {
     return this.asked.limits.find((limit) => limit.name === name);
   }
 
-  protected quotasOf(permits: readonly Permit[]): Quota[] {
+  /** Takes note of the permits that the next search must skip. Returns true if that search is needed. */
+  needsAnotherRound({ chosen, leftPermits, weighing }: Admissions<unknown>): boolean {
+    for (const id of leftPermits) this.leftPermits.add(id);
+    for (const [id, checkAtMs] of weighing?.spent ?? []) {
+      this.#spentBudgets.set(id, checkAtMs);
+      this.nextMs = Math.min(this.nextMs, checkAtMs);
+    }
+    return chosen.length === 0 && leftPermits.size + (weighing?.spent.size ?? 0) > 0;
+  }
+
+  protected get hasSpentBudgets(): boolean {
+    return this.#spentBudgets.size > 0;
+  }
+
+  /** @param isResumed - True for the queues of jobs that continue after a wait, which no budget holds back. */
+  protected quotasOf(permits: readonly Permit[], isResumed: boolean): Quota[] {
     return permits
       .flatMap((permit) => this.view.quotas(permit, this.declared(permit.limit)))
-      .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
+      .map((quota) => {
+        const freeAtMs = quota.budget && !isResumed ? this.#spentBudgets.get(quota.id) : undefined;
+        if (freeAtMs !== undefined) return { ...quota, capacity: 0, freeAtMs };
+        return this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota;
+      });
+  }
+
+  /** Describes a job for `weighCosts`. A job that was stored without its costs needs nothing, because its claim only computes them. */
+  protected spenderOf(
+    quotas: readonly Quota[],
+    job: Omit<Spender, 'needs'> & {
+      readonly permits: readonly Permit[] | undefined;
+      readonly isResumed: boolean;
+    },
+  ): Spender {
+    const { permits, isResumed, ...facts } = job;
+    const costOf = (name: string): number =>
+      isResumed ? 0 : (permits?.find(({ limit }) => limit === name)?.cost ?? 0);
+    return {
+      ...facts,
+      needs: quotas.flatMap(({ budget }) => (budget ? { budget, cost: costOf(budget.limit) } : [])),
+    };
   }
 
   /**

@@ -7,9 +7,11 @@ import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
 import { holdKeyOf, type JobPermits, type Permit } from '../../jobs/rules/permits.js';
 import { pick } from '../../support/collections/pick.js';
 import type { JobView } from '../jobs/job-control.js';
-import { type PermitFacts, waitingForOf } from '../jobs/waiting-for.js';
+import { budgetUse } from '../limits/budget-use.js';
+import { type PermitFacts, type WaitingJob, waitingForOf } from '../jobs/waiting-for.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitNumbers } from '../limits/limit-store.js';
-import { type Quota, quotasOf, type Start } from './admission.js';
+import { type Quota, quotaId, quotasOf, type Start } from './admission.js';
+import { type Budget, type BudgetWait, type CostEntry, usedCost } from './budgets.js';
 import { activeTrialOf, type Breaker, breakerKeyOf, breakerState } from './breaker.js';
 import { NEVER_DUE } from './outcomes.js';
 
@@ -41,6 +43,8 @@ export abstract class LimitView {
   abstract key(limit: string, key: string): StoredKey;
   /** Returns the job starts that count against the permit's rate, earliest first. */
   protected abstract startsOf(permit: Permit): readonly Start[];
+  /** Returns what is stored for the permit's budget. The waiter is left out unless `isStillWaiting` is true for it. */
+  protected abstract costsOf(permit: Permit): BudgetWait & { readonly entries: readonly CostEntry[] };
   /** Lists the jobs that hold the permit. `keptUntil` is set for a handler that keeps running after its claim. */
   protected abstract seatsOf(permit: Permit): readonly { jobId: string; keptUntil?: Date | undefined }[];
   protected abstract countSeats(permit: Permit): number;
@@ -87,6 +91,36 @@ export abstract class LimitView {
     return breaker?.isOpen ? { ...breaker, key } : undefined;
   }
 
+  /**
+   * Returns the longest window that may apply to a permit with this rate. The rates of the whole limit and of the code apply
+   * again when an override is cleared.
+   */
+  longestWindowMs(rate: LimitNumbers['rateLimit'], declared: DeclaredLimit): number {
+    const rates = [rate, this.numbersOf(declared).rateLimit, declared.rateLimit];
+    return Math.max(...rates.map((one) => one?.durationMs ?? 0));
+  }
+
+  /** Returns undefined unless the permit's rate has a cost. */
+  budgetOf(permit: Permit, declared: DeclaredLimit | undefined): Budget | undefined {
+    const rate = declared?.hasCost && this.numbersAt(permit, declared)?.rateLimit;
+    if (!rate) return undefined;
+    const { limit, rateKey } = permit;
+    const { entries, waiter, queues } = this.costsOf(permit);
+    return {
+      id: quotaId('cost', limit, rateKey),
+      limit,
+      rateKey,
+      max: rate.max,
+      durationMs: rate.durationMs,
+      windowMs: this.longestWindowMs(rate, declared),
+      entries,
+      used: usedCost(entries, rate.durationMs, this.now.getTime()),
+      // A job whose cost is above a lowered `max` will fail, so nothing is kept for it.
+      waiter: waiter && waiter.cost <= rate.max ? waiter : undefined,
+      queues,
+    };
+  }
+
   /** Lists the permits that a job needs from one limit. A limit that has no numbers requires no permits. */
   quotas(permit: Permit, declared: DeclaredLimit | undefined): Quota[] {
     const numbers = this.numbersAt(permit, declared);
@@ -99,6 +133,7 @@ export abstract class LimitView {
       isPaused: this.byName.get(permit.limit)?.pausedAt !== undefined,
       running: this.countSeats(permit),
       starts: this.startsOf(permit),
+      budget: this.budgetOf(permit, declared),
       allHeldUntilMs: this.key(permit.limit, '').heldUntilMs ?? 0,
       keyHeldUntilMs: this.key(permit.limit, holdKeyOf(permit)).heldUntilMs ?? 0,
       breaker: declared?.breaker && { key: breakerKeyOf(declared.breaker, permit), capacity },
@@ -107,11 +142,24 @@ export abstract class LimitView {
   }
 
   /** Returns why a job with these limits waits. `ahead` has the first jobs that are before it in its queue. */
-  reasonOf({ order, turns }: JobPermits, ahead: readonly JobAhead[], blockedBy: string | undefined) {
+  reasonOf(
+    job: WaitingJob,
+    { order, turns }: JobPermits,
+    ahead: readonly JobAhead[],
+    blockedBy: string | undefined,
+  ) {
     const dueAt = ahead[0]?.scheduledAt;
     const headDueAt = dueAt && dueAt > this.now && dueAt < NEVER_DUE ? new Date(dueAt) : undefined;
     const permits = turns.map((permit) => this.#factsOf(permit));
-    return waitingForOf({ order, ahead: ahead.map(({ id }) => id), headDueAt, blockedBy, permits });
+    return waitingForOf({
+      order,
+      ahead: ahead.map(({ id }) => id),
+      headDueAt,
+      blockedBy,
+      permits,
+      job,
+      now: this.now,
+    });
   }
 
   #factsOf(permit: Permit): PermitFacts {
@@ -125,6 +173,7 @@ export abstract class LimitView {
       ...permit,
       ...numbers,
       ...this.#timesOf(permit),
+      budget: this.budgetOf(permit, declared),
       paused: this.byName.get(permit.limit)?.pausedAt !== undefined,
       running: seats.length,
       holders: seats.map(({ jobId }) => jobId).sort(),
@@ -136,13 +185,14 @@ export abstract class LimitView {
 
   /** @param keys - How many keys of the limit have numbers of their own, and how many have an open breaker. */
   limitInfo(limit: StoredLimit, counts: JobCounts, keys: { changed: number; open: number }): LimitInfo {
-    const { name, keyed, perTenant, concurrency, rateLimit, breaker } = limit.declared;
-    const times = this.#timesOf(this.permitOf(name, ''));
+    const { name, keyed, perTenant, hasCost, concurrency, rateLimit, breaker } = limit.declared;
+    const times = this.#useOf(this.permitOf(name, ''), !keyed.rateLimit && !perTenant);
     return {
       name,
       jobs: limit.jobNames,
       keyed,
       ...(perTenant && { perTenant: true }),
+      ...(hasCost && { hasCost: true }),
       changed: limit.changed,
       changedKeys: keys.changed || undefined,
       pausedAt: limit.pausedAt,
@@ -159,7 +209,7 @@ export abstract class LimitView {
   }
 
   keyInfo(limit: string, use: JobCounts & { key: string }, heldBy: string | undefined): LimitKeyInfo {
-    const times = this.#timesOf(this.permitOf(limit, use.key));
+    const times = this.#useOf(this.permitOf(limit, use.key), true);
     const openedAt = use.key === '' ? undefined : this.#openedAt(limit, use.key);
     const breaker = openedAt && breakerState(openedAt, times.heldUntil);
     return { ...use, ...times, changed: this.key(limit, use.key).changed, breaker, heldBy };
@@ -169,6 +219,12 @@ export abstract class LimitView {
   permitOf(limit: string, key: string): Permit {
     const { keyed, perTenant } = this.declared(limit) ?? {};
     return { limit, key, rateKey: keyed?.concurrency && !keyed.rateLimit && !perTenant ? '' : key };
+  }
+
+  #useOf(permit: Permit, hasOwnRate: boolean): Pick<LimitInfo, 'heldUntil' | 'nextFreeAt' | 'usedCost'> {
+    const times = this.#timesOf(permit);
+    const budget = hasOwnRate ? this.budgetOf(permit, this.declared(permit.limit)) : undefined;
+    return { ...times, ...budgetUse(budget, times.nextFreeAt, this.now) };
   }
 
   /** Returns when the key's hold ends, and when both the hold and the rate allow the next job to start. */

@@ -3,6 +3,7 @@
  * has the same rules as SQL in `exchange/settle.ts` and `exchange/settle-within.ts`, so change both together.
  */
 import type { Settlement } from '../queue/exchange.js';
+import { isRetriedWithCost } from './budgets.js';
 import {
   dueAt,
   ended,
@@ -44,7 +45,9 @@ export function afterOutcome(
   if (steps === 'waits') {
     const scheduledAt = job.woken ? now : (firstTimer ?? NEVER_DUE);
     const state = { ...released(job), scheduledAt, waits: true, woken: false, outageSince: undefined };
-    return { state, execution: executionOf(job, 'waited', now) };
+    const marked = isRetriedWithCost(job) &&
+      job.limits && { limits: { ...job.limits, waitedIn: job.executions } };
+    return { state: { ...state, ...marked }, execution: executionOf(job, 'waited', now) };
   }
   if (steps === 'canceled') return afterCancel(job, settlement, now);
   if (outcome === 'succeeded') {

@@ -2,6 +2,7 @@
  * Holds the nodes, buckets and paused lanes of one schema in the memory store. The other parts of the store reach this
  * table through `MemoryData`. A cluster has few nodes and buckets, so lookups simply scan them.
  */
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
 import type { AdmissionRequest } from '../../store/limits/limit-store.js';
 import type {
@@ -55,7 +56,12 @@ export interface Contender {
    * The starts that count against rate limits, and that the bucket has not confirmed yet. Their times are provisional
    * until a later admission of the bucket says that the handlers have been called.
    */
-  starts: { readonly jobId: string; atMs: number; isConfirmed: boolean }[];
+  starts: {
+    readonly jobId: string;
+    atMs: number;
+    isConfirmed: boolean;
+    readonly charges?: ClaimedJob['charges'];
+  }[];
 }
 
 export class ClusterTable {

@@ -102,7 +102,7 @@ function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<Tes
   steps.inboxes.delete(({ inbox }) => all || inboxes.includes(inbox));
   limits.kept = limits.kept.filter(({ id }) => !shouldErase(id));
   const permits = new Set(limitKeys.map(({ limit, key }) => limitKeyId(limit, key)));
-  for (const byPermit of [limits.starts, limits.holdsMs, limits.breakers.byId])
+  for (const byPermit of [limits.starts, limits.budgets.byId, limits.holdsMs, limits.breakers.byId])
     for (const permit of byPermit.keys()) if (all || permits.has(permit)) byPermit.delete(permit);
   limits.queues.relistAll();
 }

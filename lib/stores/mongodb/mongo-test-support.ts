@@ -166,6 +166,6 @@ async function erase(database: Database, traces: Partial<TestTraces> | 'all'): P
 }
 
 async function resetLimitKeys(database: Database, filter: Filter<LimitKeyDocument>): Promise<void> {
-  const $unset = { starts: true, heldUntilMs: true, breaker: true } as const;
+  const $unset = { starts: true, costs: true, wait: true, heldUntilMs: true, breaker: true } as const;
   await limitKeysOf(database).updateMany(filter, { $unset, $set: { revision: newRevision() } });
 }

@@ -91,16 +91,18 @@ const rewindSignals: MakeStatement = (schema) => ({
 });
 
 /**
- * Resets rate limits: deletes the recorded job starts and the holds (temporary pauses) of the limit keys in `$1`, or of
+ * Resets rate limits: deletes the recorded job starts, the costs and the holds (temporary pauses) of the limit keys in `$1`, or of
  * all keys if `$1` is null. The new row in `line_change` makes the next claim recheck the jobs that were waiting for a
  * rate limit or a hold.
  */
 const eraseRates: MakeStatement = (schema) => ({
   text: `
 with starts as (delete from ${schema}.limit_start where $1::text[] is null or turn = any ($1::text[]) returning 1),
+costs as (delete from ${schema}.limit_cost where $1::text[] is null or turn = any ($1::text[]) returning 1),
+waiters as (delete from ${schema}.limit_waiter where $1::text[] is null or turn = any ($1::text[])),
 breakers as (delete from ${schema}.limit_breaker where $1::text[] is null or turn = any ($1::text[])),
 holds as (delete from ${schema}.limit_hold where $1::text[] is null or turn = any ($1::text[]) returning 1)
-insert into ${schema}.line_change (line) select null where exists (select from starts) or exists (select from holds)`,
+insert into ${schema}.line_change (line) select null where exists (select from starts) or exists (select from costs) or exists (select from holds)`,
 });
 
 /**

@@ -72,6 +72,8 @@ export const NOTICES = {
   STEPS_NOT_SAVED: `[every 10s] The database cannot record steps at the moment, so jobs with steps wait until it can.
     This does not use a retry. The cause: <error>`,
   HOLD_NOT_SAVED: '<call> could not be saved, so other jobs of the limit keep starting. Cause: <error>',
+  COSTS_NOT_SAVED: `[every 1m] The actual costs of <count#job> could not be saved. Ratchet keeps trying to add the costs above
+    the estimates. A cost below its estimate frees nothing. Cause: <error>`,
   BREAKER_REPORTS_NOT_SAVED: `The results of <count#job> could not be reported to their circuit breakers, so a breaker
     may open or close later than it should. Cause: <error>`,
   SUCCESSOR_NOT_CHECKED: `[every 1m for each <jobName>] Job <id> (<jobName:value>) is postponed, because the search for a

@@ -102,6 +102,8 @@ export interface RecordedCalls {
   readonly sleptMs: Readonly<Record<string, number>>;
   /** The calls of `ctx.limit(limit).hold(duration)`. */
   readonly holds: readonly { readonly limit: string; readonly duration: unknown }[];
+  /** The calls of `ctx.reportCost` that had a cost. `limit` is only set for `ctx.limit(limit).reportCost`. */
+  readonly costs: readonly { readonly limit?: string; readonly cost: number }[];
 }
 
 /** The context that {@link createJobContext} returns. It fits every kind of handler. */

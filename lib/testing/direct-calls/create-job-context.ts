@@ -18,6 +18,7 @@ import { JOB_RULES } from '../../jobs/rules/job-rules.js';
 import { combineTags, derivedTags } from '../../jobs/definition/job-tags.js';
 import { readTenant, tenantText } from '../../jobs/rules/tenants.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
+import { readReportedCost, reportedLimits } from '../../jobs/rules/costs.js';
 import type { JobLimit, LimitDefinition } from '../../jobs/definition/limits.js';
 import { encodeProgress } from '../../jobs/values/result-codec.js';
 import type { JobPriority } from '../../jobs/definition/priority.js';
@@ -221,6 +222,7 @@ class DirectContext extends JobContext implements TestJobContext {
     steps: [],
     sleptMs: {},
     holds: [],
+    costs: [],
   };
   readonly #definition: JobDefinition | undefined;
   override readonly tenant: string | undefined;
@@ -346,7 +348,29 @@ class DirectContext extends JobContext implements TestJobContext {
     // Without a definition, the job's limits are unknown, so every name is accepted.
     const known = this.#definition && (this.#definition.limits ?? []).map((one) => one.name);
     if (known && !known.includes(name)) throw ratchetError('LIMIT_NOT_FOUND', name, known, this.name);
-    return { hold: (duration) => Promise.resolve(void this.recorded.holds.push({ limit: name, duration })) };
+    return {
+      hold: (duration) => Promise.resolve(void this.recorded.holds.push({ limit: name, duration })),
+      reportCost: (actual) => this.#reportCost(actual, name),
+    };
+  }
+
+  override reportCost(actual: unknown): Promise<void> {
+    return this.#reportCost(actual, undefined);
+  }
+
+  #reportCost(actual: unknown, limit: string | undefined): Promise<void> {
+    if (this.#definition) {
+      const estimates = (this.#definition.limits ?? []).flatMap(({ name, rateLimit }) =>
+        // The option `payload` may be left out, and the estimates are then unknown.
+        rateLimit?.cost
+          ? { limit: name, cost: this.payload === undefined ? 0 : rateLimit.cost(this.payload, this.#saved) }
+          : [],
+      );
+      reportedLimits(this.name, estimates, limit);
+    }
+    const cost = readReportedCost(this.name, actual);
+    if (cost !== undefined) this.recorded.costs.push({ ...(limit !== undefined && { limit }), cost });
+    return Promise.resolve();
   }
 
   override async enqueue<Result>(

@@ -15,7 +15,7 @@ import type { ExecutionEvent } from '../../events/ratchet-event-map.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
 import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
-import { UNCONFIRMED_MS } from '../../store/rules/admission.js';
+import { UNCONFIRMED_MS } from '../../store/rules/budgets.js';
 import { Waiters } from '../../support/timing/clock.js';
 import { ChunkCall } from '../chunks/chunk-call.js';
 import type { Chunk } from '../chunks/gathering.js';

@@ -176,6 +176,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'limit');
   }
 
+  override reportCost(): never {
+    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'reportCost');
+  }
+
   override enqueue(): Promise<never> {
     return Promise.reject(ratchetError('NEEDS_CHUNK_ITEM', this.name, 'enqueue'));
   }

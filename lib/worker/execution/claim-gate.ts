@@ -1,10 +1,11 @@
 /**
  * Decides whether a claimed job runs, is released to wait for permits or for a job that it has interrupted, is left to other nodes, gives way to a later
- * debounced job, or fails. `WorkerBucket` and the test kit pass each claimed job through this gate before its handler
+ * debounced job, or fails, as when its cost is above the `max` of its rate. `WorkerBucket` and the test kit pass each claimed job through this gate before its handler
  * is called.
  *
  * A job that is released or left to others uses no retry. For a job that runs, the gate does not wait.
  */
+import { ratchetError } from '../../errors/catalogue.js';
 import { errorText } from '../../errors/describe-error.js';
 import { cleanText } from '../../errors/wording.js';
 import { supersededText } from '../../jobs/values/cancel-reason.js';
@@ -25,6 +26,7 @@ import {
   type JobPermits,
   lacksPermits,
   permitsOfStored,
+  shownKey,
   statedKeyOf,
   wrongStatedKey,
 } from '../../jobs/rules/permits.js';
@@ -33,7 +35,7 @@ import { recurrenceOf } from '../../jobs/definition/recurrence.js';
 import { type PayloadDecoder, PinsNotStored } from '../../store/jobs/payload-decoder.js';
 import type { PredecessorStore } from '../../store/jobs/predecessors.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { ClaimedJob, CostCharge } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import type { Refusal } from '../basics/refusal.js';
@@ -101,7 +103,22 @@ export class ClaimGate {
       return this.#sendToWait(job, definition);
     if (extras?.context !== undefined && !hooks) return this.#leave(job, definition, CONTEXT_OPTION);
     // Without a key, the reason of the cancel could not be encrypted.
-    return job.successor && !job.unreadable ? this.#giveWay(job, job.successor) : undefined;
+    if (job.unreadable) return undefined;
+    if (job.successor) return this.#giveWay(job, job.successor);
+    const exceeded = job.charges?.find(({ exceededMax }) => exceededMax !== undefined);
+    return exceeded && this.#refuseCost(job, definition, exceeded);
+  }
+
+  /** The cost is computed again before the job fails, so that a redrive helps after a wrong cost function has been fixed. */
+  async #refuseCost(job: ClaimedJob, definition: JobDefinition, charge: CostCharge): Promise<Refusal> {
+    const { limit, rateKey, exceededMax: max = 0 } = charge;
+    const again = await this.#sendToWait(job, definition);
+    const { limits } = again.settlement;
+    const cost = limits?.turns.find((permit) => permit.limit === limit)?.cost ?? 0;
+    if (cost <= max) return again;
+    const perTenant = definition.limits?.find(({ name }) => name === limit)?.perTenant;
+    const owner = shownKey(rateKey, perTenant);
+    return this.#fail(job, ratchetError('COST_ABOVE_LIMIT', job.name, { limit, cost, max }, owner));
   }
 
   /** A successor whose wait is over is released too, with the permits of its definition and without its reservation. */
@@ -134,7 +151,7 @@ export class ClaimGate {
   /**
    * Releases a job with the permits that its definition on this node requires. A job lacks them if it was created by a
    * schedule, by name, by an older release, or before a deploy changed its limits. A reserved job stays reserved.
-   * The job fails if its payload cannot be decoded or a key function throws.
+   * The job fails if its payload cannot be decoded or a key or cost function throws.
    */
   async #sendToWait(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
     const { id, claimSeq } = job;

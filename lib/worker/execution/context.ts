@@ -54,6 +54,7 @@ import {
 } from '../steps/step-arguments.js';
 import type { StreamWriter } from '../streams/stream-writer.js';
 import { Cleanups } from './cleanups.js';
+import { type CorrectCost, CostReports } from './cost-reports.js';
 import { guardSignal } from './guarded-signal.js';
 import { HandlerChildren } from '../steps/handler-children.js';
 import { type HoldFallback, readHold } from './hold-arguments.js';
@@ -63,6 +64,7 @@ import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 import type { ExecutionProgress } from './progress.js';
 import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/rules/instance-route.js';
+import { readReportedCost, reportedLimits } from '../../jobs/rules/costs.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
 
 /**
@@ -79,6 +81,8 @@ export interface ContextParts {
   readonly route: InstanceRoute | undefined;
   /** Implements `ctx.limit().hold()`. */
   readonly holdLimit: HoldLimit;
+  /** Implements `ctx.reportCost`. */
+  readonly correctCost: CorrectCost;
   readonly transactions: { readonly context: TransactionContext | undefined };
 }
 
@@ -166,6 +170,7 @@ export class ExecutionContext
   #children: HandlerChildren | undefined;
   /** The calls of steps' functions that have not ended. */
   #runningSteps: Set<StepScope> | undefined;
+  #costs: CostReports | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
 
@@ -383,7 +388,33 @@ export class ExecutionContext
         const holding = this.callRecorder()?.makeOnce({ identity, run, answerOf: () => undefined }) ?? run();
         return holding.catch((error: unknown) => this.#log.warn('HOLD_NOT_SAVED', { call, error }));
       },
+      reportCost: (actual) => this.#reportCost(actual, name),
     };
+  }
+
+  override reportCost(actual: unknown): Promise<void> {
+    return this.#reportCost(actual, undefined);
+  }
+
+  #reportCost(actual: unknown, named: string | undefined): Promise<void> {
+    const { permits = [], charges = [] } = this.#job;
+    const estimates = permits.filter(({ limit }) => charges.some((charge) => charge.limit === limit));
+    const limits = reportedLimits(this.name, estimates, named);
+    const cost = readReportedCost(this.name, actual);
+    const costs = (this.#costs ??= new CostReports(charges, this.#parts.correctCost));
+    const { steps } = this.#owner;
+    const step = this.currentStep();
+    if (cost === undefined) return Promise.resolve();
+    if (steps && !step) steps.reportCost((answerCount) => costs.report(limits, answerCount, cost));
+    else costs.report(limits, step ?? 0, cost);
+    return costs.saving ?? Promise.resolve();
+  }
+
+  /** Resolves when the store has the execution's actual cost, which is 0 if the handler was not called. Never rejects. */
+  saveCosts(wasCalled: boolean): Promise<void> | undefined {
+    const { charges } = this.#job;
+    if (charges && !wasCalled) (this.#costs ??= new CostReports(charges, this.#parts.correctCost)).refund();
+    return this.#costs?.saving;
   }
 
   override enqueue<In, Out, Result>(

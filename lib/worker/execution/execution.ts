@@ -104,9 +104,12 @@ export class Execution implements Stages, ContextOwner {
    * holds a lock. The returned promise also covers what the outcome needs from the database, and never rejects.
    */
   #cleanUp({ isFailure, handler }: RunEnd): Promise<unknown> | undefined {
-    const { hooks, context, decision, retryDeadline, once } = this.#parts;
+    const { hooks, context, decision, retryDeadline, once, call } = this.#parts;
     hooks?.close();
-    const cleaning = context.cleanUp();
+    const deferred = context.cleanUp();
+    // A higher cost must be stored before the outcome lets the next job start. The cleanups may report a cost too.
+    const saveCosts = (): Promise<void> | undefined => context.saveCosts(call.wasInvoked);
+    const cleaning = this.job.charges ? (deferred?.then(saveCosts) ?? saveCosts()) : deferred;
     const reading = once
       ? once.lift(decision.isOpen && context.snoozeMs !== undefined && !!handler && 'result' in handler)
       : isFailure && decision.isOpen

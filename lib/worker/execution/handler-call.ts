@@ -44,6 +44,8 @@ export interface CallParts {
 }
 
 export class HandlerCall {
+  /** False if the execution has ended before the handler, for example because the job has expired. */
+  wasInvoked = false;
   /** Why the handler must stop. Only the first abort sets this. */
   abortReason: RatchetAbort | undefined;
   /**
@@ -164,6 +166,7 @@ export class HandlerCall {
       if (obstacle) throw ratchetError('STEPS_UNSUPPORTED', 'A job with recorded steps', obstacle);
       context.payload = payload;
       once?.noteCall();
+      this.wasInvoked = true;
       // An undo replays the handler in any case.
       outcome.setStarted(!runner.steps?.isUndoing);
       return runner.enclose(() => handler.invoke(payload, context));

@@ -24,12 +24,14 @@ import { inOwnContext } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
+import { CostCorrections } from './cost-corrections.js';
 import { DifferingNumbers } from './differing-numbers.js';
 import { FreedPermits } from './freed-permits.js';
 import { HeldBacklog } from './held-backlog.js';
 import { IgnoredLimits } from './ignored-limits.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
+import { refundsOf } from '../../store/rules/budgets.js';
 import { declaredScopes } from '../../store/rules/keys.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { TwinQueues } from './twin-queues.js';
@@ -68,6 +70,7 @@ export class NodeLimits {
   readonly reserved: ReservedJobs;
   readonly ignored: IgnoredLimits;
   readonly held: HeldBacklog;
+  readonly costs: CostCorrections;
   /** Undefined until a limit has a circuit breaker. */
   breakers: Breakers | undefined;
   /** Undefined without the module option `context.tenant`. */
@@ -106,6 +109,7 @@ export class NodeLimits {
     if (field !== undefined) this.twins = new TwinQueues(store, this.#limited, field);
     this.ignored = new IgnoredLimits(parts);
     this.held = new HeldBacklog(clock, this.#limited);
+    this.costs = new CostCorrections(parts);
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
     const differing = overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
@@ -222,8 +226,9 @@ export class NodeLimits {
     this.#freed.add(permits);
   }
 
-  /** Notes that a claimed job will not start. If the job is the trial of a breaker, the next trial may start at once. */
+  /** Notes that a claimed job will not start, and so costs nothing. If the job is the trial of a breaker, the next trial may start at once. */
   notStarted(job: ClaimedJob): void {
+    for (const refund of refundsOf(job)) void this.costs.add(refund);
     const definition = job.isTrial && this.#limited.get(job.name);
     if (definition) this.breakers?.watch(job, definition)?.ended();
   }
@@ -243,6 +248,7 @@ export class NodeLimits {
    */
   stop(): void {
     this.#stop.abort();
+    this.costs.stop();
   }
 
   /** Implements `ctx.limit().hold()`: no job with this key starts under the limit for `forMs` milliseconds. */

@@ -279,6 +279,13 @@ export class JobSteps {
     else report();
   }
 
+  /** Works like `log` for a call of `ctx.reportCost`. `report` gets the number of results that the handler had received at that call. */
+  reportCost(report: (answerCount: number) => void): void {
+    const { answerCount } = this.#replay.calls.turns;
+    // An undo only repeats the handler's code, whose costs are known.
+    if (!this.isUndoing) this.log(() => report(answerCount));
+  }
+
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
     this.hasCalledStep = true;
     return this.#call('step', givenName, options, 'step', (request) => {

@@ -225,6 +225,23 @@ export const SECTIONS: Sections = {
         'The jobs that one admission has started under one rate. The starts of a key are numbered, so two rows give the number of starts in a window.',
       parts: { bucket: 'Set until that bucket has confirmed that the handlers were called.' },
     },
+    limit_cost: {
+      about:
+        'The costs under one key of a rate with a cost. A row has the sum for one two-hundredth of the window, so the number of rows does not depend on the number of jobs.',
+      parts: {
+        slot_ms: 'When that part of the window begins, in milliseconds since 1970.',
+        at: 'The latest start or report. The whole sum counts for one window from this time.',
+        buckets: 'The buckets that have yet to confirm that the handlers were called.',
+      },
+    },
+    limit_waiter: {
+      about:
+        'The first job that does not fit into one key of a rate with a cost. Later jobs must leave its cost free. A row counts only while its job waits.',
+      parts: {
+        check_at: 'When an admission will check the job again. The row stops counting 5 seconds later.',
+        lines: 'The key queues that were last skipped for this key. A lower cost wakes them.',
+      },
+    },
     limit_breaker: {
       about: 'The state of each circuit breaker that has had a failure.',
       parts: {

@@ -8,6 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
+import { withoutCosts } from '../../../jobs/rules/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import {
   type Admissions,
@@ -19,8 +20,8 @@ import {
   laterPosition,
   type Quota,
   runsSameJobs,
-  UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
+import { chargesOf, UNCONFIRMED_MS } from '../../../store/rules/budgets.js';
 import { isSuspect } from '../../../store/rules/claims.js';
 import {
   isFairRound,
@@ -52,7 +53,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const emptyReply = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
   const bucket = data.cluster.bucket(ref);
   const nowMs = now.getTime();
-  if (bucket?.contender) confirmStarts(bucket.contender, new Set(request.uncalledIds), nowMs);
+  if (bucket?.contender) confirmStarts(data, bucket.contender, new Set(request.uncalledIds), nowMs);
   if (!bucket || !mayClaim) return { ...emptyReply, nextDueInMs: undefined, pendingInMs: undefined };
   const unlimited = claimableStreams(data.jobs, ref);
   let pendingMs = Math.min(...unlimited.map(({ jobs }) => jobs.first?.scheduledAt.getTime() ?? Infinity));
@@ -77,23 +78,30 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const { breakers } = data.limits;
   breakers.noteEndedTrials((trial) => data.jobs.held(trial) !== undefined, now);
   const search = new CandidateSearch(data, request, now);
-  let choice = search.choose(() => rivalsOf(data, own, now));
-  for (
-    let round = 1;
-    round < MAX_ROUNDS && choice.chosen.length === 0 && choice.leftPermits.size > 0;
-    round += 1
-  )
+  let choice: Admissions<QueuedCandidate>;
+  let needsSearch: boolean;
+  let round = 0;
+  do {
     choice = search.choose(() => rivalsOf(data, own, now));
+    for (const budget of choice.weighing?.changed ?? []) data.limits.budgets.saveWait(budget);
+    needsSearch = search.needsAnotherRound(choice);
+    round += 1;
+  } while (needsSearch && round < MAX_ROUNDS);
   const { chosen, cutOff, hadPermits } = choice;
 
   const served = { atMs: nowMs, id: newId() };
   let counted = false;
-  const claimed = chosen.map(({ job: { job }, started }) => {
+  const claimed = chosen.map(({ job: { job, spender }, started }) => {
     const { wokenInARow, queues } = data.limits;
     const queue = queues.of(job);
     const permits = job.state.limits?.turns ?? [];
-    const start = { jobId: job.id, atMs: nowMs, isConfirmed: false };
+    const charges = spender && chargesOf(spender, nowMs);
+    const start = { jobId: job.id, atMs: nowMs, isConfirmed: false, charges };
     own.starts.push(start);
+    for (const charge of charges?.filter(({ cost }) => cost > 0) ?? []) {
+      data.limits.budgets.add({ ...charge, amount: charge.cost }, nowMs, job.id);
+      counted = true;
+    }
     for (const permit of permits) {
       counted = data.limits.countStart(permit, search.declared(permit.limit), start) || counted;
       wokenInARow.set(permit.limit, isResumed(job) ? (wokenInARow.get(permit.limit) ?? 0) + 1 : 0);
@@ -106,7 +114,9 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
       if (open) breakers.beginTrial(permit.limit, open, claim);
       isTrial ||= open !== undefined;
     }
-    return isTrial ? { ...claim, isTrial } : claim;
+    return isTrial || charges
+      ? { ...claim, ...(isTrial && { isTrial }), ...(charges && { charges }) }
+      : claim;
   });
 
   const hasLeftPermits = search.leftPermits.size > 0;
@@ -119,7 +129,9 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   else if (missedOffer) own.reservedUntilMs = nowMs + RESERVE_MS;
   if (pendingMs <= nowMs && (own.reservedUntilMs ?? 0) > nowMs) pendingMs = own.reservedUntilMs ?? pendingMs;
 
-  const nextMs = hadPermits ? nowMs : Math.min(search.nextMs, hasLeftPermits ? nowMs + RECHECK_MS : Infinity);
+  // After the last round, further budgets may hide jobs that could start.
+  const hasMore = hadPermits || (needsSearch && !!choice.weighing?.spent.size);
+  const nextMs = hasMore ? nowMs : Math.min(search.nextMs, hasLeftPermits ? nowMs + RECHECK_MS : Infinity);
   return { ...emptyReply, claimed, cutOff, counted, nextDueInMs: inMs(nextMs), pendingInMs: inMs(pendingMs) };
 }
 
@@ -127,10 +139,17 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
  * Confirms the start times of the jobs whose handlers the bucket has called by now. The current time is a safe value,
  * because the real start cannot have been later.
  */
-function confirmStarts(contender: Contender, uncalledIds: ReadonlySet<string>, nowMs: number): void {
-  for (const start of contender.starts)
-    if (!uncalledIds.has(start.jobId))
-      Object.assign(start, { atMs: Math.min(nowMs, start.atMs + UNCONFIRMED_MS), isConfirmed: true });
+function confirmStarts(
+  data: MemoryData,
+  contender: Contender,
+  uncalledIds: ReadonlySet<string>,
+  nowMs: number,
+): void {
+  for (const start of contender.starts) {
+    if (uncalledIds.has(start.jobId)) continue;
+    Object.assign(start, { atMs: Math.min(nowMs, start.atMs + UNCONFIRMED_MS), isConfirmed: true });
+    for (const charge of start.charges ?? []) data.limits.budgets.confirm(charge, start.jobId, nowMs);
+  }
   contender.starts = contender.starts.filter(({ isConfirmed }) => !isConfirmed);
 }
 
@@ -187,7 +206,6 @@ class CandidateSearch extends LimitSearch {
         ? [dueJobs(data.jobs, { ...request, suspect: false }, this.max, now).map(dueJobOf), findRivals()]
         : [[], []];
     const choice = chooseAdmissions(request, { nowMs: now.getTime(), queues, unlimited, rivals });
-    for (const id of choice.leftPermits) this.leftPermits.add(id);
     for (const rival of choice.leftTo.flatMap((job) => job.rivals ?? [])) rival.offeredAtMs ??= now.getTime();
     return choice;
   }
@@ -250,7 +268,12 @@ class CandidateSearch extends LimitSearch {
     // A gate groups the queues that wait for the same permit, and stores when that permit becomes free. Check all gates
     // that are due, and one more. That gate's time may be wrong if it was computed by a node with different limit
     // settings.
-    for (const gate of stream.gates) if (gates.push(gate) && gate.atMs > this.now.getTime()) break;
+    // A budget is only checked when its time has come, because only a choice can tell whether a job fits.
+    for (const gate of stream.gates) {
+      const isDue = gate.atMs <= this.now.getTime();
+      if (isDue || !gate.isForBudget) gates.push(gate);
+      if (!isDue) break;
+    }
     let hasUnparked = false;
     for (const gate of gates) {
       const head = gate.queues.first?.head;
@@ -282,12 +305,16 @@ class CandidateSearch extends LimitSearch {
       isOrdered && first && data.limits.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
     const count = this.countToRead(quotas, rank);
     const isFair = isFairRound(permits, data.limits.wokenInARow);
+    const hasBudget = quotas.some(({ budget }) => budget);
     const found: QueuedCandidate[] = [];
     for (const { job, atMs } of queue.jobs) {
       if (atMs > now.getTime()) break;
       if (!passesOnlyFilter(job, request)) continue;
       const { state } = job;
-      const isLikeHead = !isOrdered || job === head || isDeepStrictEqual(state.limits?.turns, permits);
+      const isLikeHead =
+        !isOrdered ||
+        job === head ||
+        isDeepStrictEqual(withoutCosts(state.limits?.turns), withoutCosts(permits));
       const mayStart =
         state.status === 'pending' && state.scheduledAt <= now && (request.suspect || !isSuspect(state));
       if (mayStart && isLikeHead && canRunJob(data, request, job)) {
@@ -295,15 +322,26 @@ class CandidateSearch extends LimitSearch {
         const since = laterPosition(due, queue.served);
         const first =
           isResumed(job) && goesFirst({ ...due, isOrdered, wasQueueServed: since !== due }, isFair);
-        found.push({ ...due, job, since, quotas, goesFirst: first, isSuspect: isSuspect(state) });
+        const spender = hasBudget
+          ? this.spenderOf(quotas, {
+              jobId: job.id,
+              claimSeq: state.claimSeq,
+              queue: queue.id,
+              priority: job.priority,
+              sinceMs: since.atMs,
+              permits: state.limits?.turns,
+              isResumed: isResumed(job),
+            })
+          : undefined;
+        found.push({ ...due, job, since, quotas, spender, goesFirst: first, isSuspect: isSuspect(state) });
       }
       if (isStrict || found.length === count) break;
     }
     return found;
   }
 
-  #quotasOf({ state }: MemoryJob): Quota[] {
-    return this.quotasOf(state.limits?.turns ?? []);
+  #quotasOf(job: MemoryJob): Quota[] {
+    return this.quotasOf(job.state.limits?.turns ?? [], isResumed(job));
   }
 }
 

@@ -8,7 +8,7 @@
  * permit. A claim then checks each missing permit only once, however many queues are waiting.
  */
 import type { PriorityRank } from '../../../jobs/definition/priority.js';
-import type { Permit } from '../../../jobs/rules/permits.js';
+import { type Permit, withoutCosts } from '../../../jobs/rules/permits.js';
 import {
   byPosition,
   laterPosition,
@@ -16,6 +16,7 @@ import {
   type Position,
   type Quota,
 } from '../../../store/rules/admission.js';
+import { isResumedJob } from '../../../store/rules/budgets.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
 import type { JobTable } from '../job-table.js';
@@ -60,6 +61,7 @@ export interface ListedQueue extends Position {
  */
 interface Gate {
   readonly id: string;
+  readonly isForBudget: boolean;
   atMs: number;
   readonly queues: SortedList<ListedQueue>;
 }
@@ -87,6 +89,7 @@ export class QueueStream {
     if (!quota) return this.ready.add(listed);
     const gate = this.#gatesById.get(quota.id) ?? {
       id: quota.id,
+      isForBudget: quota.kind === 'cost',
       atMs: 0,
       queues: new SortedList(compareListed),
     };
@@ -103,7 +106,13 @@ export class QueueStream {
     if (gate?.queues.size === 0 && this.#gatesById.delete(gate.id)) this.gates.delete(gate);
   }
 
-  updateGateTime(gate: Gate, { freeAtMs = 0 }: Quota): void {
+  /** Lets the next search check the queues that wait for this quota. */
+  openGate(id: string): void {
+    const gate = this.#gatesById.get(id);
+    if (gate) this.updateGateTime(gate, {});
+  }
+
+  updateGateTime(gate: Gate, { freeAtMs = 0 }: Pick<Quota, 'freeAtMs'>): void {
     this.gates.delete(gate);
     gate.atMs = freeAtMs;
     this.gates.add(gate);
@@ -207,7 +216,7 @@ export class KeyQueues {
           job.job.version + versionMark,
           lane,
           job.priority,
-          limits.turns,
+          withoutCosts(limits.turns),
           isResumed(job),
         ]);
     const queue = this.byId.get(id) ?? { id, jobs: new SortedList<Entry>(byPosition), failed: new Set() };
@@ -233,12 +242,8 @@ export function blockerOf({ failed: [failed], jobs: { first } }: KeyQueue): Memo
   return failed ?? (first?.job.state.status === 'paused' ? first.job : undefined);
 }
 
-/**
- * True if the job's next execution continues earlier work: the job was suspended (for example by a sleep), or has
- * started to run its compensations.
- */
 export function isResumed({ steps, state }: MemoryJob): boolean {
-  return !!steps?.hasWaited || state.undo === 'begun';
+  return isResumedJob(steps?.hasWaited, state);
 }
 
 function compareListed(one: ListedQueue, other: ListedQueue): number {

@@ -7,15 +7,17 @@ import type { Permit, QueueRule } from '../../../jobs/rules/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
-import { type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
+import type { Start } from '../../../store/rules/admission.js';
+import { isStillWaiting, UNCONFIRMED_MS } from '../../../store/rules/budgets.js';
 import { LimitView, type StoredKey, type StoredLimit } from '../../../store/rules/limit-view.js';
-import { startableJobs } from '../../../store/limits/startable-jobs.js';
+import { needsOf, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND } from '../../../store/jobs/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 import { BreakerTable } from './breaker-table.js';
-import { blockerOf, KeyQueues, limitKeyId } from './key-queues.js';
+import { BudgetTable } from './budget-table.js';
+import { blockerOf, isResumed, KeyQueues, limitKeyId } from './key-queues.js';
 
 export interface MemoryLimit extends StoredLimit {
   /** The values that were set for single keys, by key. */
@@ -46,11 +48,12 @@ export class LimitTable extends LimitView {
   /** For each limit, how many suspended jobs in a row have resumed since a new job last started. */
   readonly wokenInARow = new Map<string, number>();
   readonly breakers = new BreakerTable();
+  readonly budgets = new BudgetTable();
   kept: KeptPermits[] = [];
   readonly #holders = new Map<string, Set<string>>();
 
   constructor(
-    jobs: JobTable,
+    private readonly jobs: JobTable,
     private readonly cluster: ClusterTable,
     private readonly clock: () => Date,
   ) {
@@ -83,6 +86,12 @@ export class LimitTable extends LimitView {
     return this.starts.get(limitKeyId(limit, rateKey))?.list ?? [];
   }
 
+  protected costsOf({ limit, rateKey }: Permit) {
+    const { entries, waiter, queues } = this.budgets.get(limit, rateKey);
+    const isWaiting = waiter && isStillWaiting(waiter, this.jobs.get(waiter.jobId)?.state, this.now);
+    return { entries, queues, waiter: isWaiting ? waiter : undefined };
+  }
+
   protected seatsOf(permit: Permit): { jobId: string; keptUntil?: Date }[] {
     const kept = this.#keptOf(permit).map(({ id, until }) => ({ jobId: id, keptUntil: until }));
     return [...this.holdersOf(permit.limit, permit.key).map((jobId) => ({ jobId })), ...kept];
@@ -93,16 +102,15 @@ export class LimitTable extends LimitView {
   }
 
   /**
-   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate. If the rate is
+   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate that counts starts. If the rate is
    * overridden at run time, starts are still kept long enough for the rate in the code. That rate applies again when
    * the override is cleared.
    */
   countStart(permit: Permit, declared: DeclaredLimit | undefined, start: Start): boolean {
     const { limit, rateKey } = permit;
     const rate = this.numbersAt(permit, declared)?.rateLimit;
-    if (!declared || !rate) return false;
-    const rates = [rate, this.numbersOf(declared).rateLimit, declared.rateLimit];
-    const keepMs = Math.max(...rates.map((one) => one?.durationMs ?? 0)) + UNCONFIRMED_MS;
+    if (!declared || !rate || declared.hasCost) return false;
+    const keepMs = this.longestWindowMs(rate, declared) + UNCONFIRMED_MS;
     const list = this.starts.get(limitKeyId(limit, rateKey))?.list ?? [];
     list.push(start);
     list.splice(
@@ -154,7 +162,13 @@ export class LimitTable extends LimitView {
       if (entry.job === job || ahead.length === MAX_BEHIND) break;
       ahead.push(entry.job);
     }
-    return this.reasonOf(limits, ahead, limits.order === 'held' ? blockerOf(queue)?.id : undefined);
+    const { id, priority, scheduledAt } = job;
+    return this.reasonOf(
+      { id, priority, scheduledAt, isResumed: isResumed(job) },
+      limits,
+      ahead,
+      limits.order === 'held' ? blockerOf(queue)?.id : undefined,
+    );
   }
 
   /**
@@ -178,9 +192,10 @@ export class LimitTable extends LimitView {
           const quotas = (limits?.turns ?? []).flatMap((permit) =>
             this.quotas(permit, declaredOf(permit.limit)),
           );
-          for (const { id, capacity } of quotas) free.set(id, capacity);
+          const costOf = (name: string) =>
+            isResumed(job) ? 0 : limits?.turns.find(({ limit }) => limit === name)?.cost;
           const isLanePaused = this.cluster.pausedLanes.has(lane);
-          const needs = { count: 1, permits: quotas.map(({ id }) => id) };
+          const needs = { count: 1, ...needsOf(quotas, costOf, free) };
           return { job, ...needs, priority: job.priority, dueMs: ageMs(scheduledAt, now), isLanePaused };
         });
     });

@@ -11,6 +11,7 @@ import {
   type AdmissionRequest,
   type BreakerChange,
   type BreakerReport,
+  type CostCorrection,
   type DeclaredLimit,
   type HeldPermit,
   type LimitChange,
@@ -21,7 +22,7 @@ import {
   LimitStore,
   type QueuedEntry,
 } from '../../../store/limits/limit-store.js';
-import { isFull, MAX_WAITING_READ, needsOneOf } from '../../../store/rules/admission.js';
+import { isFull, MAX_WAITING_READ, needsOneOf, quotaId } from '../../../store/rules/admission.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
 import {
   countedKeysOf,
@@ -90,6 +91,7 @@ export class MemoryLimits extends LimitStore {
       for (const [permit, { list, keepMs }] of starts)
         if ((list.at(-1)?.atMs ?? 0) + keepMs < now.getTime()) starts.delete(permit);
       this.#table.breakers.deleteExpired(now);
+      this.#table.budgets.deleteExpired(now.getTime());
       if (hasChanged) queues.relistAll();
     });
   }
@@ -139,6 +141,17 @@ export class MemoryLimits extends LimitStore {
 
   override hold(name: string, key: string, forMs: number): Promise<void> {
     return this.session.run((now) => this.#table.hold(name, key, now.getTime() + forMs));
+  }
+
+  override correctCosts(corrections: readonly CostCorrection[]): Promise<readonly number[]> {
+    const { budgets, queues } = this.#table;
+    return this.session.run((now) =>
+      corrections.map((correction) => {
+        const id = quotaId('cost', correction.limit, correction.rateKey);
+        if (correction.amount < 0) for (const stream of queues.streams.values()) stream.openGate(id);
+        return budgets.add(correction, now.getTime());
+      }),
+    );
   }
 
   override reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]> {
@@ -201,10 +214,10 @@ export class MemoryLimits extends LimitStore {
 
   override removeTenant(tenant: string): Promise<number> {
     return this.session.run(() => {
-      const { byName, holdsMs, starts, breakers, queues, kept } = this.#table;
+      const { byName, holdsMs, starts, budgets, breakers, queues, kept } = this.#table;
       let count = 0;
       for (const [name, { declared, changedKeys }] of byName)
-        for (const map of [changedKeys, holdsMs, starts, breakers.byId]) {
+        for (const map of [changedKeys, holdsMs, starts, budgets.byId, breakers.byId]) {
           const prefix = map === changedKeys ? '' : limitKeyId(name, '');
           for (const id of map.keys())
             if (id.startsWith(prefix + scopedKey(tenant)) || (declared.perTenant && id === prefix + tenant))

@@ -44,6 +44,7 @@ import {
 } from './key-queues.js';
 import { changeKeys, hintsOf, type LimitDocument, limitsOf, type QueueHint } from './limit-documents.js';
 import { LimitStates } from './limit-states.js';
+import { saveWaiters } from './mongo-budgets.js';
 import { vetoOfNewStops } from './new-stops.js';
 import { applyOverrides, PENDING_OVERRIDES } from './pending-overrides.js';
 import { Reservation } from './reservations.js';
@@ -295,9 +296,15 @@ export class Admitter {
         unlimited,
         rivals,
       });
-      for (const id of choice.leftPermits) search.leftPermits.add(id);
+      const needsSearch = search.needsAnotherRound(choice);
+      await saveWaiters(database, states, choice.weighing?.changed ?? []);
+      for (const id of choice.weighing?.overdueQueues ?? []) this.#toMark.set(id, undefined);
       await noteOffers(database, [...new Set(choice.leftTo.flatMap(({ rivalIds }) => rivalIds ?? []))], now);
-      if (choice.chosen.length > 0 || choice.leftPermits.size === 0 || round === MAX_ROUNDS) return choice;
+      if (!needsSearch) return choice;
+      if (round < MAX_ROUNDS) continue;
+      // Further budgets may hide jobs that could start.
+      if (choice.weighing?.spent.size) search.nextMs = now.getTime();
+      return choice;
     }
   }
 
@@ -310,7 +317,12 @@ export class Admitter {
   ): Promise<Partial<AdmissionAnswer>> {
     const { database } = this;
     const fitting = withinBytes(
-      choice.chosen.map(({ job, started }) => ({ ...job.job, started, hasMore: job.hasMore })),
+      choice.chosen.map(({ job, started }) => ({
+        ...job.job,
+        started,
+        hasMore: job.hasMore,
+        spender: job.spender,
+      })),
     );
     const cutOff = choice.cutOff || fitting.length < choice.chosen.length;
     await freeExpiredSeatsAndTrials(database, states);
@@ -358,7 +370,11 @@ export class Admitter {
     if (reservation.hasStarts) this.#unconfirmed.push(reservation);
     const claimed = jobs
       .flatMap(({ _id }) => rows.get(_id) ?? [])
-      .map((job) => ({ ...toClaimedJob(job, now), ...(reservation.isTrial(job._id) && { isTrial: true }) }));
+      .map((job) => {
+        const charges = reservation.chargesOf(job._id);
+        const isTrial = reservation.isTrial(job._id);
+        return { ...toClaimedJob(job, now), ...(isTrial && { isTrial }), ...(charges && { charges }) };
+      });
     return { ...won.ownership, claimed, cutOff, counted: reservation.hasStarts };
   }
 

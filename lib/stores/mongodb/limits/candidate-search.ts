@@ -10,15 +10,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/rules/features.js';
-import type { Permit } from '../../../jobs/rules/permits.js';
+import { type Permit, withoutCosts } from '../../../jobs/rules/permits.js';
 import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
-import {
-  type Candidate,
-  goesFirst,
-  laterPosition,
-  type Quota,
-  UNCONFIRMED_MS,
-} from '../../../store/rules/admission.js';
+import { type Candidate, goesFirst, laterPosition, type Quota } from '../../../store/rules/admission.js';
+import { type Spender, UNCONFIRMED_MS } from '../../../store/rules/budgets.js';
 import { isSuspect } from '../../../store/rules/claims.js';
 import { LimitSearch, POLL_MS, RECHECK_MS, servesWork } from '../../../store/rules/limit-search.js';
 import { ONE_BATCH, readAll } from '../commands.js';
@@ -31,6 +26,7 @@ import {
   groupOf,
   IN_HINT_ORDER,
   isOrderedQueue,
+  isResumedStream,
   type Move,
   type QueuedJob,
   readFirstJobs,
@@ -135,7 +131,7 @@ export class CandidateSearch extends LimitSearch {
         break;
       }
       this.hasDueQueues = true;
-      const quotas = this.quotasOf(hint.turns);
+      const quotas = this.#quotasOf(hint);
       // A permit that all queues of the group need is checked once, so those queues are not parked for it.
       const ofGroup = quotas.filter(isOfGroup);
       wanted = Math.min(this.maxJobs(quotas), ...ofGroup.map(({ capacity }) => capacity));
@@ -210,7 +206,7 @@ export class CandidateSearch extends LimitSearch {
         this.#checkAgainIn(RECHECK_MS);
         return [];
       }
-      const quotas = this.quotasOf(hint.turns);
+      const quotas = this.#quotasOf(hint);
       const count = this.countToRead(quotas, index < MAX_DEEP_QUEUES ? index + 1 : Infinity);
       const needsMore = !strict && (count > 1 || !isDescribed || !this.#mayStart(head));
       const isDeep = needsMore || this.#request.only !== undefined;
@@ -222,13 +218,19 @@ export class CandidateSearch extends LimitSearch {
       if (jobs.length === 0 && hint.isOvertaking) this.#noteWrongHint(hint);
       const startable = jobs.slice(0, count).filter((job) => this.#mayStart(job));
       const shared = { quotas, hasMore: jobs.length > count };
-      return startable.length > 0 ? [startable.map((job) => ({ ...this.#rank(job, hint), ...shared }))] : [];
+      return startable.length > 0
+        ? [startable.map((job) => ({ ...this.#rank(job, hint, quotas), ...shared }))]
+        : [];
     });
   }
 
   #isDescribed(job: QueuedJob, { stream, turns: permits }: QueueHint): boolean {
     const isDue = job.scheduledAt <= this.states.now;
-    return isDue && streamOf(job) === stream && isDeepStrictEqual(job.limits?.turns, permits);
+    return (
+      isDue &&
+      streamOf(job) === stream &&
+      isDeepStrictEqual(withoutCosts(job.limits?.turns), withoutCosts(permits))
+    );
   }
 
   #mayStart(job: QueuedJob): boolean {
@@ -243,7 +245,8 @@ export class CandidateSearch extends LimitSearch {
     const { bucket, handlers, suspect } = this.#request;
     const { passedOver = [] } = this.searcher;
     const shared = { keyQueueMs: { $lte: this.#nowMs }, ...onlyFilter(this.#request) };
-    const samePermits = isOrdered(head) && { 'limits.turns': { $size: permits.length, $all: permits } };
+    const $all = withoutCosts(permits).map(($elemMatch) => ({ $elemMatch }));
+    const samePermits = isOrdered(head) && { 'limits.turns': { $size: permits.length, $all } };
     if (isStrict) return { ...shared, ...samePermits };
     return {
       ...shared,
@@ -261,7 +264,11 @@ export class CandidateSearch extends LimitSearch {
     };
   }
 
-  #rank(job: QueuedJob, { served, turns: permits }: QueueHint): Omit<QueuedCandidate, 'quotas' | 'hasMore'> {
+  #rank(
+    job: QueuedJob,
+    { served, turns: permits }: QueueHint,
+    quotas: readonly Quota[],
+  ): Omit<QueuedCandidate, 'quotas' | 'hasMore'> {
     const due = {
       id: job._id,
       priority: job.priority,
@@ -271,7 +278,20 @@ export class CandidateSearch extends LimitSearch {
     const since = laterPosition(due, served);
     const facts = { ...due, isOrdered: isOrdered(job), wasQueueServed: since !== due };
     const first = isResumed(job) && goesFirst(facts, this.searcher.isFairRound?.(permits) ?? false);
-    return { ...due, job, since, goesFirst: first, isSuspect: isSuspect(job) };
+    const spender = quotas.some(({ budget }) => budget)
+      ? this.#spenderOf(job, since.atMs, quotas)
+      : undefined;
+    return { ...due, job, since, spender, goesFirst: first, isSuspect: isSuspect(job) };
+  }
+
+  #spenderOf(job: QueuedJob, sinceMs: number, quotas: readonly Quota[]): Spender {
+    const { _id: jobId, claimSeq, keyQueue: queue, priority, limits } = job;
+    const facts = { jobId, claimSeq, queue, priority, sinceMs };
+    return this.spenderOf(quotas, { ...facts, permits: limits?.turns, isResumed: isResumed(job) });
+  }
+
+  #quotasOf({ turns: permits, stream }: QueueHint): Quota[] {
+    return this.quotasOf(permits, this.hasSpentBudgets && isResumedStream(stream));
   }
 
   /** Returns the hints of the queues that have a job which the request's `only` names. */

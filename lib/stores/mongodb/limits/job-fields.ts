@@ -4,6 +4,7 @@
  */
 import type { Permit } from '../../../jobs/rules/permits.js';
 import { orderedPositionMs } from '../../../store/rules/admission.js';
+import { isResumedJob } from '../../../store/rules/budgets.js';
 import type { JobState } from '../../../store/rules/job-state.js';
 
 export interface LimitFields {
@@ -53,9 +54,8 @@ export function isOrdered({ limits }: Pick<JobState, 'limits'>): boolean {
   return limits !== undefined && limits.order !== 'none';
 }
 
-/** True if the job's next execution continues earlier work, after a wait or with its compensations. */
-export function isResumed({ hasWaited, undo }: Pick<Job, 'hasWaited'> & Pick<JobState, 'undo'>): boolean {
-  return hasWaited === true || undo === 'begun';
+export function isResumed(job: Pick<Job, 'hasWaited'> & Parameters<typeof isResumedJob>[1]): boolean {
+  return isResumedJob(job.hasWaited, job);
 }
 
 /** Returns the fields of a job with limits after it has changed to `state`. */
@@ -79,7 +79,7 @@ export function keptSeats({ seats }: LimitFields, forMs: number | undefined, now
 }
 
 function positionOf(job: Job, state: JobState): { keyQueue: string; keyQueueMs: number } | undefined {
-  const { status, limits, lane, priority, undo, executions, scheduledAt } = state;
+  const { status, limits, lane, priority, executions, scheduledAt } = state;
   const first = limits?.turns[0];
   const wasUnblocked = job.status === 'failed' && job.keyQueue === undefined;
   const blocks = limits?.order === 'held' && (status === 'paused' || (status === 'failed' && !wasUnblocked));
@@ -89,6 +89,6 @@ function positionOf(job: Job, state: JobState): { keyQueue: string; keyQueueMs: 
     return { keyQueue: limitKeyId(first), keyQueueMs: status === 'failed' ? -Infinity : positionMs };
   }
   const permits = limits.turns.map(({ limit, key, rateKey }) => [limit, key, rateKey]);
-  const kind = [job.name, job.version, lane, priority, isResumed({ hasWaited: job.hasWaited, undo })];
+  const kind = [job.name, job.version, lane, priority, isResumedJob(job.hasWaited, state)];
   return { keyQueue: JSON.stringify([...kind, permits]), keyQueueMs: scheduledAt.getTime() };
 }

@@ -6,6 +6,7 @@
  */
 import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/rules/features.js';
+import { withoutCosts } from '../../../jobs/rules/permits.js';
 import { byPosition } from '../../../store/rules/admission.js';
 import { duplicatesOf, ONE_BATCH, ownValue, readAll, tolerate, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
@@ -33,7 +34,18 @@ const IN_QUEUE_ORDER = { keyQueue: 1, keyQueueMs: 1, _id: 1 } as const;
 export const IN_HINT_ORDER = { group: 1, atMs: 1, tie: 1 } as const;
 const QUEUED_FIELDS = [
   ...['revision', 'name', 'version', 'priority', 'lane', 'status', 'scheduledAt', 'claimSeq', 'executions'],
-  ...['crashes', 'limits', 'undo', 'hasWaited', 'bytes', 'keyQueue', 'keyQueueMs', 'changedQueue', 'seats'],
+  ...[
+    'failures',
+    'crashes',
+    'limits',
+    'undo',
+    'hasWaited',
+    'bytes',
+    'keyQueue',
+    'keyQueueMs',
+    'changedQueue',
+    'seats',
+  ],
 ] as const;
 export const QUEUED_PROJECTION = Object.fromEntries(QUEUED_FIELDS.map((field) => [field, 1]));
 
@@ -143,6 +155,11 @@ export function streamOf(job: QueuedJob): string {
   const { lane, priority, name, version, limits: { turns: permits = [] } = {} } = job;
   const limits = permits.map(({ limit, key, rateKey }) => [limit, key === '', rateKey === '']);
   return JSON.stringify([lane, priority, name, version, isResumed(job), limits, reservedFor(permits)]);
+}
+
+/** True if the first jobs of the stream's queues continue after a wait. */
+export function isResumedStream(stream: string): boolean {
+  return (JSON.parse(stream) as unknown[])[4] === true;
 }
 
 export function groupOf(stream: string, gate: Gate | undefined): string {
@@ -302,7 +319,7 @@ async function describeQueues(
       priority,
       name,
       version,
-      turns: permits,
+      turns: withoutCosts(permits),
       isOvertaking: overtaking.has(id),
     });
   }

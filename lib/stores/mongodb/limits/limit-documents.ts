@@ -3,6 +3,7 @@ import type { Collection, UpdateFilter } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/definition/priority.js';
 import type { Permit } from '../../../jobs/rules/permits.js';
 import type { Start } from '../../../store/rules/admission.js';
+import type { BudgetWait, CostEntry } from '../../../store/rules/budgets.js';
 import type { StoredKey, StoredLimit } from '../../../store/rules/limit-view.js';
 import { duplicatesOf } from '../commands.js';
 import type { Database } from '../database.js';
@@ -20,9 +21,13 @@ export interface LimitKeyDocument extends StoredKey {
   readonly _id: string;
   readonly limit: string;
   readonly key: string;
-  /** Every write of `starts` or `breaker` sets a new value, and only applies if the value is still the one that it has read. */
+  /** Every write of `starts`, `costs` or `breaker` sets a new value, and only applies if the value is still the one that it has read. */
   readonly revision?: string | undefined;
   readonly starts?: readonly StoredStarts[] | undefined;
+  /** Replaces `starts` if the rate has a cost. A node of 0.4.0 neither reads nor changes this field. */
+  readonly costs?: readonly CostEntry[] | undefined;
+  /** Only decides the order of jobs, so its writes are not conditional. */
+  readonly wait?: BudgetWait | undefined;
   /** After this time, the document may be deleted unless it has `changed` or a running trial. */
   readonly keepUntilMs: number;
 }
@@ -76,7 +81,7 @@ export const limitKeysOf = (database: Database): Collection<LimitKeyDocument> =>
   database.collection('limit_key');
 export const hintsOf = (database: Database): Collection<QueueHint> => database.collection('key_queue');
 
-export type KeyChange = Pick<LimitKeyDocument, 'starts' | 'breaker' | 'heldUntilMs'> & {
+export type KeyChange = Pick<LimitKeyDocument, 'starts' | 'costs' | 'breaker' | 'heldUntilMs'> & {
   readonly keepUntilMs?: number | undefined;
 };
 

@@ -6,6 +6,7 @@
 import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import { holdKeyOf, type Permit } from '../../../jobs/rules/permits.js';
 import type { Start } from '../../../store/rules/admission.js';
+import { isStillWaiting } from '../../../store/rules/budgets.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { LimitView } from '../../../store/rules/limit-view.js';
 import { findByIds, ONE_BATCH } from '../commands.js';
@@ -103,16 +104,26 @@ export class LimitStates extends LimitView {
     return starts;
   }
 
+  protected costsOf({ limit, rateKey }: Permit) {
+    const { costs: entries = [], wait } = this.key(limit, rateKey);
+    return { entries, queues: wait?.queues ?? [], waiter: wait?.waiter };
+  }
+
   async #loadKeys(ids: readonly string[]): Promise<void> {
     const documents = await findByIds(limitKeysOf(this.database), ids);
-    const trialIds = documents.flatMap(({ breaker }) => breaker?.trial?.id ?? []);
-    const trialJobs = new Map((await readHeads(this.database, trialIds)).map((job) => [job._id, job]));
-    for (const document of documents) {
+    const jobIds = documents.flatMap(({ breaker, wait }) =>
+      [breaker?.trial?.id ?? [], wait?.waiter?.jobId ?? []].flat(),
+    );
+    const jobs = new Map((await readHeads(this.database, jobIds)).map((job) => [job._id, job]));
+    for (const stored of documents) {
+      const { waiter, queues = [] } = stored.wait ?? {};
+      const isOver = waiter && !isStillWaiting(waiter, jobs.get(waiter.jobId), this.now);
+      const document = isOver ? { ...stored, wait: { queues } } : stored;
       this.update(document);
       const { breaker } = document;
       if (!breaker?.trial) continue;
       // A trial is reserved before its job is claimed, so a trial that seemed to have ended may be running by now.
-      const job = trialJobs.get(breaker.trial.id);
+      const job = jobs.get(breaker.trial.id);
       const isRunning = job !== undefined && isHeld(job, breaker.trial.claimSeq);
       const endedAtMs = isRunning ? undefined : (breaker.trial.endedAtMs ?? this.now.getTime());
       const corrected = { ...document, breaker: { ...breaker, trial: { ...breaker.trial, endedAtMs } } };

@@ -10,6 +10,7 @@ import {
   type AdmissionRequest,
   type BreakerChange,
   type BreakerReport,
+  type CostCorrection,
   type DeclaredLimit,
   type HeldPermit,
   type LimitChange,
@@ -34,6 +35,7 @@ import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
 import { type LimitKey, limitKeyId } from './job-fields.js';
+import { correctCosts } from './mongo-budgets.js';
 import { LimitStates } from './limit-states.js';
 import { declareQueues, forgetQueues } from './queue-rules.js';
 import { FIRST_HINTS, headsOf, readFirstJobs, REFRESH_BATCH, refreshHints } from './key-queues.js';
@@ -169,6 +171,10 @@ export class MongoLimits extends LimitStore {
       const update = { $set: { limit, key }, $max: { heldUntilMs, keepUntilMs: heldUntilMs } };
       await limitKeysOf(database).updateOne({ _id: limitKeyId({ limit, key }) }, update, { upsert: true });
     });
+  }
+
+  override correctCosts(corrections: readonly CostCorrection[]): Promise<readonly number[]> {
+    return this.database.request('record', () => correctCosts(this.database, corrections));
   }
 
   override reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]> {
@@ -359,7 +365,7 @@ export class MongoLimits extends LimitStore {
     const { limit, key, breaker: numbers } = report;
     const _id = limitKeyId(report);
     for (;;) {
-      const stored = await limitKeysOf(database).findOne({ _id }, { projection: { starts: 0 } });
+      const stored = await limitKeysOf(database).findOne({ _id }, { projection: { starts: 0, costs: 0 } });
       const nowMs = database.now.getTime();
       const { breaker, change } = applyReport(stored?.breaker, report, nowMs) ?? {};
       if (!breaker) return undefined;

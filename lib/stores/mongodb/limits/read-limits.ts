@@ -9,12 +9,12 @@ import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo } from '../../../store/limits/limit-store.js';
 import { byPosition } from '../../../store/rules/admission.js';
 import { countedKeysOf, jobCounter, rankLimitKeys, type WhichKeys } from '../../../store/rules/limit-keys.js';
-import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
+import { needsOf, type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND } from '../../../store/jobs/waiting-for.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
-import { isOrdered, limitKeyId } from './job-fields.js';
+import { isOrdered, isResumed, limitKeyId } from './job-fields.js';
 import { firstJobsOf, type QueuedJob, readFirstJobs } from './key-queues.js';
 import { hintsOf, limitKeysOf } from './limit-documents.js';
 import { LimitStates } from './limit-states.js';
@@ -31,6 +31,9 @@ interface DueJobs {
   readonly lane: string;
   readonly priority: PriorityRank;
   readonly limits: JobPermits;
+  /** The permits of the oldest job, with its costs. All jobs of the group are taken to cost as much. */
+  readonly firstPermits: readonly Permit[];
+  readonly isResumed: boolean;
   readonly count: number;
   readonly id: string;
   readonly scheduledAt: Date;
@@ -41,7 +44,7 @@ export type StartableJobs = DueJobs & ReadyJobs;
 /** Returns why each of the jobs waits, by id. Jobs that are not in a key queue have no entry. */
 export async function readWaitingFor(
   database: Database,
-  jobs: readonly Pick<JobHead, '_id' | 'keyQueue' | 'keyQueueMs' | 'limits'>[],
+  jobs: readonly JobHead[],
 ): Promise<Map<string, WaitingForLimit | undefined>> {
   const queueIds = [...new Set(jobs.flatMap(({ keyQueue }) => keyQueue ?? []))];
   if (queueIds.length === 0) return new Map();
@@ -59,7 +62,8 @@ export async function readWaitingFor(
   ]);
   const queues = Map.groupBy(fronts, ({ keyQueue }) => keyQueue);
   const reasons = new Map<string, WaitingForLimit | undefined>();
-  for (const { _id, keyQueue, keyQueueMs: atMs = 0, limits } of jobs) {
+  for (const asked of jobs) {
+    const { _id, keyQueue, keyQueueMs: atMs = 0, limits, priority, scheduledAt } = asked;
     if (keyQueue === undefined || !limits) continue;
     const front = queues.get(keyQueue) ?? [];
     const position = front.findIndex((job) => job._id === _id);
@@ -68,7 +72,8 @@ export async function readWaitingFor(
       byPosition({ id: job._id, atMs: job.keyQueueMs ?? 0 }, { id: _id, atMs }) < 0;
     const ahead = position < 0 ? front.filter(isEarlier) : front.slice(0, position);
     const jobsAhead = ahead.map((job) => ({ id: job._id, scheduledAt: job.scheduledAt }));
-    reasons.set(_id, states.reasonOf(limits, jobsAhead, blockerOf(heads.get(keyQueue))));
+    const own = { id: _id, priority, scheduledAt, isResumed: isResumed(asked) };
+    reasons.set(_id, states.reasonOf(own, limits, jobsAhead, blockerOf(heads.get(keyQueue))));
   }
   return reasons;
 }
@@ -110,11 +115,12 @@ export async function readStartable(
   });
   const withPermits = ready.map((group) => {
     const quotas = group.limits.turns.flatMap((permit) => states.quotas(permit, declaredOf(permit.limit)));
-    for (const { id, capacity } of quotas) free.set(id, capacity);
+    const costOf = (name: string) =>
+      group.isResumed ? 0 : group.firstPermits.find(({ limit }) => limit === name)?.cost;
     const dueMs = states.now.getTime() - group.scheduledAt.getTime();
     return {
       ...group,
-      permits: quotas.map(({ id }) => id),
+      ...needsOf(quotas, costOf, free),
       dueMs,
       isLanePaused: pausedLanes.includes(group.lane),
     };
@@ -220,14 +226,28 @@ async function readDueJobs(database: Database): Promise<{ groups: DueJobs[]; isC
     priority: '$priority',
     limits: '$limits',
   };
-  const oldest = { $min: { scheduledAt: '$scheduledAt', id: '$_id' } };
+  const facts = ['hasWaited', 'undo', 'failures', 'crashes', 'executions'].map((field) => [
+    field,
+    `$${field}`,
+  ]);
+  const job = { ...Object.fromEntries(facts), limits: '$stored' } as object;
+  const oldest = { $min: { scheduledAt: '$scheduledAt', id: '$_id', job } };
   const pipeline = [
     { $match: { queue: 'limited', scheduledAt: { $lte: now } } },
     { $limit: MAX_COUNTED_JOBS },
+    { $set: { stored: '$limits' } },
+    { $unset: ['limits.turns.cost', 'limits.waitedIn'] },
     { $group: { _id: kind, count: { $sum: 1 }, oldest } },
     { $replaceWith: { $mergeObjects: ['$_id', '$oldest', { count: '$count' }] } },
   ];
-  const groups = await database.jobs.aggregate<DueJobs>(pipeline, { ...ONE_BATCH, hint: 'queue' }).toArray();
+  const rows = await database.jobs
+    .aggregate<DueJobs & { job: Parameters<typeof isResumed>[0] }>(pipeline, { ...ONE_BATCH, hint: 'queue' })
+    .toArray();
+  const groups = rows.map(({ job: first, ...group }): DueJobs => ({
+    ...group,
+    firstPermits: first.limits?.turns ?? [],
+    isResumed: isResumed(first),
+  }));
   if (groups.reduce((sum, { count }) => sum + count, 0) < MAX_COUNTED_JOBS) return { groups, isCut: false };
   // A huge queue must not hide the other queues.
   const known = new Set(groups.map(({ keyQueue }) => keyQueue));
@@ -240,7 +260,14 @@ async function readDueJobs(database: Database): Promise<{ groups: DueJobs[]; isC
   );
   for (const { _id: id, limits, ...head } of heads.values())
     if (limits && head.status === 'pending' && head.scheduledAt <= now)
-      groups.push({ ...head, limits, id, count: 1 });
+      groups.push({
+        ...head,
+        limits,
+        id,
+        count: 1,
+        firstPermits: limits.turns,
+        isResumed: isResumed({ ...head, limits }),
+      });
   return { groups, isCut: true };
 }
 

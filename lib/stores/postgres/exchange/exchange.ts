@@ -25,7 +25,7 @@ import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.j
 import { withReceiptFence } from '../sql/receipt-fence.js';
 import { insertRow, insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
 import { outputOrders } from '../key-order/stored-orders.js';
-import { permitFields } from '../sql/stored-permits.js';
+import { costsText, permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql/statements.js';
 import { checkPart, claimPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
@@ -334,7 +334,7 @@ export function exchangeParameters(
     keepMs: () => sparseArray(sent, ({ keepPermitsMs }) => keepPermitsMs),
     outages: () => sparseArray(sent, ({ outage }) => outage),
     turns: () =>
-      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${limits.turns.length > 0 ? `${permitFields(limits, limits)},` : ''}"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
+      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${limits.turns.length > 0 ? `${permitFields(limits, limits)},` : ''}"costs":${costsText(limits) ?? 'null'},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
     successors: () =>
       `{${sent.flatMap(({ id, successor: next }) => (next ? `"${id}":${insertRow(next.job, 0, `,"chain_id":"${next.chainId}"`)}` : [])).join()}}`,
     only: () => request.only,

@@ -21,7 +21,8 @@ import {
   LIMIT_COLUMNS,
   withOwnKey,
 } from '../sql/job-columns.js';
-import { withOutputOrders } from '../sql/stored-extras.js';
+import { hasCosts } from '../sql/permit-sql.js';
+import { withExtra, withOutputOrders } from '../sql/stored-extras.js';
 import { PERMIT_COLUMNS_TYPED } from '../sql/stored-permits.js';
 import { columnsOf } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
@@ -177,8 +178,9 @@ function sentToWait(schema: string): string {
      set status = case when j.pause_requested then ${STATUS.paused} when t.line is null then ${STATUS.pending} else ${STATUS.waiting} end, pause_requested = false, bucket = null, begun_at = null,
          claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
          line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns,
+         metadata = case when t.costs is not null then ${withExtra('j.metadata', 'costs', 't.costs')} else j.metadata end,
          scheduled_at = j.scheduled_at + case when j.executions = (j.begun_at is not null)::int then t.delay_ms else 0 end * interval '1 millisecond'
-    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${PERMIT_COLUMNS_TYPED}, delay_ms float8)
+    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${PERMIT_COLUMNS_TYPED}, delay_ms float8, costs jsonb)
    where j.id = any (array[l.id]) and l.kind = ${TO_WAIT}
 ),
 `;
@@ -212,7 +214,9 @@ function waitingAndUndoneJobs(schema: string, now: string): string {
          waits = true, woken = null, outage_since = null,
          scheduled_at = case when j.woken then ${now}
                              else coalesce((select min(w.until) from ${schema}.step_wait w where w.job_id = j.id), ${NEVER_DUE}) end,
-         progress = coalesce(l.progress::jsonb, j.progress), metadata = l.metadata, executions = j.executions + l.counts
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts,
+         metadata = case when j.failures + j.crashes > 0 and ${hasCosts('j')}
+                         then ${withExtra('l.metadata', 'waitedIn', 'j.executions + l.counts')} else l.metadata end
     from locked l where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
   returning j.id, l.seq, j.executions, l.begun_at
 ),

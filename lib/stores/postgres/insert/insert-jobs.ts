@@ -13,7 +13,7 @@ import { orderOfText } from '../key-order/value-order.js';
 import { requireGeneration } from '../sql/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/definition/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../sql/job-columns.js';
-import { PERMIT_COLUMNS_TYPED, permitFields } from '../sql/stored-permits.js';
+import { costsText, PERMIT_COLUMNS_TYPED, permitFields } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql/statements.js';
 import { STATUS } from '../sql/job-codes.js';
@@ -333,7 +333,7 @@ function fieldsOf(
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
-  const metadata = metadataWithOrders(job.metadata, payloadOrder);
+  const metadata = metadataWithOrders(job.metadata, payloadOrder, job.limits && costsText(job.limits));
   if (metadata !== undefined) row += `,"metadata":${metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${permitFields(job, job.limits)}`;

@@ -22,8 +22,10 @@ export const ORDER_FIELDS = [
   'progressOrder',
   'resultOrder',
   'resultGaps',
-  // This is not an order, but must not leave the store either. See `withRunOptions`.
+  // These are not orders, but must not leave the store either. See `withRunOptions`, `costsText` and `JobPermits.waitedIn`.
   'runOptions',
+  'costs',
+  'waitedIn',
 ] as const;
 
 export type OrderField = (typeof ORDER_FIELDS)[number];
@@ -35,12 +37,16 @@ const EXTRAS_START = `{"${EXTRAS_KEY}":{"`;
 /** The jobs of one call usually share their metadata, which is then examined only once. */
 let lastMetadata: { readonly text: string; readonly fields: string } | undefined;
 
-/** Returns the metadata to store for a new job. The metadata and the result are JSON text. */
+/** Returns the metadata to store for a new job. The metadata, the costs and the result are JSON text. */
 export function metadataWithOrders(
   metadata: string | undefined,
   payloadOrder: string | undefined,
+  costs?: string,
 ): string | undefined {
-  const fields = field('payloadOrder', payloadOrder) + (metadata === undefined ? '' : fieldsFor(metadata));
+  const fields =
+    (costs === undefined ? '' : `,"costs":${costs}`) +
+    field('payloadOrder', payloadOrder) +
+    (metadata === undefined ? '' : fieldsFor(metadata));
   if (fields === '') return metadata;
   const orders = fields.slice(1);
   if (metadata?.startsWith(EXTRAS_START))

@@ -20,14 +20,17 @@
  *    its limit is not ordered, the job is put into a separate queue for this purpose.
  * 7. The numbers of one key are a row of `limit_key`, which is read by primary key, and only if the limit has such rows.
  * 8. Behind an old snapshot, admissions share cursors that skip the dead index entries (`place_cursors`).
+ * 9. Under a rate with a cost, `weigh_costs` refuses the jobs that do not fit, and `charge_costs` follows in the same statement.
  */
 import { jsonText } from '../../../jobs/values/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
+import type { ClaimedJob, CostCharge } from '../../../store/queue/exchange.js';
 import { runsSameJobs } from '../../../store/rules/admission.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../sql/claimed-job.js';
 import { requireGeneration } from '../sql/generation.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement } from '../sql/statements.js';
+import { splitPermit } from '../sql/stored-permits.js';
 
 const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 1000`;
 
@@ -35,24 +38,35 @@ const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 
  * Calls the SQL function `admit`. The outer query must not read jobs from the tables, because its snapshot is older
  * than the snapshots inside the function.
  */
-const admitJobs = (schema: string, name: string, trials: string): ReturnType<MakeStatement> => ({
+const admitJobs = (schema: string, name: string, more: string): ReturnType<MakeStatement> => ({
   name,
   text: `
 select a.bucket_status as status, a.counted, a.cut_off, a.busy, ${inMs('a.next_at')} as due, ${inMs('a.pending_at')} as pending,
-       (select ${claimedJobs(claimedJob('a.large_payloads -> j.id::text'), 'a.clock')} from unnest(a.jobs) j) as jobs${trials}
+       (select ${claimedJobs(claimedJob('a.large_payloads -> j.id::text'), 'a.clock')} from unnest(a.jobs) j) as jobs${more}
   from ${schema}.admit($1::float8, $2::uuid, $3::int, $4::smallint[], $5::timestamptz[], $6::int, $7::int, $8::text[], $9::int[],
          $10::jsonb, $11::float8, $12::boolean, $13::boolean, $14::uuid[]) a
  where ${requireGeneration(schema)}`,
 });
 
-const admitWithoutBreakers: MakeStatement = (schema) => admitJobs(schema, 'ratchet-admit', '');
+const trialsColumn = (schema: string): string =>
+  `,\n       case when a.jobs is not null then ${schema}.begin_trials($10::jsonb -> 'breakers', a.jobs)::text end as trials`;
 
-const admitWithBreakers: MakeStatement = (schema) =>
-  admitJobs(
-    schema,
-    'ratchet-admit-trials',
-    `,\n       case when a.jobs is not null then ${schema}.begin_trials($10::jsonb -> 'breakers', a.jobs)::text end as trials`,
-  );
+const chargesColumn = (schema: string): string =>
+  `,\n       ${schema}.charge_costs($2::uuid, a.clock, a.jobs, a.large_payloads -> 'charges', $10::jsonb -> 'uncalled')::text as charges`;
+
+const ADMIT = {
+  plain: (schema) => admitJobs(schema, 'ratchet-admit', ''),
+  trials: (schema) => admitJobs(schema, 'ratchet-admit-trials', trialsColumn(schema)),
+  costs: (schema) => admitJobs(schema, 'ratchet-admit-costs', chargesColumn(schema)),
+  both: (schema) =>
+    admitJobs(schema, 'ratchet-admit-trials-costs', trialsColumn(schema) + chargesColumn(schema)),
+} satisfies Record<string, MakeStatement>;
+
+function statementFor(limits: readonly DeclaredLimit[]): MakeStatement {
+  const hasBreaker = limits.some(({ breaker }) => breaker);
+  if (limits.some(({ hasCost }) => hasCost)) return hasBreaker ? ADMIT.both : ADMIT.costs;
+  return hasBreaker ? ADMIT.trials : ADMIT.plain;
+}
 
 interface AnswerRow {
   /** The status of the bucket, or null if this node no longer owns the bucket. */
@@ -65,6 +79,8 @@ interface AnswerRow {
   readonly jobs: string | null;
   /** The ids of the claimed jobs that are trials of a circuit breaker, as a JSON array. */
   readonly trials?: string | null;
+  /** The charges of the claimed jobs, as a JSON object by job id. */
+  readonly charges?: string | null;
 }
 
 /** The function `admit` copies a bucket's handlers and limits to its row in `contender` only when that row is missing. */
@@ -99,16 +115,27 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
     request.alone ?? false,
     request.only ?? null,
   ];
-  const statement = request.limits.some(({ breaker }) => breaker) ? admitWithBreakers : admitWithoutBreakers;
+  const statement = statementFor(request.limits);
   const [row] = await session.engine.loops.claim(() => [
     { statement: session.statement(statement), parameters },
   ]);
-  const { status, counted, cut_off: cutOff, busy, due, pending, jobs, trials } = row as unknown as AnswerRow;
+  const {
+    status,
+    counted,
+    cut_off: cutOff,
+    busy,
+    due,
+    pending,
+    jobs,
+    trials,
+    charges,
+  } = row as unknown as AnswerRow;
   const claimed = decodeClaimedJobs(jobs, bucket.lane, priorityBoostMs);
   if (trials) {
     const ids = JSON.parse(trials) as string[];
     for (const job of claimed) if (ids.includes(job.id)) Object.assign(job, { isTrial: true });
   }
+  const isCharged = !!charges && addCharges(claimed, charges);
   session.recentWrites.claimed(claimed);
   return {
     owned: status !== null,
@@ -116,11 +143,27 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
     paused: status === 'paused',
     claimed,
     cutOff: cutOff === true,
-    counted: counted === true,
+    counted: counted === true || isCharged,
     busy: busy === true,
     nextDueInMs: due === null ? undefined : Math.max(0, due),
     pendingInMs: pending ?? undefined,
   };
+}
+
+/** Gives the claimed jobs their charges. Returns true if any of them has cost something. */
+function addCharges(claimed: readonly ClaimedJob[], text: string): boolean {
+  const byJob = JSON.parse(text) as Record<
+    string,
+    (Omit<CostCharge, 'limit' | 'rateKey'> & { turn: string })[]
+  >;
+  for (const job of claimed) {
+    const charges = byJob[job.id]?.map(({ turn, ...charge }): CostCharge => {
+      const { limit, key: rateKey } = splitPermit(turn);
+      return { limit, rateKey, ...charge };
+    });
+    if (charges) Object.assign(job, { charges });
+  }
+  return claimed.some(({ charges }) => charges?.some(({ cost }) => cost > 0));
 }
 
 /**
@@ -136,6 +179,7 @@ function limitsText(limits: readonly DeclaredLimit[]): string {
 }
 
 function limitsJson(limits: readonly DeclaredLimit[]): object {
+  const costs = limits.flatMap(({ name, hasCost }) => (hasCost ? name : []));
   return {
     rules: limits.map(({ name, concurrency, rateLimit }) => ({
       name,
@@ -153,6 +197,7 @@ function limitsJson(limits: readonly DeclaredLimit[]): object {
     ),
     hashed_keys: true,
     breakers: scopesOf(limits),
+    costs: costs.length > 0 ? costs : undefined,
   };
 }
 

@@ -14,6 +14,7 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type {
   BreakerChange,
   BreakerReport,
+  CostCorrection,
   DeclaredLimit,
   LimitChange,
   LimitNumbers,
@@ -42,8 +43,8 @@ const noteChange = (schema: string, cte: string): string =>
  * Stores the limits that a node declares. `$1` is the clock offset, and `$2` is the limits as a JSON array. Nodes with
  * different handlers declare different jobs for the same limit, so the job names are merged.
  *
- * The statement also deletes unused limits and four kinds of expired rows: holds, breakers, permits of hung handlers, and job
- * starts that counted against a rate. If `$3` is true, the statement leaves out the limits whose rows are locked.
+ * The statement also deletes unused limits and expired rows: holds, breakers, permits of hung handlers, and the starts,
+ * costs and waiters of rates. If `$3` is true, the statement leaves out the limits whose rows are locked.
  */
 const upsertLimits: MakeStatement = (schema) => ({
   text: `
@@ -72,6 +73,16 @@ idle as (
 expired as (
   delete from ${schema}.kept_permit where ctid = any (array(
     select k.ctid from ${schema}.kept_permit k cross join clock c where k.until < least(c.now, clock_timestamp()) for update of k skip locked))
+),
+paid as (
+  delete from ${schema}.limit_cost where ctid = any (array(
+    select c.ctid from ${schema}.limit_cost c where c.keep_until < (select least(now, clock_timestamp()) from clock)
+     order by c.keep_until limit 50000 for update skip locked))
+),
+served as (
+  delete from ${schema}.limit_waiter where ctid = any (array(
+    select w.ctid from ${schema}.limit_waiter w where w.check_at < (select least(now, clock_timestamp()) from clock) - interval '1 minute'
+       for update skip locked))
 ),
 outrun as (
   delete from ${schema}.limit_start where ctid = any (array(
@@ -222,6 +233,23 @@ export async function holdLimit(
   await session.byWorker(upsertHold, [session.offsetMs, permitText(name, key), forMs]);
 }
 
+const applyCorrections: MakeStatement = (schema) => ({
+  text: `select ${schema}.correct_costs($1::float8, $2::jsonb)::text as slots`,
+});
+
+export async function correctCosts(
+  session: PostgresSession,
+  corrections: readonly CostCorrection[],
+): Promise<number[]> {
+  if (corrections.length === 0) return [];
+  const stored = corrections.map(({ limit, rateKey, ...change }) => ({
+    turn: permitText(limit, rateKey),
+    ...change,
+  }));
+  const [row] = await session.byWorker(applyCorrections, [session.offsetMs, jsonText(stored)]);
+  return JSON.parse(row?.['slots'] as string) as number[];
+}
+
 /** `$1` is the clock offset, and `$2` is the reports as a JSON array. */
 const applyReports: MakeStatement = (schema) => ({
   text: `select no, change from ${schema}.report_to_breakers($1::float8, $2::jsonb)`,
@@ -369,10 +397,15 @@ const REMOVAL_ROWS = 1_000;
  * Each statement deletes rows of the tenant `$1`, whose scoped keys start with `$2`. The character after the separator of
  * a scoped key is the space. One statement for each table keeps a removal from deadlocking with a breaker's report.
  */
-const DELETE_OF_TENANT = ['limit_key', 'limit_hold', 'limit_breaker', 'limit_start'].map(
-  (table): MakeStatement =>
-    (schema) => ({
-      text: `
+const DELETE_OF_TENANT = [
+  'limit_key',
+  'limit_hold',
+  'limit_breaker',
+  'limit_start',
+  'limit_cost',
+  'limit_waiter',
+].map((table): MakeStatement => (schema) => ({
+  text: `
 with changed as (
   delete from ${schema}.${table} where ctid = any (array(
     select t.ctid from ${schema}.limit_rule r join ${schema}.${table} t
@@ -380,8 +413,7 @@ with changed as (
         or (t.turn = r.name || E'\\t' || $1::text and r.declared -> 'perTenant' is not null) limit ${REMOVAL_ROWS})) returning 1),
 ${noteChange(schema, 'changed')}
 select 1 from changed`,
-    }),
-);
+}));
 
 /** Deletes the rows that still hold the keys of deleted jobs. The next admission restores each queue that has other jobs. */
 const deleteOrphanedKeys: MakeStatement = (schema) => ({

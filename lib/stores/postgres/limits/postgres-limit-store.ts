@@ -7,6 +7,7 @@ import { successorsOf } from '../control/workflows.js';
 import { admit } from './admit.js';
 import {
   changeLimit,
+  correctCosts,
   declareLimits,
   forgetQueues,
   holdLimit,
@@ -37,6 +38,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     forgetQueues: (names, unscopedNames = []) => forgetQueues(session, names, unscopedNames),
     waitingNames: (names) => waitingNames(session, names),
     hold: (name, key, forMs) => holdLimit(session, name, key, forMs),
+    correctCosts: (corrections) => correctCosts(session, corrections),
     declarationOf: (name) => findDeclared(session, name),
     queueFronts: (queues, tenant) => queueFronts(session, queues, tenant),
     successorsOf: (ids) => successorsOf(session, ids),

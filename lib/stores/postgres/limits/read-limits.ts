@@ -11,6 +11,7 @@ import type {
   LimitUse,
   QueuedEntry,
 } from '../../../store/limits/limit-store.js';
+import { budgetUse } from '../../../store/limits/budget-use.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import type { WhichKeys } from '../../../store/rules/limit-keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
@@ -23,6 +24,8 @@ import type { StoredDeclaration } from './change-limits.js';
 import {
   blockerOf,
   breakerScopeOf,
+  budgetFrom,
+  budgetOf,
   freeTimes,
   frontOf,
   limitOfPermit,
@@ -30,6 +33,7 @@ import {
   rateMaxOf,
   sharedPermit,
   permitHolders,
+  type StoredBudget,
 } from '../sql/limit-facts.js';
 import { orderedQueueId, orderedQueueIdOf, permitText } from '../sql/stored-permits.js';
 import type { Permit } from '../../../jobs/rules/permits.js';
@@ -156,6 +160,7 @@ select json_strip_nulls(to_json(f))::text as row from (
          case when r.has_key_numbers then (select nullif(count(*), 0) from ${schema}.limit_key k where ${isOfLimit('k.turn', 'r.name')}) end as "changedKeys",
          ${openedAtOf(schema, sharedPermit('r.name'))} as "openedAt",
          (select count(*) from ${schema}.limit_breaker b where b.is_open and ${isOfLimit('b.turn', 'r.name')} and b.turn <> ${sharedPermit('r.name')}) as "openKeys",
+         case when not ${isKeyed('rateLimit')} and r.declared -> 'perTenant' is null then ${budgetOf(schema, 'r', sharedPermit('r.name'), NOW)} end as budget,
          ${freeTimes(schema, 'r', [sharedPermit('r.name'), sharedPermit('r.name')], NOW, `case when not ${isKeyed('rateLimit')} then ${rateMaxOf('r')} end`)}
     from ${schema}.limit_rule r left join counts c on c.subject = r.name
    where $2::text is null or r.name = $2::text
@@ -168,6 +173,7 @@ interface UseRow extends LimitUse {
   readonly max?: number;
   readonly durationMs: number;
   readonly openedAt?: Date;
+  readonly budget?: StoredBudget;
 }
 
 interface LimitRow extends UseRow {
@@ -189,6 +195,7 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
       jobs,
       keyed,
       ...(row.declared.perTenant && { perTenant: true }),
+      ...(row.declared.hasCost && { hasCost: true }),
       concurrency: changed?.concurrency ?? concurrency,
       rateLimit: changed?.rateLimit ?? rateLimit,
       declared: { concurrency, rateLimit },
@@ -252,7 +259,8 @@ chosen as materialized (
 select json_strip_nulls(to_json(f))::text as row from (
   select substr(k.turn, length(${shared}) + 1) as key, k.running, k.waiting, k.approximate, k.is_idle,
          n.concurrency, n.rate_max as max, n.rate_ms as "durationMs", ${openedAtOf(schema, `nullif(k.turn, ${shared})`)} as "openedAt",
-         ${blockerOf(schema, orderedQueueIdOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', ratePermit], NOW)}
+         ${blockerOf(schema, orderedQueueIdOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', ratePermit], NOW)},
+         ${budgetOf(schema, 'r', ratePermit, NOW)} as budget
     from chosen k left join ${schema}.limit_rule r on r.name = $2::text left join ${schema}.limit_key n on n.turn = k.turn
 ) f order by f.running + f.waiting desc, f.is_idle, f.key collate "C"`,
   };
@@ -357,8 +365,9 @@ function changedOf({ concurrency, max, durationMs }: UseRow): LimitNumbers | und
   return (concurrency ?? rateLimit) ? { concurrency, rateLimit } : undefined;
 }
 
-function useOf({ running, waiting, approximate, heldUntil, nextFreeAt }: LimitUse): LimitUse {
-  return { running, waiting, approximate, heldUntil, nextFreeAt };
+function useOf({ running, waiting, approximate, heldUntil, nextFreeAt, budget }: UseRow): LimitUse {
+  const ofBudget = budget && budgetUse(budgetFrom(budget), nextFreeAt, new Date(budget.nowMs));
+  return { running, waiting, approximate, heldUntil, nextFreeAt, ...ofBudget };
 }
 
 async function read<Stored>(

@@ -133,6 +133,34 @@ create table if not exists "ratchet".stream (
 );
 create index if not exists stream_changes on "ratchet".stream (job_id, no) where changes is not null;
 
+create table if not exists "ratchet".limit_cost (
+  turn text collate "C" not null,
+  slot_ms bigint not null,
+  cost numeric not null,
+  at timestamptz not null,
+  keep_until timestamptz not null,
+  buckets uuid[] not null,
+  constraint limit_cost_pkey primary key (turn, slot_ms)
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
+create index if not exists limit_cost_kept on "ratchet".limit_cost (keep_until);
+create index if not exists limit_cost_unconfirmed on "ratchet".limit_cost (turn) where buckets <> '{}';
+
+create table if not exists "ratchet".limit_waiter (
+  turn text collate "C" not null,
+  job_id uuid not null,
+  claim_seq bigint not null,
+  line uuid not null,
+  cost numeric not null,
+  priority smallint not null,
+  since timestamptz not null,
+  check_at timestamptz not null,
+  lines uuid[] not null default '{}',
+  constraint limit_waiter_pkey primary key (turn)
+) with (fillfactor = 70);
+
+-- These steps of an admission get further results. Nodes only call "admit".
+drop function if exists "ratchet".choose_in_fair_order("ratchet".admission_state, boolean), "ratchet".claim_in_fair_order("ratchet".admission_state);
+
 -- <changed functions and views>
 
 create or replace trigger held_key_kept before delete on "ratchet".idempotency_key
@@ -147,7 +175,7 @@ begin
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
       join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
-                   ('DELETE', 'select, insert, update, delete on key_lock, inbox, signal_taken, stream')) g (held, what) on g.held = a.privilege_type
+                   ('DELETE', 'select, insert, update, delete on key_lock, limit_cost, limit_waiter, inbox, signal_taken, stream')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
 end

@@ -16,14 +16,18 @@ import {
 import {
   blockerOf,
   breakerScopeOf,
+  budgetFrom,
+  budgetOf,
   concurrencyOfKey,
   freeTimes,
   frontOf,
   limitOfPermit,
   openBreakerOf,
   permitHolders,
+  type StoredBudget,
 } from '../sql/limit-facts.js';
-import { decodePermits, QUEUE_ORDERS } from '../sql/stored-permits.js';
+import { costsToPay } from '../sql/stored-extras.js';
+import { decodePermits, QUEUE_ORDERS, type StoredCosts } from '../sql/stored-permits.js';
 import { isForDebounce, positionOf } from '../sql/permit-sql.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { reviveTimes } from '../sql/statements.js';
@@ -38,7 +42,8 @@ const NOW = askedAt('$1');
  */
 const waitingText = (schema: string): string => `
 with asked as materialized (
-  select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${positionOf('j')} as place
+  select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${positionOf('j')} as place, j.priority,
+         date_part('epoch', j.scheduled_at) * 1000 as "dueMs", ${costsToPay(schema, 'j')}::text as costs
     from ${schema}.job j where j.id = any ($2::uuid[]) and j.line is not null and not ${isAtWait('j', NOW)}
 ),
 held as materialized (
@@ -49,11 +54,12 @@ held as materialized (
      where j.kept_until is not null or j.id not in (select id from asked) group by turn) t
 )
 select json_strip_nulls(to_json(f))::text as facts from (
-  select a.id, a.line_order, a.turns, a.rate_turns, front.*,
+  select a.id, a.line_order, a.turns, a.rate_turns, a.priority, a."dueMs", a.costs, date_part('epoch', ${NOW}) * 1000 as "nowMs", front.*,
          case when a.line_order = ${QUEUE_ORDER.held} then ${blockerOf(schema, 'a.line')} end as "blockedBy",
          (select json_agg((select to_jsonb(s) || coalesce((select turns from held) -> t.turn, '{}') from (
                     select ${concurrencyOfKey(schema, 'r', 't.turn')} as concurrency, r.paused_at is not null as paused,
                            (select to_jsonb(o) from (${openBreakerOf(schema, breakerScopeOf('r'), ['t.turn', 't.rate_turn'], NOW)}) o) as breaker,
+                           ${budgetOf(schema, 'r', 't.rate_turn', NOW)} as budget,
                            ${freeTimes(schema, 'r', ['t.turn', 't.rate_turn'], NOW)}
                       from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfPermit('t.turn')}
                      where r.name is not null or ${isForDebounce('t.turn')}) s) order by t.no)
@@ -77,8 +83,14 @@ interface StoredWaits {
   readonly branches: readonly Omit<WaitBranch, 'branch'>[];
 }
 
-interface StoredFacts extends Omit<WaitingFacts, 'permits' | 'order'> {
-  readonly id: string;
+interface StoredFacts
+  extends
+    Omit<WaitingFacts, 'permits' | 'order' | 'job' | 'now'>,
+    Pick<WaitingFacts['job'], 'id' | 'priority'> {
+  readonly dueMs: number;
+  readonly nowMs: number;
+  /** JSON text. Absent if the job has nothing to pay. */
+  readonly costs?: string;
   readonly line_order: number;
   readonly turns: readonly string[];
   readonly rate_turns?: readonly string[];
@@ -86,7 +98,10 @@ interface StoredFacts extends Omit<WaitingFacts, 'permits' | 'order'> {
    * The state of each limit that the job must pass, in the same order as `turns`. An entry is null if no node has
    * declared that limit.
    */
-  readonly limits: readonly (Partial<PermitFacts> | null)[];
+  readonly limits: readonly (
+    | (Partial<Omit<PermitFacts, 'budget'>> & { readonly budget?: StoredBudget })
+    | null
+  )[];
 }
 
 /**
@@ -105,13 +120,22 @@ export async function whatJobsWaitFor(
     rows.map(({ facts }): [string, WaitingFor | undefined] => {
       const stored = JSON.parse(facts as string, reviveTimes) as StoredFacts | StoredWaits;
       if ('branches' in stored) return [stored.id, waitingAtStep(stored.branches)];
-      const permits = decodePermits(stored.turns, stored.rate_turns ?? null).map((permit, index) => ({
-        ...permit,
-        ...stored.limits[index],
-      }));
+      const { id, priority, dueMs, nowMs } = stored;
+      const costs = stored.costs === undefined ? undefined : (JSON.parse(stored.costs) as StoredCosts);
+      const permits = decodePermits(stored.turns, stored.rate_turns ?? null, costs).map((permit, index) => {
+        const { budget, ...state } = stored.limits[index] ?? {};
+        return { ...permit, ...state, budget: budget && budgetFrom(budget) };
+      });
+      const job = { id, priority, scheduledAt: new Date(dueMs), isResumed: !costs };
       return [
         stored.id,
-        waitingForOf({ ...stored, permits, order: QUEUE_ORDERS[stored.line_order] ?? 'none' }),
+        waitingForOf({
+          ...stored,
+          job,
+          now: new Date(nowMs),
+          permits,
+          order: QUEUE_ORDERS[stored.line_order] ?? 'none',
+        }),
       ];
     }),
   );

@@ -6,10 +6,11 @@
  */
 
 import { claimOrder, type PriorityRank } from '../../../jobs/definition/priority.js';
+import { extrasOf } from '../../../jobs/values/job-extras.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { restoreOrders } from '../key-order/stored-orders.js';
 import { ATTRIBUTE_COLUMNS } from './job-columns.js';
-import { decodePermits } from './stored-permits.js';
+import { decodePermits, type StoredCosts } from './stored-permits.js';
 
 type EncodedJob = [
   id: string,
@@ -147,7 +148,13 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     lastError: undefined,
     outageMs: undefined,
     limitKey: undefined,
-    permits: permits && decodePermits(permits, (rare?.at(-1) ?? null) as string[] | null),
+    permits:
+      permits &&
+      decodePermits(
+        permits,
+        (rare?.at(-1) ?? null) as string[] | null,
+        (extrasOf(metadata) as { costs?: StoredCosts } | undefined)?.costs,
+      ),
   };
   if (rare) fillRare(job, rare, nowUs);
   return restoreOrders(job);

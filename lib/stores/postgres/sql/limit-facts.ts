@@ -3,6 +3,8 @@
  * In the SQL, a `line` is the queue of jobs that wait for the same permits. A `turn` names a permit: the limit's name,
  * a tab, and a key.
  */
+import type { ShownBudget } from '../../../store/limits/budget-use.js';
+import { usedCost } from '../../../store/rules/budgets.js';
 import {
   breakerPermitOf,
   hasActiveTrial,
@@ -74,6 +76,28 @@ export function freeTimes(
   const rate = `coalesce(${ofKey(schema, ratePermit, 'rate_max')}, ${max}), coalesce(${ofKey(schema, ratePermit, 'rate_ms')}, ${rateMsOf(r)})`;
   return `${held} as "heldUntil",
   greatest(${held}, (select free_at from ${schema}.rate_room(${ratePermit}, ${rate}, ${now}))) as "nextFreeAt"`;
+}
+
+/** SQL condition: the rate of the row `r` of `limit_rule` has a cost. */
+export const hasCostRule = (r: string): string => `${r}.declared -> 'hasCost' is not null`;
+
+/** Returns SQL for the budget of a rate permit of the limit `r` as JSON, or null if that rate has no cost. `budgetFrom` reads the value. */
+export function budgetOf(schema: string, r: string, ratePermit: string, now: string): string {
+  const inMs = (time: string): string => `date_part('epoch', ${time}) * 1000`;
+  return `case when ${hasCostRule(r)} then (
+    select json_build_object('max', n.max, 'durationMs', n.ms, 'nowMs', ${inMs(now)},
+             'entries', (select coalesce(json_agg(json_build_object('slotMs', e.slot_ms, 'atMs', ${inMs('e.at')}, 'cost', e.cost, 'unconfirmed', e.buckets)), '[]')
+                           from ${schema}.limit_cost e where e.turn = ${ratePermit}),
+             'waiter', (select json_build_object('jobId', w.job_id, 'cost', w.cost, 'priority', w.priority, 'sinceMs', ${inMs('w.since')})
+                          from ${schema}.current_waiter(${ratePermit}, n.max, ${now}) w where w.job_id is not null))
+      from (select coalesce(${ofKey(schema, ratePermit, 'rate_max')}, ${rateMaxOf(r)}) as max,
+                   coalesce(${ofKey(schema, ratePermit, 'rate_ms')}, ${rateMsOf(r)}) as ms) n) end`;
+}
+
+export type StoredBudget = Omit<ShownBudget, 'used'> & { readonly nowMs: number };
+
+export function budgetFrom({ nowMs, ...budget }: StoredBudget): ShownBudget {
+  return { ...budget, used: usedCost(budget.entries, budget.durationMs, nowMs) };
 }
 
 /** Returns SQL for the scope of the breaker that the row `r` of `limit_rule` declares, or null. */

@@ -2,6 +2,7 @@
  * The SQL expressions for key queues and permits that the store's statements share with the functions in ../schema/.
  * Both must agree. For example, PostgreSQL uses a partial index only if a statement repeats the index's condition.
  */
+import { RATE_COST } from '../../../jobs/rules/features.js';
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import { TRIAL_REPORT_MS } from '../../../store/rules/breaker.js';
 import { QUEUE_ORDER, STATUS } from './job-codes.js';
@@ -31,6 +32,9 @@ export const RESERVED_PREFIX = `E'${FEATURE_LIMIT}\\t'`;
 
 /** SQL condition: the permit reserves a job. */
 export const isForFeature = (permit: string): string => `starts_with(${permit}, ${RESERVED_PREFIX})`;
+
+/** SQL condition: the job `j` has a rate with a cost. */
+export const hasCosts = (j: string): string => `(${RESERVED_PREFIX} || '${RATE_COST}') = any (${j}.turns)`;
 
 /** SQL for the `turn` of the breaker that applies to a job's permit. Null if `scope` is null. */
 export const breakerPermitOf = (scope: string, permit: string, ratePermit: string): string =>

@@ -15,6 +15,14 @@ export function withExtrasIn(metadata: string, extras: string): string {
               else jsonb_build_object('${EXTRAS_KEY}', ${extras} || jsonb_build_object('metadata', ${metadata})) end`;
 }
 
+/** Returns SQL for `metadata` with one field of its extras set to `value`. */
+export const withExtra = (metadata: string, field: OrderField, value: string): string =>
+  withExtrasIn(metadata, `${extrasIn(metadata)} || jsonb_build_object('${field}', ${value})`);
+
+/** Returns SQL for the costs of the live job `j` as a JSON object by limit, or null. A job that continues after a wait has none. */
+export const costsToPay = (schema: string, j: string): string =>
+  `case when ${j}.metadata #> '{${EXTRAS_KEY},costs}' is null then null when not ${schema}.is_resumed(${j}) then ${j}.metadata #> '{${EXTRAS_KEY},costs}' end`;
+
 /** Returns SQL for one of the orders in `metadata`, or null. */
 export const orderIn = (metadata: string, field: OrderField): string =>
   `(${metadata} #>> '{${EXTRAS_KEY},${field}}')`;

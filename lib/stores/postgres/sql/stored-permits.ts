@@ -4,7 +4,7 @@
  */
 import { hash } from 'node:crypto';
 import type { LimitOrder } from '../../../jobs/definition/limits.js';
-import type { JobPermits, Permit } from '../../../jobs/rules/permits.js';
+import { hasCost, type JobPermits, type Permit } from '../../../jobs/rules/permits.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 
 /**
@@ -76,10 +76,26 @@ export function permitFields(
   return `"line":"${queueId}","line_order":${QUEUE_ORDERS.indexOf(order)},"turns":${keys},"rate_turns":${rateKeys}`;
 }
 
-export function decodePermits(permits: readonly string[], ratePermits: readonly string[] | null): Permit[] {
+/**
+ * Returns the costs of a job as a JSON object by limit, or undefined if it has none. They are stored in the job's extras, because every
+ * release copies the metadata with the job, and replaces it together with the payload.
+ */
+export function costsText({ turns: permits }: JobPermits): string | undefined {
+  if (!hasCost(permits)) return undefined;
+  return JSON.stringify(Object.fromEntries(permits.map(({ limit, cost }) => [limit, cost])));
+}
+
+export type StoredCosts = Readonly<Record<string, number>>;
+
+export function decodePermits(
+  permits: readonly string[],
+  ratePermits: readonly string[] | null,
+  costs?: StoredCosts,
+): Permit[] {
   return permits.map((text, index) => {
     const { limit, key } = splitPermit(text);
-    return { limit, key, rateKey: ratePermits?.[index]?.slice(limit.length + 1) ?? key };
+    const permit = { limit, key, rateKey: ratePermits?.[index]?.slice(limit.length + 1) ?? key };
+    return costs && Object.hasOwn(costs, limit) ? { ...permit, cost: costs[limit] as number } : permit;
   });
 }
 

@@ -14,6 +14,7 @@ import {
   blockerOf,
   breakerScopeOf,
   concurrencyOf,
+  hasCostRule,
   heldUntil,
   holdPermitOf,
   limitOfPermit,
@@ -23,6 +24,7 @@ import {
   rateMsOf,
   permitHolders,
 } from '../sql/limit-facts.js';
+import { costsToPay } from '../sql/stored-extras.js';
 import { isForDebounce, positionOf, isInKeyQueue } from '../sql/permit-sql.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
@@ -106,7 +108,8 @@ const ruleOf = (permit: string, field: string, type = 'int'): string =>
 
 /**
  * Reads the first jobs that wait for each combination of limit keys, and the number of free permits. A permit id starts
- * with `c` for a concurrency limit and with `r` for a rate limit. The statement never joins two large CTEs, because
+ * with `c` for a concurrency limit and with `r` for a rate limit. All jobs of a group are taken to cost as much as the first.
+ * The statement never joins two large CTEs, because
  * some connections only allow nested loops.
  *
  * - `$1`: the clock offset.
@@ -134,7 +137,7 @@ const selectFronts: MakeStatement = (schema) => {
 with recursive rules as materialized (
   select $5::jsonb || coalesce(jsonb_object_agg(r.name, jsonb_build_object(
            'concurrency', ${concurrencyOf('r')}, 'max', ${rateMaxOf('r')}, 'ms', ${rateMsOf('r')}, 'paused', r.paused_at is not null,
-           'hasKeyNumbers', r.has_key_numbers, 'breaker', ${breakerScopeOf('r')})), '{}') as by_name,
+           'hasKeyNumbers', r.has_key_numbers, 'breaker', ${breakerScopeOf('r')}, 'hasCost', ${hasCostRule('r')})), '{}') as by_name,
          exists (select from ${schema}.limit_hold h where h.until > ${NOW}) as has_holds
     from ${schema}.limit_rule r
 ),
@@ -166,9 +169,10 @@ fronts as materialized (
     from reach l cross join lateral (
       select q.name, q.lane, q.priority, q.turns, coalesce(q.rate_turns, q.turns) as rate_turns, count(*) as seen, bool_or(q.no = 1) as has_head,
              max(q.jobs) = l.max_jobs as is_cut, (array_agg(q.id order by q.no))[1] as example_id,
+             (array_agg(q.costs order by q.no))[1] as costs,
              case when l.is_strict then (array_agg(q.scheduled_at order by q.no))[1] else min(q.scheduled_at) end as due_at
         from (select q.*, row_number() over () as no, count(*) over () as jobs from (
-                select j.id, j.name, j.lane, j.priority, j.status, j.scheduled_at, j.turns, j.rate_turns from ${schema}.job j
+                select j.id, j.name, j.lane, j.priority, j.status, j.scheduled_at, j.turns, j.rate_turns, ${costsToPay(schema, 'j')} as costs from ${schema}.job j
                  where j.line = l.line and ${isInKeyQueue('j')} and ${positionOf('j')} <= ${NOW}
                  order by j.line, ${positionOf('j')}, j.id limit l.max_jobs) q) q
        where q.status = ${STATUS.waiting} and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
@@ -179,9 +183,13 @@ free (permit, jobs) as (
           union all select unnest(j.turns), 1 from (${permitHolders(schema, NOW)}) j) t
    group by turn having min(taken) = 0
   union all
-  select 'r' || turn, case when (select true from ${schema}.limit_start s where s.turn = t.turn order by s.turn, s.last_no limit 1)
-                           then (select room from ${schema}.rate_room(turn, max, coalesce(${ownNumber('t.turn', 'rate_ms')}, ${ruleOf('turn', 'ms', 'float8')}), ${NOW})) else max end
-    from (select turn, coalesce(${ownNumber('t.turn', 'rate_max')}, ${ruleOf('turn', 'max')}) as max
+  select 'r' || turn, case when ${ruleOf('turn', 'hasCost', 'boolean')} then (
+                             select case when b.room < (${schema}.current_waiter(turn, max, ${NOW})).cost then 0 else greatest(b.room, 0) end
+                               from (select max - ${schema}.used_cost(turn, ms, ${NOW}) as room offset 0) b)
+                           when (select true from ${schema}.limit_start s where s.turn = t.turn order by s.turn, s.last_no limit 1)
+                           then (select room from ${schema}.rate_room(turn, max, ms, ${NOW})) else max end
+    from (select turn, coalesce(${ownNumber('t.turn', 'rate_max')}, ${ruleOf('turn', 'max')}) as max,
+                 coalesce(${ownNumber('t.turn', 'rate_ms')}, ${ruleOf('turn', 'ms', 'float8')}) as ms
             from (select distinct unnest(rate_turns) collate "C" as turn from fronts where ready > 0) t offset 0) t
    where max is not null
 )
@@ -190,7 +198,9 @@ select json_build_object(
     select line, name, lane, priority, seen, ready, example_id as "exampleId", is_strict as "isStrict", is_cut as "isCut", is_sampled as "isSampled",
            round(extract(epoch from ${NOW} - due_at) * 1000) as "dueMs",
            lane = any (array(select name from ${schema}.lane where paused_at is not null)) as "isLanePaused",
-           array(select 'c' || t from unnest(turns) t union all select 'r' || t from unnest(rate_turns) t) as permits
+           array(select 'c' || t from unnest(turns) t union all select 'r' || t from unnest(rate_turns) t) as permits,
+           (select coalesce(json_object_agg('r' || t, coalesce(costs -> ${limitOfPermit('t')}, '0')), '{}') from unnest(rate_turns) t
+             where ${ruleOf('t', 'hasCost', 'boolean')}) as costs
       from fronts) f),
   'free', (select coalesce(json_object_agg(permit, jobs), '{}') from free),
   'lastLine', (select line from sample where hops = ${MAX_SAMPLED_KEY_QUEUES}))::text as facts`,
@@ -215,9 +225,9 @@ export async function findStartable(
 
   const smallLaneJobs = Math.min(SMALL_LANE_JOBS, MAX_OLDEST_JOBS / asked.length);
   const oldestJobs = Math.ceil(Math.max(OLDEST_JOBS / asked.length, smallLaneJobs));
-  const rules = declared().map(({ name, concurrency, rateLimit }): [string, object] => [
+  const rules = declared().map(({ name, concurrency, rateLimit, hasCost }): [string, object] => [
     name,
-    { concurrency, max: rateLimit?.max, ms: rateLimit?.durationMs },
+    { concurrency, max: rateLimit?.max, ms: rateLimit?.durationMs, hasCost },
   ]);
   const [row] = await ask(session.statement(selectFronts), [
     session.offsetMs,

@@ -129,6 +129,34 @@ create table if not exists $schema$.stream (
 );
 create index if not exists stream_changes on $schema$.stream (job_id, no) where changes is not null;
 
+create table if not exists $schema$.limit_cost (
+  turn text collate "C" not null,
+  slot_ms bigint not null,
+  cost numeric not null,
+  at timestamptz not null,
+  keep_until timestamptz not null,
+  buckets uuid[] not null,
+  constraint limit_cost_pkey primary key (turn, slot_ms)
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
+create index if not exists limit_cost_kept on $schema$.limit_cost (keep_until);
+create index if not exists limit_cost_unconfirmed on $schema$.limit_cost (turn) where buckets <> '{}';
+
+create table if not exists $schema$.limit_waiter (
+  turn text collate "C" not null,
+  job_id uuid not null,
+  claim_seq bigint not null,
+  line uuid not null,
+  cost numeric not null,
+  priority smallint not null,
+  since timestamptz not null,
+  check_at timestamptz not null,
+  lines uuid[] not null default '{}',
+  constraint limit_waiter_pkey primary key (turn)
+) with (fillfactor = 70);
+
+-- These steps of an admission get further results. Nodes only call "admit".
+drop function if exists $schema$.choose_in_fair_order($schema$.admission_state, boolean), $schema$.claim_in_fair_order($schema$.admission_state);
+
 -- A function may call a function that comes later, and may rely on its caller's search path.
 set local check_function_bodies = off;
 
@@ -255,12 +283,15 @@ begin
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
+    if search.spent_budgets is not null then
+      a.limits := jsonb_set(a.limits, '{spent_budgets}', coalesce(a.limits -> 'spent_budgets', '{}') || search.spent_budgets);
+    end if;
     if search.left_permits is not null or search.left_rates is not null or search.left_trials is not null then
       has_left := true;
       a.full_permits := a.full_permits || coalesce(search.left_permits, '{}');
       a.spent_rates := a.spent_rates || coalesce(search.left_rates, '{}');
       if search.left_trials is not null then a := find_open_names(block_breakers(a, search.left_trials)); end if;
-    else
+    elsif search.spent_budgets is null then
       exit when not (search.has_moved_queues and a.has_rates);
       spent := find_spent_rates(a);
       a.next_at := spent.next_at;
@@ -291,6 +322,511 @@ begin
     select least(a.next_at, min(l.due_at)) into next_at from first_key_queues(a, 'later') l;
   end if;
 end
+$ratchet$;
+
+create or replace function $schema$.choose_in_fair_order(
+  a $schema$.admission_state, is_rival boolean, out places tid[], out beginning tid[], out rival_jobs jsonb,
+  out cut_off boolean, out more boolean, out next_at timestamptz, out lines uuid[], out line_rows tid[], out skip_until timestamptz[],
+  out left_permits jsonb, out left_rates jsonb, out left_trials text[], out winning_buckets uuid[], out idle_buckets uuid[],
+  out charges jsonb, out spent_budgets jsonb
+) language plpgsql as $ratchet$
+begin
+  with
+  -- Part 1: choose the key queues.
+  open_queues as materialized (
+    -- The first key queues of each stream, without the queues that need a permit which is used up.
+    select l.* from unnest(a.open_names, a.open_versions, a.open_counts) as n (name, version, most) cross join unnest(a.streams) as p
+     cross join lateral (
+       select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
+              l.ordered and permit_concurrency(a, l.turns[1]) is not distinct from 1 as is_strict, n.most,
+              -- A woken job could starve others if it waits in a loop, or if its key has more woken jobs than a claim takes.
+              l.resumed_after is not null
+                and not (a.is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first,
+              -- Jobs with an open breaker get no head start and share one priority, so that they take turns as the trial.
+              a.has_open_breakers and exists (select from open_breakers(a.breakers, l.turns, l.rate_turns)) as is_trial
+         from line l
+        where is_open_queue(a, l, n.name, n.version, p)
+        order by l.stream, l.due_at, l.head limit case when a.among is null then n.most end
+     ) l
+  ),
+  oldest as materialized (
+    -- A woken job counts as slightly older than the oldest job of its priority, whether or not that job has limits.
+    -- This CTE is only evaluated if there is a woken job.
+    select o.priority, least(o.since, (
+             select j.scheduled_at from job j
+              where j.status = 0 and j.crashes < 2 and j.lane = a.lane and j.priority = o.priority
+                and j.scheduled_at >= coalesce(a.floors[array_position(a.priorities, o.priority)], '-infinity')
+              order by j.lane, j.priority, j.scheduled_at, j.id limit 1)) - interval '1 microsecond' as at
+      from (select priority, min(since) as since from open_queues group by priority) o
+  ),
+  fronts as materialized (
+    -- The key queues from open_queues that come first in claim order.
+    select f.*, row_number() over () as rank from (
+      select l.* from (
+        select l.*, case when l.goes_first and not l.is_trial then (select o.at from oldest o where o.priority = l.priority) end as first_at,
+               case when l.is_trial then (select max(t.priority) from open_queues t where t.is_trial) end as trial_priority
+          from open_queues l offset 0
+      ) l
+       order by coalesce(l.trial_priority, l.priority) + priority_boost(a, coalesce(l.first_at, l.since)) desc,
+                coalesce(l.first_at, l.since), l.since, l.head
+       limit case when a.among is null then a.want end
+    ) f
+  ),
+
+  -- Part 2: find out how many permits each of these queues can get.
+  kind as materialized (
+    -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
+    -- time, and has no other limit.
+    select not a.has_rates and a.breakers is null and true <> all (a.paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple
+      from fronts f
+  ),
+  rated as materialized (
+    select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
+      from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where a.has_rates) t
+     cross join lateral rate_room(t.turn, permit_rate(a, t.turn), permit_window_ms(a, t.turn), a.clock) r
+  ),
+  needs as materialized (
+    -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
+    -- claimed ahead (needs_slot) if it has a rate limit, a breaker, or a concurrency limit without a key.
+    select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
+           ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
+           case when a.paused[t.no] then 0 else permit_concurrency(a, t.turn, t.no) - coalesce((a.running ->> t.turn)::int, 0) end as room,
+           permit_rate(a, t.rate_turn, t.no) is not null or (a.concurrencies[t.no] is not null and right(t.turn, 1) = E'\t')
+             or (a.breakers ? a.limit_names[t.no]) is true as needs_slot
+      from (select t.*, array_position(a.limit_names, split_part(t.turn, E'\t', 1)) as no
+              from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
+                     where not (select is_simple from kind)) t offset 0) t
+  ),
+  rooms as materialized (
+    select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
+      from (select rank, coalesce(min(least(room, rate_room)), a.want) as room, coalesce(max(free_at), '-infinity') as free_at,
+                   bool_or(needs_slot) as needs_slot from needs group by rank) n
+  ),
+
+  -- Part 3: lock the first jobs of the queues, and refuse those that get no permit.
+  startable as materialized (
+    select c.*, f.rank, f.is_trial, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
+           coalesce(c.first_at, c.since) as fair_at, c.priority + priority_boost(a, coalesce(c.first_at, c.since)) as fair_level,
+           least(c.scheduled_at, c.first_at) as claim_at, c.first_at is not null as goes_first
+      from rooms r cross join fronts f cross join lateral (
+        select j.place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.priority as job_priority, j.scheduled_at,
+               j.executions > 0 as ran, j.crashes >= 2 as is_suspect, j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns,
+               greatest(j.scheduled_at, f.served_at) as since, case when j.waits is not null or j.undo = 2 then f.first_at end as first_at
+          from (
+            -- A strictly ordered queue offers only its first job.
+            (select j.ctid as place, j.xmax as changed_by, j.* from job j
+              where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns) and (j.id = f.head or a.among is not null)
+                and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+                -- head_row points to that job, unless the queue has changed. With cursors, looking for the job costs less than for a change.
+                and j.ctid = case
+                      when a.among is null and not a.more_changes and not a.limits ? 'cursors'
+                       and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                      then f.head_row
+                      else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
+                               and (a.among is null or h.id = any (a.among) or h.parent_id = any (a.among))
+                             order by h.line, key_queue_position(h), h.id limit 1) end
+             offset 0)
+            union all
+            (select j.ctid, j.xmax, j.* from job j
+              where not f.is_strict and j.line = f.id and is_in_key_queue(j) and key_queue_position(j) <= a.clock
+                and is_admissible(a, j, f.turns, f.rate_turns) and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among))
+                and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+              -- This limit is null. But the planner cannot know that, and so reads the index in order instead of sorting the queue.
+              order by j.line, key_queue_position(j), j.id limit nullif(a.want, a.want))
+          ) j
+         -- "offset" and "limit" keep this condition out of the scans, so only the rows that are taken get locked. A row that
+         -- has changed since the snapshot has another ctid.
+         where case when is_rival then true when j.changed_by = '0' or is_current_row(j.place)
+                    then j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked) end
+         -- Take at most as many jobs as there are free permits. Later queues contribute fewer jobs.
+         limit case when f.is_strict then 1 else least(greatest(r.room[f.rank], 0), f.most, 3 * a.want / f.rank + 1) end
+      ) c
+     where coalesce(r.room[f.rank], 1) > 0
+  ),
+  candidates as materialized (
+    -- With "among", open_queues and fronts have no limit, because their first queues may have none of those jobs. So
+    -- both limits are applied here. Otherwise a job could take the position of a job in a later queue, and overtake
+    -- an older job without limits.
+    select s.* from startable s where a.among is null or s.rank = any (array(
+      select c.rank from (
+        select c.*, f.most, row_number() over (partition by f.stream order by f.due_at, f.head) as nth
+          from (select distinct on (c.rank) c.* from startable c order by c.rank, c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) c
+          join fronts f on f.rank = c.rank
+      ) c where c.nth <= c.most order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id limit a.want))
+  ),
+  crowded as materialized (
+    -- The candidates that get no permit, because earlier candidates use up one of their limits. The first candidate
+    -- always gets its permits, so every admission makes progress.
+    -- "sort" is 0 for a concurrency, 1 for a rate, 2 for a job that is suspected of crashes, and 3 for a breaker's trial.
+    select id from (
+      select c.id, t.room,
+             row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+        from candidates c cross join lateral (
+          select 0 as sort, t as turn, permit_concurrency(a, t) - coalesce((a.running ->> t)::int, 0) as room from unnest(c.turns) t
+          union all
+          select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where a.has_rates
+          union all
+          select 3, open_breakers(a.breakers, c.turns, c.rate_turns), 1 where a.has_open_breakers
+          union all
+          select 2, '', a.suspect::int where c.is_suspect
+        ) t
+       where t.room is not null and (c.is_suspect or not (select is_simple from kind))
+    ) t where nth > room
+  ),
+  weighed as materialized (
+    select w.* from (
+      select array_agg(c.place) as places, array_agg(c.since) as sinces from (
+        select c.place, c.since from candidates c where c.id not in (select id from crowded)
+         order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) c
+    ) c cross join lateral weigh_costs(a, c.places, c.sinces, is_rival) w
+     where a.limits ? 'costs' and c.places is not null
+  ),
+  contest as materialized (
+    select r.* from rank_against_rivals(
+      a, (select jsonb_agg(c) from (select id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns from candidates) c),
+      array(select id from crowded) || (select refused_ids from weighed), (select room from rated), (select max(l.priority) from open_queues l where l.is_trial)) r
+     where a.has_rivals
+  ),
+  refused as materialized (
+    select id from crowded union all select unnest(outranked_ids) from contest union all select unnest(refused_ids) from weighed
+  ),
+
+  -- Part 4: give the bucket's slots to the other candidates.
+  standing as materialized (
+    -- The positions of the candidates in claim order, for the comparison with jobs without limits. The candidates
+    -- then fill these positions in fair order. The arrays are null if no job without limits is due.
+    select array_agg(c.level order by c.level desc, c.scheduled_at, c.id) as levels,
+           array_agg(c.scheduled_at order by c.level desc, c.scheduled_at, c.id) as times,
+           array_agg(c.id order by c.level desc, c.scheduled_at, c.id) as ids
+      from (select c.id, c.claim_at as scheduled_at, c.priority + priority_boost(a, c.claim_at) as level from candidates c
+             where a.pending_at <= a.clock and c.id not in (select id from refused)) c
+  ),
+  slots as materialized (
+    -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that follows.
+    -- The search reads past 300 of them, because some may have no handler on this node.
+    select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
+      select c.place, c.rank, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
+             case when c.is_large then coalesce((
+               select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                 from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
+        from standing o cross join (
+          select c.id, c.place, c.rank, c.needs_slot, c.is_large,
+                 row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+            from candidates c where c.id not in (select id from refused)) c
+      union all
+      select null, null, null, j.id, j.priority + priority_boost(a, j.scheduled_at), j.scheduled_at, j.executions > 0, 0
+        from unnest(a.priorities, a.floors) as t (p, floor) cross join lateral (
+          select * from (
+            select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
+             where j.status = 0 and j.crashes < 2 and j.lane = a.lane and j.priority = t.p
+               and j.scheduled_at between coalesce(t.floor, '-infinity') and a.clock
+             order by j.lane, j.priority, j.scheduled_at, j.id limit a.want + 300
+          ) j where fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
+            and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among)) limit a.want
+        ) j
+       where not a.alone and a.pending_at <= a.clock and exists (select from candidates c where c.id not in (select id from refused))
+    ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
+  ),
+  cut as materialized (
+    select min(slot) as slot from slots where slot <= a.want and ((needs_slot and slot > a.free) or bytes_before >= 8000000)
+  ),
+  taken as materialized (
+    select place, rank, slot from slots where place is not null and slot <= a.want and slot < coalesce((select slot from cut), a.want + 1)
+  ),
+  to_update as materialized (
+    -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
+    -- startable job is skipped until its rate allows a start, or else for one second. weigh_costs sets the time for a budget.
+    select f.id as line, f.line_row,
+           case when not f.has_claim and f.skip_until is not null then f.skip_until
+                when not f.has_claim then case when r.free_at[f.rank] > a.clock then r.free_at[f.rank] else a.clock + interval '1 second' end
+                when right(f.turns[1], 1) <> E'\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\t')
+                then a.clock end as not_before
+      from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns, ((select skips from weighed) ->> f.id::text)::timestamptz as skip_until,
+                                      f.rank in (select rank from taken) as has_claim from fronts f where not is_rival offset 0) f
+     where f.has_claim or (a.among is null and (f.skip_until is not null
+                                                or f.rank not in (select c.rank from candidates c where a.suspect or not c.is_suspect)))
+  )
+  select t.places, t.beginning,
+         (select jsonb_agg(to_jsonb(c) || jsonb_build_object('lane', a.lane)) from candidates c where is_rival and c.place = any (t.places)),
+         (select slot from cut) is not null, exists (select from slots) or l.ids is not null, least(a.next_at, (select min(free_at) from needs), w.next_at),
+         l.ids, l.places, l.not_before, r.left_permits, r.left_rates, r.left_trials, r.winning_buckets, r.idle_buckets, w.charges, nullif(w.spent, '{}')
+    into places, beginning, rival_jobs, cut_off, more, next_at,
+         lines, line_rows, skip_until, left_permits, left_rates, left_trials, winning_buckets, idle_buckets, charges, spent_budgets
+    from (select array_agg(place) as places, array_agg(place) filter (where slot <= a.free) as beginning from taken) t
+   cross join (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from to_update k) l
+    left join contest r on true left join weighed w on true;
+end
+$ratchet$;
+
+create or replace function $schema$.claim_in_fair_order(
+  a $schema$.admission_state, out jobs $schema$.job[], out large_payloads jsonb, out counted boolean, out cut_off boolean,
+  out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb, out left_rates jsonb, out left_trials text[],
+  out moved_queues uuid[], out start_rows tid[], out spent_budgets jsonb
+) language plpgsql as $ratchet$
+declare
+  choice record := choose_in_fair_order(a, false);
+begin
+  cut_off := choice.cut_off;
+  more := choice.more;
+  next_at := choice.next_at;
+  left_permits := choice.left_permits;
+  left_rates := choice.left_rates;
+  left_trials := choice.left_trials;
+  spent_budgets := choice.spent_budgets;
+  moved_queues := choice.lines;
+  has_moved_queues := moved_queues is not null;
+
+  if choice.places is not null then
+    with claimed as (
+      update job j
+         set status = 1, claim_seq = next_claim_seq(a, j), bucket = a.bucket_id,
+             begun_at = case when j.ctid = any (choice.beginning) then a.clock end,
+             executions = j.executions + (j.ctid = any (choice.beginning) is true)::int
+       where j.ctid = any (choice.places)
+      returning j as job, j.id, j.payload is null as is_large, coalesce(j.rate_turns, j.turns) as rate_turns
+    ),
+    started as (
+      insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
+      select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
+             t.starts, a.clock,
+             a.clock + greatest(case when a.has_key_numbers then (key_numbers(t.turn)).rate_ms end,
+                                a.keep_ms[array_position(a.limit_names, split_part(t.turn, E'\t', 1))]) * interval '1 millisecond'
+                     + interval '5 seconds', a.bucket_id
+        from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where a.has_rates) c group by turn) t
+       where permit_rate(a, t.turn) is not null and (a.limits -> 'costs' ? split_part(t.turn, E'\t', 1)) is not true
+      returning ctid as start_row
+    )
+    select array_agg(c.job), jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) filter (where c.is_large),
+           exists (select from started), array(select s.start_row from started s)
+      into jobs, large_payloads, counted, start_rows from claimed c;
+    if choice.charges <> '{}' then large_payloads := coalesce(large_payloads, '{}') || jsonb_build_object('charges', choice.charges); end if;
+  end if;
+
+  if choice.winning_buckets <> '{}' then update contender c set offered_at = a.clock where c.bucket = any (choice.winning_buckets); end if;
+  -- A bucket with no key queue does not compete for permits. The bucket registers again when it finds a due queue.
+  if choice.idle_buckets <> '{}' then delete from contender c where c.bucket = any (choice.idle_buckets); end if;
+  if has_moved_queues then perform look_at_lines(choice.lines, choice.line_rows, choice.skip_until, a.strict_limits, a.clock); end if;
+end
+$ratchet$;
+
+create or replace function $schema$.add_cost(of_turn text, of_slot_ms bigint, amount numeric, window_ms float8, clock timestamptz, confirmer uuid)
+returns void language plpgsql as $ratchet$
+declare
+  total numeric;
+begin
+  insert into limit_cost as c (turn, slot_ms, cost, at, keep_until, buckets)
+  values (of_turn, of_slot_ms, amount, clock, to_timestamp((of_slot_ms + ceil(window_ms / 200) + window_ms + 10000) / 1000), array_remove(array[confirmer], null))
+  on conflict (turn, slot_ms) do update
+     set cost = c.cost + amount, at = greatest(c.at, clock), keep_until = greatest(c.keep_until, excluded.keep_until),
+         buckets = array_remove(c.buckets, confirmer) || excluded.buckets
+  returning c.cost into total;
+  if total > amount then return; end if;
+  delete from limit_cost c where c.ctid = any (array(
+    select o.ctid from limit_cost o
+     where o.turn = of_turn collate "C" and o.slot_ms < of_slot_ms - window_ms::bigint and (o.keep_until < least(clock, now())) is true
+     order by o.turn, o.slot_ms for update skip locked));
+end
+$ratchet$;
+
+create or replace function $schema$.charge_costs(bucket_id uuid, clock timestamptz, jobs $schema$.job[], weighed jsonb, uncalled jsonb)
+returns jsonb language plpgsql set search_path = $schema$, pg_temp set enable_seqscan = off set enable_bitmapscan = off set jit = off as $ratchet$
+declare
+  charges jsonb;
+  -- A job that was canceled can still be called, but no longer shows its rates. Its entry is null, so nothing is confirmed.
+  uncalled_turns text[] := '{}';
+  entry record;
+begin
+  if weighed is not null then
+    select jsonb_object_agg(j.id, (
+             select jsonb_agg(jsonb_strip_nulls(n) || jsonb_build_object(
+                      'slotMs', cost_slot((n -> 'windowMs')::float8, clock), 'cost', case when (w -> 'mustFail')::boolean then '0' else n -> 'cost' end))
+               from jsonb_array_elements(w -> 'needs') as n))
+      into charges from unnest(jobs) j cross join lateral (select weighed -> j.id::text) as x (w) where w is not null;
+  end if;
+  if uncalled is not null then
+    uncalled_turns := array(
+      select t.turn from jsonb_array_elements_text(uncalled) as o (id)
+        left join lateral (select coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j on true
+        left join unnest(j.rate_turns) as t (turn) on true);
+  end if;
+
+  for entry in
+    select c.turn, c.slot_ms, null::numeric as cost, null::float8 as window_ms from limit_cost c
+     where c.buckets <> '{}' and bucket_id = any (c.buckets) and c.turn <> all (uncalled_turns)
+    union all
+    select n.turn collate "C", n."slotMs", sum(n.cost), max(n."windowMs")
+      from jsonb_each(charges) as j cross join jsonb_to_recordset(j.value) as n (turn text, "slotMs" bigint, cost numeric, "windowMs" float8)
+     where n.cost > 0 group by 1, 2
+     order by 1, 2, 3 nulls first
+  loop
+    if entry.cost is null then
+      update limit_cost c set buckets = array_remove(c.buckets, bucket_id), at = greatest(c.at, least(clock, c.at + interval '5 seconds'))
+       where c.turn = entry.turn and c.slot_ms = entry.slot_ms;
+    else
+      perform add_cost(entry.turn, entry.slot_ms, entry.cost, entry.window_ms, clock, bucket_id);
+    end if;
+  end loop;
+  return charges;
+end
+$ratchet$;
+
+create or replace function $schema$.cost_fits_at(of_turn text, room numeric, span_ms float8, clock timestamptz)
+returns timestamptz language plpgsql stable as $ratchet$
+begin
+  return (
+    select greatest(c.at + span_ms * interval '1 millisecond', case when c.buckets <> '{}' then clock + interval '20 milliseconds' end)
+      from (select c.at, c.buckets, sum(c.cost) over (order by c.at desc, c.slot_ms desc) as total from limit_cost c
+             where c.turn = of_turn collate "C"
+               and c.at > clock - (span_ms + case when c.buckets = '{}' then 0 else 5000 end) * interval '1 millisecond') c
+     where c.total > greatest(room, 0) order by c.total, c.at desc limit 1);
+end
+$ratchet$;
+
+create or replace function $schema$.cost_slot(window_ms float8, clock timestamptz) returns bigint language sql stable as $ratchet$
+  select (floor(date_part('epoch', clock) * 1000 / ceil(window_ms / 200)) * ceil(window_ms / 200))::bigint
+$ratchet$;
+
+create or replace function $schema$.current_waiter(of_turn text, most integer, clock timestamptz)
+returns $schema$.limit_waiter language plpgsql stable set search_path = $schema$, pg_temp as $ratchet$
+declare
+  waiter limit_waiter;
+begin
+  select w.* into waiter from limit_waiter w
+   where w.turn = of_turn collate "C" and w.cost <= most and w.check_at + interval '5 seconds' > clock
+     and (select j.status = 3 and j.claim_seq = w.claim_seq and j.scheduled_at <= clock from job j where j.id = w.job_id);
+  return waiter;
+end
+$ratchet$;
+
+create or replace function $schema$.used_cost(of_turn text, span_ms float8, clock timestamptz)
+returns numeric language plpgsql stable set search_path = $schema$, pg_temp as $ratchet$
+begin
+  return (select coalesce(sum(c.cost), 0) from limit_cost c
+           where c.turn = of_turn collate "C"
+             and c.at > clock - (span_ms + case when c.buckets = '{}' then 0 else 5000 end) * interval '1 millisecond');
+end
+$ratchet$;
+
+create or replace function $schema$.weigh_costs(
+  a $schema$.admission_state, places tid[], sinces timestamptz[], is_rival boolean,
+  out refused_ids uuid[], out charges jsonb, out skips jsonb, out spent jsonb, out next_at timestamptz
+) language plpgsql as $ratchet$
+declare
+  job record;
+  -- These arrays have one entry for each budget that a candidate needs.
+  turns text[] := '{}';
+  used numeric[] := '{}';
+  taken numeric[] := '{}';
+  is_full boolean[] := '{}';
+  check_ats timestamptz[] := '{}';
+  waiters limit_waiter[] := '{}';
+  no integer;
+  waiter limit_waiter;
+  is_ahead boolean;
+  -- The positions of the job's budgets in which the job may become the waiter.
+  open_needs integer[];
+  lacking integer;
+  started_ids uuid[] := '{}';
+  overdue_lines uuid[] := '{}';
+begin
+  select '{}', '{}', '{}', '{}' into refused_ids, charges, skips, spent;
+  for job in
+    select j.id, j.claim_seq, j.line, j.priority, c.since, j.priority + priority_boost(a, c.since) as level, n.*
+      from unnest(places, sinces) with ordinality as c (place, since, nth)
+     cross join lateral (select j.*, is_resumed(j) as is_free from job j where j.ctid = c.place offset 0) j
+     cross join lateral (
+       select array_agg(n.turn) as turns, array_agg(n.cost) as costs, array_agg(n.most) as mosts, array_agg(n.span_ms) as spans_ms,
+              bool_or(n.cost > n.most) as must_fail,
+              jsonb_agg(jsonb_build_object('turn', n.turn, 'cost', n.cost, 'windowMs', n.window_ms,
+                                           'exceededMax', case when n.cost > n.most then n.most end)) as charges
+         from (
+           select n.*, greatest(n.span_ms, a.keep_ms[array_position(a.limit_names, split_part(n.turn, E'\t', 1))]) as window_ms from (
+             -- A job that has its id as its rate key is only claimed to get its permits.
+             select t.turn, permit_rate(a, t.turn) as most, permit_window_ms(a, t.turn) as span_ms,
+                    case when j.is_free or right(t.turn, 36) = j.id::text then 0
+                         else coalesce((j.metadata #>> array['ratchet:extras', 'costs', split_part(t.turn, E'\t', 1)])::numeric, 0) end as cost
+               from unnest(coalesce(j.rate_turns, j.turns)) as t (turn) where a.limits -> 'costs' ? split_part(t.turn, E'\t', 1)
+           ) n order by right(n.turn, 1) = E'\t', n.span_ms desc, n.most, n.turn collate "C" offset 0
+         ) n) n
+     where n.turns is not null order by c.nth
+  loop
+    lacking := null;
+    open_needs := '{}';
+    for need in 1 .. case when job.must_fail then 0 else cardinality(job.turns) end loop
+      continue when job.costs[need] = 0;
+      no := array_position(turns, job.turns[need]);
+      if no is null then
+        no := cardinality(turns) + 1;
+        turns[no] := job.turns[need];
+        used[no] := used_cost(turns[no], job.spans_ms[need], a.clock);
+        taken[no] := 0;
+        is_full[no] := false;
+        waiters[no] := current_waiter(turns[no], job.mosts[need], a.clock);
+      end if;
+      waiter := waiters[no];
+      is_ahead := (waiter.job_id <> job.id and waiter.job_id <> all (started_ids)
+                   and (waiter.priority + priority_boost(a, waiter.since), job.since) >= (job.level, waiter.since)) is true;
+      if not is_ahead and check_ats[no] is null then open_needs := open_needs || need; end if;
+      if is_full[no] or used[no] + taken[no] + job.costs[need] + (case when is_ahead then waiter.cost else 0 end) > job.mosts[need] then
+        lacking := need;
+        exit;
+      end if;
+    end loop;
+
+    if lacking is null then
+      started_ids := started_ids || job.id;
+      charges := charges || jsonb_build_object(job.id, jsonb_build_object('mustFail', job.must_fail, 'needs', job.charges));
+      for need in 1 .. case when job.must_fail then 0 else cardinality(job.turns) end loop
+        continue when job.costs[need] = 0;
+        no := array_position(turns, job.turns[need]);
+        taken[no] := taken[no] + job.costs[need];
+      end loop;
+      continue;
+    end if;
+
+    refused_ids := refused_ids || job.id;
+    is_full[no] := true;
+    -- The earlier jobs may not get a slot, so only the next admission knows whether this job has to wait.
+    continue when is_rival or taken[no] > 0;
+    if check_ats[no] is null then
+      check_ats[no] := least(
+        a.clock + least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds'),
+        case when is_ahead and waiter.check_at > a.clock then waiter.check_at when is_ahead then a.clock + interval '100 milliseconds' end,
+        cost_fits_at(turns[no], job.mosts[lacking] - job.costs[lacking] - case when is_ahead then waiter.cost else 0 end, job.spans_ms[lacking], a.clock));
+      spent := spent || jsonb_build_object(turns[no], true);
+      next_at := least(next_at, check_ats[no]);
+      if is_ahead and waiter.check_at <= a.clock then overdue_lines := overdue_lines || waiter.line; end if;
+    end if;
+    foreach lacking in array open_needs loop
+      insert into limit_waiter as w (turn, job_id, claim_seq, line, cost, priority, since, check_at)
+      values (job.turns[lacking], job.id, job.claim_seq, job.line, job.costs[lacking], job.priority, job.since, check_ats[no])
+      on conflict (turn) do update set (job_id, claim_seq, line, cost, priority, since, check_at)
+        = (excluded.job_id, excluded.claim_seq, excluded.line, excluded.cost, excluded.priority, excluded.since, excluded.check_at)
+      returning w.* into waiter;
+      waiters[array_position(turns, waiter.turn collate "default")] := waiter;
+    end loop;
+    continue when skips ? job.line::text;
+    skips := skips || jsonb_build_object(job.line, check_ats[no]);
+    update limit_waiter w set lines = job.line || w.lines[:15] where w.turn = turns[no] collate "C" and job.line <> all (w.lines);
+  end loop;
+
+  -- A queue that was skipped has moved behind the others, where a search may not reach it. A change gives the queue its position back.
+  insert into line_change (line, name) select l.id, l.name from line l where l.id = any (overdue_lines) and l.due_at > l.since;
+end
+$ratchet$;
+
+create or replace function $schema$.is_open_queue(a $schema$.admission_state, l $schema$.line, job_name text, handler_version integer, stream_no integer)
+returns boolean language sql stable as $ratchet$
+  select is_handler_queue(a, l, job_name, handler_version, stream_no) and l.due_at <= a.clock
+     and not a.full_permits ?| l.turns and not (a.has_rates and (
+       a.spent_rates ?| coalesce(l.rate_turns, l.turns)
+       or (l.resumed_after is null and (a.limits -> 'spent_budgets' ?| coalesce(l.rate_turns, l.turns)) is true)))
+$ratchet$;
+
+create or replace function $schema$.is_resumed(j $schema$.job) returns boolean language sql stable as $ratchet$
+  select j.undo is not distinct from 2
+      or (j.waits is not null and (j.failures + j.crashes = 0 or E'#feature\trate-cost' <> all (j.turns)
+                                   or j.metadata #>> '{ratchet:extras,waitedIn}' is not distinct from j.executions::text))
 $ratchet$;
 
 create or replace function $schema$.check_node_features() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
@@ -1524,6 +2060,105 @@ begin
 end
 $ratchet$;
 
+create or replace function $schema$.correct_costs(offset_ms float8, corrections jsonb)
+returns jsonb language plpgsql set search_path = $schema$, pg_temp set enable_seqscan = off set jit = off as $ratchet$
+declare
+  clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  slotted constant jsonb := (
+    select jsonb_agg(jsonb_build_object('slotMs', cost_slot((c.value -> 'windowMs')::float8, clock)) || c.value order by c.ordinality)
+      from jsonb_array_elements(corrections) with ordinality as c);
+  entry record;
+  lowered text[] := '{}';
+begin
+  for entry in
+    select c.turn collate "C" as turn, c."slotMs" as slot_ms, c.amount > 0 as is_higher, sum(c.amount) as amount, max(c."windowMs") as window_ms
+      from jsonb_to_recordset(slotted) as c (turn text, "slotMs" bigint, amount numeric, "windowMs" float8) group by 1, 2, 3 order by 1, 2, 3
+  loop
+    if entry.is_higher then
+      perform add_cost(entry.turn, entry.slot_ms, entry.amount, entry.window_ms, clock, null);
+    else
+      update limit_cost c set cost = greatest(0, c.cost + entry.amount) where c.turn = entry.turn and c.slot_ms = entry.slot_ms;
+      lowered := lowered || entry.turn;
+    end if;
+  end loop;
+  -- The table "line" may not show yet that an overlapping admission has skipped a queue, so every listed queue gets a change.
+  insert into line_change (line, name)
+  select distinct l.id, l.name from limit_waiter w cross join lateral (select l.id, l.name from line l where l.id = any (w.lines) offset 0) l
+   where w.turn = any (lowered) and w.check_at + interval '5 seconds' > clock;
+  return jsonb_path_query_array(slotted, '$[*].slotMs');
+end
+$ratchet$;
+
+create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz)
+returns void language plpgsql as $ratchet$
+begin
+  with heads as materialized (
+    select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
+           hashtextextended(h.name || E'\t' || h.lane collate "C", h.priority + case when h.resumed_after is null then 0 else 5 end) as stream,
+           h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered,
+           h.scheduled_at, case when l.not_before = clock then clock end as served_at,
+           greatest(l.not_before, case
+             when h.line_order = 0 or h.scheduled_at <= h.place or split_part(h.turns[1], E'\t', 1) collate "C" like '%#debounce'
+               or coalesce((key_numbers(h.turns[1])).concurrency = 1, split_part(h.turns[1], E'\t', 1) = any (strict_limits))
+             then h.scheduled_at else h.place end) as due_at
+      from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
+      left join lateral (
+        select * from (
+          select j.id, j.ctid as head_row, j.name, j.version % 2100000000 as version, j.lane, j.priority, j.turns, j.rate_turns, j.line,
+                 j.line_order, j.scheduled_at, j.status, key_queue_position(j) as place,
+                 case when is_resumed(j) then j.executions end as resumed_after
+            from job j where j.line = l.id and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1
+        ) j where j.status = 3
+              and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+      ) h on true
+  ),
+  gone as (delete from line l where l.ctid = any (array(select h.line_row from heads h where h.id is null and h.line_row is not null))),
+  moved as (
+    update line l
+       set (stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, served_at, since, due_at)
+         = (h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns,
+            coalesce(h.served_at, least(l.served_at, clock)), greatest(h.scheduled_at, h.served_at, least(l.served_at, clock)),
+            greatest(h.due_at, least(l.served_at, clock)))
+      from heads h
+     where l.ctid = h.line_row and h.id is not null
+       and (l.head, l.head_row, l.version, l.stream, l.due_at, l.turns, l.rate_turns)
+           is distinct from (h.id, h.head_row, h.version, h.stream, greatest(h.due_at, least(l.served_at, clock)), h.turns, h.rate_turns)
+       -- With cursors, a due queue whose first job is unchanged stays where skip_gaps has put it.
+       and not (l.head = h.id and l.head_row = h.head_row and l.due_at between h.due_at and clock
+                and (select c.holders from current_cursors() c) is not null)
+  )
+  insert into line (id, stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
+  select h.line, h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered,
+         h.scheduled_at, h.due_at
+    from heads h where h.id is not null and h.line_row is null;
+end
+$ratchet$;
+
+create or replace function $schema$.note_line_change() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  right_line uuid;
+begin
+  if tg_op = 'DELETE' then
+    insert into line_change (line, name) values (old.line, old.name);
+    return null;
+  end if;
+  right_line := new.line;
+  if new.line_order = 0 and new.version > 2050000000 then
+    right_line := left(encode(sha256(convert_to(
+      row(new.name, new.version, new.lane, new.priority, new.turns, new.rate_turns, is_resumed(new))::text, 'UTF8')), 'hex'), 32)::uuid;
+  end if;
+  if new.status <> 0 or right_line <> new.line then
+    insert into line_change (line, name) values (new.line, new.name);
+  end if;
+  if new.status = 0 or right_line <> new.line then
+    -- A job with limits must never be pending, because any claim could then take the job without a permit.
+    -- This update fires the trigger a second time.
+    update job set status = case when status = 0 then 3 else status end, line = right_line where id = new.id;
+  end if;
+  return null;
+end
+$ratchet$;
+
 create or replace function $schema$.place_jobs(ids uuid[])
 returns void language plpgsql security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -1667,7 +2302,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_awaiting,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,reserve_job,saved_extras,take_key,twin_holder,unstored_tenant,wait_for_job,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{choose_in_fair_order,claim_in_fair_order,add_cost,charge_costs,cost_fits_at,cost_slot,current_waiter,used_cost,weigh_costs,is_resumed,_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_awaiting,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,reserve_job,saved_extras,take_key,twin_holder,unstored_tenant,wait_for_job,correct_costs,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;
@@ -1686,7 +2321,7 @@ begin
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = 'has_tenant_keys(text)'::regprocedure) o (acl), aclexplode(o.acl) a
       join (values ('INSERT', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
                    ('EXECUTE', 'execute on function has_tenants, has_global_keys, declared_tenant, lock_key_scopes, is_debounced_in_scope, stated_debounce_key'),
-                   ('DELETE', 'select, insert, update, delete on key_lock, inbox, signal_taken, stream')) g (held, what) on g.held = a.privilege_type
+                   ('DELETE', 'select, insert, update, delete on key_lock, limit_cost, limit_waiter, inbox, signal_taken, stream')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held <> 'DELETE' and has_function_privilege('public', 'has_tenants()', 'execute')));
 end

@@ -2,8 +2,9 @@
 -- taken after the lock, and the lock must not be held across a round trip.
 -- "limits" holds the limits that the node declares:
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
---    "breakers": {name: scope}}
--- Every node sends "hashed_keys". Nodes without a breaker leave out "breakers".
+--    "breakers": {name: scope}, "costs": [name]}
+-- Every node sends "hashed_keys". Nodes without a breaker leave out "breakers", and nodes without a rate with a cost leave out "costs".
+-- Such a rate counts no starts here, so it only keeps its jobs from being claimed ahead. The files in costs/ apply it.
 -- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.
@@ -148,12 +149,15 @@ begin
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
+    if search.spent_budgets is not null then
+      a.limits := jsonb_set(a.limits, '{spent_budgets}', coalesce(a.limits -> 'spent_budgets', '{}') || search.spent_budgets);
+    end if;
     if search.left_permits is not null or search.left_rates is not null or search.left_trials is not null then
       has_left := true;
       a.full_permits := a.full_permits || coalesce(search.left_permits, '{}');
       a.spent_rates := a.spent_rates || coalesce(search.left_rates, '{}');
       if search.left_trials is not null then a := find_open_names(block_breakers(a, search.left_trials)); end if;
-    else
+    elsif search.spent_budgets is null then
       exit when not (search.has_moved_queues and a.has_rates);
       spent := find_spent_rates(a);
       a.next_at := spent.next_at;

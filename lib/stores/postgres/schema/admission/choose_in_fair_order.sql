@@ -4,11 +4,13 @@
 --
 -- For the bucket that asks, the function locks the row versions that it ranks, so only those versions can be claimed.
 -- "places" has the chosen rows, and "beginning" those of them that start at once. "lines" has the queues to update.
+-- "charges" and spent_budgets come from weigh_costs.
 -- For a rival, the function locks nothing, and describes the chosen jobs in rival_jobs.
 create or replace function "ratchet".choose_in_fair_order(
   a "ratchet".admission_state, is_rival boolean, out places tid[], out beginning tid[], out rival_jobs jsonb,
   out cut_off boolean, out more boolean, out next_at timestamptz, out lines uuid[], out line_rows tid[], out skip_until timestamptz[],
-  out left_permits jsonb, out left_rates jsonb, out left_trials text[], out winning_buckets uuid[], out idle_buckets uuid[]
+  out left_permits jsonb, out left_rates jsonb, out left_trials text[], out winning_buckets uuid[], out idle_buckets uuid[],
+  out charges jsonb, out spent_budgets jsonb
 ) language plpgsql as $ratchet$
 begin
   with
@@ -153,13 +155,23 @@ begin
        where t.room is not null and (c.is_suspect or not (select is_simple from kind))
     ) t where nth > room
   ),
+  weighed as materialized (
+    select w.* from (
+      select array_agg(c.place) as places, array_agg(c.since) as sinces from (
+        select c.place, c.since from candidates c where c.id not in (select id from crowded)
+         order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) c
+    ) c cross join lateral weigh_costs(a, c.places, c.sinces, is_rival) w
+     where a.limits ? 'costs' and c.places is not null
+  ),
   contest as materialized (
     select r.* from rank_against_rivals(
       a, (select jsonb_agg(c) from (select id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns from candidates) c),
-      array(select id from crowded), (select room from rated), (select max(l.priority) from open_queues l where l.is_trial)) r
+      array(select id from crowded) || (select refused_ids from weighed), (select room from rated), (select max(l.priority) from open_queues l where l.is_trial)) r
      where a.has_rivals
   ),
-  refused as materialized (select id from crowded union all select unnest(outranked_ids) from contest),
+  refused as materialized (
+    select id from crowded union all select unnest(outranked_ids) from contest union all select unnest(refused_ids) from weighed
+  ),
 
   -- Part 4: give the bucket's slots to the other candidates.
   standing as materialized (
@@ -205,23 +217,25 @@ begin
   ),
   to_update as materialized (
     -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
-    -- startable job is skipped until its rate allows a start, or else for one second.
+    -- startable job is skipped until its rate allows a start, or else for one second. weigh_costs sets the time for a budget.
     select f.id as line, f.line_row,
-           case when not f.has_claim then case when r.free_at[f.rank] > a.clock then r.free_at[f.rank] else a.clock + interval '1 second' end
+           case when not f.has_claim and f.skip_until is not null then f.skip_until
+                when not f.has_claim then case when r.free_at[f.rank] > a.clock then r.free_at[f.rank] else a.clock + interval '1 second' end
                 when right(f.turns[1], 1) <> E'\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\t')
                 then a.clock end as not_before
-      from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns,
+      from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns, ((select skips from weighed) ->> f.id::text)::timestamptz as skip_until,
                                       f.rank in (select rank from taken) as has_claim from fronts f where not is_rival offset 0) f
-     where f.has_claim or (a.among is null and f.rank not in (select c.rank from candidates c where a.suspect or not c.is_suspect))
+     where f.has_claim or (a.among is null and (f.skip_until is not null
+                                                or f.rank not in (select c.rank from candidates c where a.suspect or not c.is_suspect)))
   )
   select t.places, t.beginning,
          (select jsonb_agg(to_jsonb(c) || jsonb_build_object('lane', a.lane)) from candidates c where is_rival and c.place = any (t.places)),
-         (select slot from cut) is not null, exists (select from slots) or l.ids is not null, least(a.next_at, (select min(free_at) from needs)),
-         l.ids, l.places, l.not_before, r.left_permits, r.left_rates, r.left_trials, r.winning_buckets, r.idle_buckets
+         (select slot from cut) is not null, exists (select from slots) or l.ids is not null, least(a.next_at, (select min(free_at) from needs), w.next_at),
+         l.ids, l.places, l.not_before, r.left_permits, r.left_rates, r.left_trials, r.winning_buckets, r.idle_buckets, w.charges, nullif(w.spent, '{}')
     into places, beginning, rival_jobs, cut_off, more, next_at,
-         lines, line_rows, skip_until, left_permits, left_rates, left_trials, winning_buckets, idle_buckets
+         lines, line_rows, skip_until, left_permits, left_rates, left_trials, winning_buckets, idle_buckets, charges, spent_budgets
     from (select array_agg(place) as places, array_agg(place) filter (where slot <= a.free) as beginning from taken) t
    cross join (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from to_update k) l
-    left join contest r on true;
+    left join contest r on true left join weighed w on true;
 end
 $ratchet$;

@@ -24,7 +24,7 @@ begin
         select * from (
           select j.id, j.ctid as head_row, j.name, j.version % 2100000000 as version, j.lane, j.priority, j.turns, j.rate_turns, j.line,
                  j.line_order, j.scheduled_at, j.status, key_queue_position(j) as place,
-                 case when j.waits is not null or j.undo = 2 then j.executions end as resumed_after
+                 case when is_resumed(j) then j.executions end as resumed_after
             from job j where j.line = l.id and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1
         ) j where j.status = 3
               and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))

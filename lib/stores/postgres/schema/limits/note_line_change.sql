@@ -11,7 +11,7 @@ begin
   right_line := new.line;
   if new.line_order = 0 and new.version > 2050000000 then
     right_line := left(encode(sha256(convert_to(
-      row(new.name, new.version, new.lane, new.priority, new.turns, new.rate_turns, (new.waits is not null or new.undo is not distinct from 2))::text, 'UTF8')), 'hex'), 32)::uuid;
+      row(new.name, new.version, new.lane, new.priority, new.turns, new.rate_turns, is_resumed(new))::text, 'UTF8')), 'hex'), 32)::uuid;
   end if;
   if new.status <> 0 or right_line <> new.line then
     insert into line_change (line, name) values (new.line, new.name);
