@@ -1,6 +1,7 @@
 /**
  * Explains why a reserved job waits for a node with certain module options (jobs/rules/features.ts). Called by reasons.ts.
  */
+import { RATE_COST } from '../jobs/rules/costs.js';
 import { AT_MOST_ONCE, CONTEXT_OPTION, TENANT_OPTION } from '../jobs/rules/features.js';
 import { nodesNamed, quoted } from '../store/findings/words.js';
 import type { Work } from '../store/operations/reason-store.js';
@@ -39,6 +40,11 @@ function wordsFor(
   if (features.includes(AT_MOST_ONCE))
     return {
       sentence: `No live node can run job ${job}, because the job has \`atMostOnce\`, and nestjs-ratchet is too old for that option on ${nodes}.`,
+      fix: 'Upgrade nestjs-ratchet in the workers.',
+    };
+  if (features.includes(RATE_COST))
+    return {
+      sentence: `No live node can run job ${job}, because the job has a rate with a \`cost\`, and nestjs-ratchet is too old for that option on ${nodes}.`,
       fix: 'Upgrade nestjs-ratchet in the workers.',
     };
   if (features.includes(TENANT_OPTION))

@@ -215,13 +215,22 @@ export class EngineMeter implements JobMeter {
 
   /** @param limits - The limits of the cluster, or `undefined` if this process does not report them. */
   showLimits(limits: readonly LimitInfo[] | undefined): void {
-    const { limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld, limitBreakers } =
-      this.instruments;
+    const {
+      limitJobs,
+      limitConcurrency,
+      limitStarts,
+      limitWindow,
+      limitCost,
+      limitPaused,
+      limitHeld,
+      limitBreakers,
+    } = this.instruments;
     for (const gauge of [
       limitJobs,
       limitConcurrency,
       limitStarts,
       limitWindow,
+      limitCost,
       limitPaused,
       limitHeld,
       limitBreakers,
@@ -236,6 +245,7 @@ export class EngineMeter implements JobMeter {
       limitConcurrency.of(label).value = limit.concurrency ?? 0;
       limitStarts.of(label).value = limit.rateLimit?.max ?? 0;
       limitWindow.of(label).value = seconds(limit.rateLimit?.durationMs) ?? 0;
+      if (limit.usedCost !== undefined) limitCost.of(label).value = limit.usedCost;
       limitPaused.of(label).value = Number(limit.pausedAt !== undefined);
       limitHeld.of(label).value = Number(limit.heldUntil !== undefined);
       const { breaker } = limit;

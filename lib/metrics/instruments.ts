@@ -121,7 +121,7 @@ export function makeInstruments() {
     }),
     limitStarts: new Gauge({
       name: 'ratchet.limit.rate_max',
-      help: 'Maximum number of job starts that a limit allows per rate window, or 0 if there is no maximum.',
+      help: 'Maximum number of job starts, or sum of costs, that a limit allows per rate window, or 0 if there is no maximum.',
       labels: LIMIT_LABELS,
     }),
     limitWindow: new Gauge({
@@ -129,6 +129,11 @@ export function makeInstruments() {
       help: 'Length of the rate window of a limit, or 0 if the limit has no rate.',
       labels: LIMIT_LABELS,
       unit: 's',
+    }),
+    limitCost: new Gauge({
+      name: 'ratchet.limit.used_cost',
+      help: 'Sum of the costs in the current rate window. Only for a rate with a cost that all jobs share.',
+      labels: LIMIT_LABELS,
     }),
     limitPaused: new Gauge({
       name: 'ratchet.limit.paused',

@@ -216,6 +216,7 @@ function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePl
     nodes,
     jobs,
     store: input.limits,
+    examination: input.store.reasons.examination,
     source,
     settings,
     wake,

@@ -1,5 +1,5 @@
 /** Shows what a job is waiting for, with a link to the limit or batch. The job list and the job view use it. */
-import { CAUSE_LABELS, KEPT_PERMIT_LABEL } from '../../lib/admin/operator/limit-words.js';
+import { causeText, KEPT_PERMIT_LABEL } from '../../lib/admin/operator/limit-words.js';
 import { MAX_LISTED_WAITS, stepOf } from '../../lib/admin/operator/step-words.js';
 import type {
   StepWait,
@@ -15,7 +15,7 @@ export function WaitsFor({ reason }: { reason: Json<WaitingFor> }) {
   return reason.reason === 'step' ? <Waits {...reason} /> : <Limit reason={reason} />;
 }
 
-function Limit({ reason: { limit, key, cause, keptBy, until } }: { reason: Json<WaitingForLimit> }) {
+function Limit({ reason: { limit, key, cause, cost, keptBy, until } }: { reason: Json<WaitingForLimit> }) {
   // The limit behind `debounce` is hidden, so it has no page to link to.
   if (limit.endsWith('#debounce') && cause === 'claim') return <>a node to claim it</>;
   if (limit.endsWith('#debounce'))
@@ -25,7 +25,7 @@ function Limit({ reason: { limit, key, cause, keptBy, until } }: { reason: Json<
       <a class="link" href={linkTo('limit', { name: limit, key })}>
         <Name text={key === undefined ? limit : `${limit} · ${key}`} />
       </a>{' '}
-      ({CAUSE_LABELS[cause]}
+      ({causeText({ cause, cost })}
       {keptBy && `, ${KEPT_PERMIT_LABEL}`}
       {until && (
         <>

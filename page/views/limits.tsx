@@ -4,6 +4,7 @@
  */
 import {
   breakerText,
+  limitRateText,
   numbersText,
   rateText,
   scopeText,
@@ -113,9 +114,9 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
         {
           title: 'Rate',
           kind: 'number',
-          cell: (one) => each(rateText(one.rateLimit), scopeText(one.keyed.rateLimit, one.perTenant)),
+          cell: (one) => each(limitRateText(one), scopeText(one.keyed.rateLimit, one.perTenant)),
         },
-        ...columnsOfUse<Row>(({ name }) => ({ under: name })),
+        ...columnsOfUse<Row>(limits, ({ name }) => ({ under: name })),
         { title: 'Actions', kind: 'buttons', cell: (limit) => <LimitActions limit={limit} /> },
       ]}
     >
@@ -174,7 +175,10 @@ function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
  * Returns the usage columns that the limit table and the key table share.
  * @param filterOf - Returns the job filter that selects the jobs of a row.
  */
-function columnsOfUse<Use extends Row | KeyRow>(filterOf: (row: Use) => Query): Column<Use>[] {
+function columnsOfUse<Use extends Row | KeyRow>(
+  rows: readonly Use[],
+  filterOf: (row: Use) => Query,
+): Column<Use>[] {
   const jobs = (row: Use, status: 'running' | 'waiting', isEstimate = false) =>
     row[status] === 0 ? (
       0
@@ -183,7 +187,13 @@ function columnsOfUse<Use extends Row | KeyRow>(filterOf: (row: Use) => Query): 
         {count(row[status], isEstimate)}
       </a>
     );
+  const usedCost: Column<Use> = {
+    title: 'Used cost',
+    kind: 'number',
+    cell: ({ usedCost: used }) => used?.toLocaleString('en', { maximumFractionDigits: 6 }) ?? NONE,
+  };
   return [
+    ...(rows.some((row) => row.usedCost !== undefined) ? [usedCost] : []),
     { title: 'Running', kind: 'number', cell: (row) => jobs(row, 'running') },
     { title: 'Waiting', kind: 'number', cell: (row) => jobs(row, 'waiting', row.approximate) },
     { title: 'Earliest start', kind: 'number', cell: ({ nextFreeAt }) => <Time at={nextFreeAt} /> },
@@ -259,7 +269,7 @@ function KeyTable({ info, keys }: { info: Row; keys: readonly KeyRow[] }) {
           title: 'Status',
           cell: (row) => <States states={statesOf(row).filter((state) => state !== 'active')} />,
         },
-        ...columnsOfUse<KeyRow>(({ key, tenant }) => ({ under: limit, tenant, limitKey: key })),
+        ...columnsOfUse<KeyRow>(keys, ({ key, tenant }) => ({ under: limit, tenant, limitKey: key })),
         {
           title: 'Actions',
           kind: 'buttons',

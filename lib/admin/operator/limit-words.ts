@@ -3,7 +3,7 @@
  * The page bundles this file for the browser, so only `import type` is allowed here.
  */
 import type { WaitingForLimit } from '../../store/jobs/job-control.js';
-import type { BreakerInfo, BreakerState, LimitNumbers } from '../../store/limits/limit-store.js';
+import type { BreakerInfo, BreakerState, LimitInfo, LimitNumbers } from '../../store/limits/limit-store.js';
 
 const UNITS = [
   ['d', 86_400_000],
@@ -13,7 +13,7 @@ const UNITS = [
 ] as const;
 
 /** Short labels that say why a limit holds a job back. Each label is shown after the name of the limit. */
-export const CAUSE_LABELS: Readonly<Record<WaitingForLimit['cause'], string>> = {
+const CAUSE_LABELS: Readonly<Record<WaitingForLimit['cause'], string>> = {
   paused: 'paused',
   hold: 'on hold',
   breaker: 'circuit breaker open',
@@ -24,8 +24,13 @@ export const CAUSE_LABELS: Readonly<Record<WaitingForLimit['cause'], string>> = 
   claim: 'allowed to start, not claimed yet',
 };
 
+/** Works like `CAUSE_LABELS`, but shows the numbers of a rate with a cost. */
+export function causeText({ cause, cost }: Pick<WaitingForLimit, 'cause' | 'cost'>): string {
+  return cost ? `costs ${cost.needed}, and ${cost.used} of ${cost.max} are used` : CAUSE_LABELS[cause];
+}
+
 /**
- * Shown after the label from `CAUSE_LABELS` if a job waits for a permit that an aborted handler still holds
+ * Shown after the text from `causeText` if a job waits for a permit that an aborted handler still holds
  * (`waitingFor.keptBy`).
  */
 export const KEPT_PERMIT_LABEL = 'a handler is still running after its timeout or cancel';
@@ -39,6 +44,14 @@ export function durationText(ms: number): string {
 /** Formats a rate in the form that a user would type, such as `100/1m`. */
 export function rateText(rate: LimitNumbers['rateLimit']): string | undefined {
   return rate && `${rate.max}/${durationText(rate.durationMs)}`;
+}
+
+/** Formats the rate of a limit for a list, such as `100/1m` or `cost 100/1m`. */
+export function limitRateText({
+  rateLimit,
+  hasCost,
+}: Pick<LimitInfo, 'rateLimit' | 'hasCost'>): string | undefined {
+  return rateLimit && `${hasCost ? 'cost ' : ''}${rateText(rateLimit)}`;
 }
 
 /** Says what a number of a limit applies to, such as `per tenant and key`. The text is empty if all jobs share the number. */

@@ -6,7 +6,7 @@ import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
-import { CAUSE_LABELS, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
+import { causeText, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { cursorAfter, readPage, timeOfCursor } from '../../client/job-arguments.js';
@@ -234,8 +234,8 @@ function statusOf({ status, undoing }: JobInfo): string {
 function waitsFor({ waitingFor }: JobInfo): string | undefined {
   if (!waitingFor) return undefined;
   if (waitingFor.reason === 'step') return waitsText(waitingFor.waits);
-  const { limit, key, cause, keptBy } = waitingFor;
-  const why = `${CAUSE_LABELS[cause]}${keptBy ? `, ${KEPT_PERMIT_LABEL}` : ''}`;
+  const { limit, key, keptBy } = waitingFor;
+  const why = `${causeText(waitingFor)}${keptBy ? `, ${KEPT_PERMIT_LABEL}` : ''}`;
   return `limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}: ${why}`;
 }
 

@@ -5,7 +5,13 @@
 import { isRatchetError } from '../../errors/catalogue.js';
 import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
-import { breakerText, numbersText, rateText, scopeText, statesOf } from '../../admin/operator/limit-words.js';
+import {
+  breakerText,
+  limitRateText,
+  numbersText,
+  scopeText,
+  statesOf,
+} from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limits/limit-store.js';
@@ -72,8 +78,16 @@ async function showLimit({ flags, session }: CommandContext, typed: string): Pro
   };
 }
 
-const isInUse = ({ running, waiting, heldUntil, heldBy, changed, breaker }: LimitKeyInfo): boolean =>
-  running + waiting > 0 || (heldUntil ?? heldBy ?? changed ?? breaker) !== undefined;
+const isInUse = ({
+  running,
+  waiting,
+  heldUntil,
+  heldBy,
+  changed,
+  breaker,
+  usedCost = 0,
+}: LimitKeyInfo): boolean =>
+  running + waiting + usedCost > 0 || (heldUntil ?? heldBy ?? changed ?? breaker) !== undefined;
 
 const targetOf = (flags: CommandContext['flags']) => ({
   key: flags.text('key'),
@@ -90,6 +104,9 @@ const USE_COLUMNS: Readonly<Record<string, (use: LimitUse) => Cell>> = {
   'earliest start': (use) => use.nextFreeAt,
 };
 
+const costColumn = (rows: readonly LimitUse[]): Record<string, (use: LimitUse) => Cell> =>
+  rows.some(({ usedCost }) => usedCost !== undefined) ? { 'used cost': (use) => use.usedCost } : {};
+
 export function limitTable(listed: readonly LimitInfo[]): string[] {
   const each = (number: string | number | undefined, scope: string): Cell =>
     number !== undefined && scope ? `${number} ${scope}` : number;
@@ -97,7 +114,8 @@ export function limitTable(listed: readonly LimitInfo[]): string[] {
     limit: (limit) => limit.name,
     state: (limit) => statesOf(limit).join(', '),
     concurrency: (limit) => each(limit.concurrency, scopeText(limit.keyed.concurrency, limit.perTenant)),
-    rate: (limit) => each(rateText(limit.rateLimit), scopeText(limit.keyed.rateLimit, limit.perTenant)),
+    rate: (limit) => each(limitRateText(limit), scopeText(limit.keyed.rateLimit, limit.perTenant)),
+    ...costColumn(listed),
     ...USE_COLUMNS,
   });
 }
@@ -106,6 +124,7 @@ function keyTable(keys: readonly LimitKeyInfo[]): string[] {
   return table(keys, {
     ...(keys.some(({ tenant }) => tenant) && { tenant: ({ tenant }: LimitKeyInfo) => tenant }),
     key: (keyInfo) => keyInfo.key || '(none)',
+    ...costColumn(keys),
     ...USE_COLUMNS,
     'blocked by': (keyInfo) => keyInfo.heldBy,
     ...(keys.some(({ changed }) => changed) && {

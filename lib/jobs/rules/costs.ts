@@ -7,6 +7,12 @@ import { describeError } from '../../errors/describe-error.js';
 import { showComputed, showValue } from '../../errors/wording.js';
 import type { LimitCost } from '../definition/limits.js';
 
+/**
+ * Every job with a cost is reserved for this feature (features.ts). Nodes of 0.4.0 lack it, and would count the job as one start
+ * whatever it costs.
+ */
+export const RATE_COST = 'rate-cost';
+
 const ALLOWED_COSTS = 'a finite number of 0 or more';
 const STEPS_PER_UNIT = 1_000_000;
 

@@ -2,6 +2,7 @@
  * Names the features with which a node registers, and reserves a job for the nodes that have a feature. See "Rolling deploys"
  * in docs/architecture.md.
  */
+import { RATE_COST } from './costs.js';
 import { FEATURE_LIMIT } from './job-rules.js';
 import type { JobPermits, Permit } from './permits.js';
 
@@ -25,9 +26,6 @@ export const ARCHIVE_OPTION = 'archive-option';
  * it, so the reservation also tells a node with an older definition that the job runs at most once.
  */
 export const AT_MOST_ONCE = 'at-most-once';
-
-/** Nodes of 0.4.0 lack this feature, and would count a job as one start whatever it costs. Every job with a cost is reserved for it. */
-export const RATE_COST = 'rate-cost';
 
 /** Returns the features that a node with these settings registers with. */
 export function featuresOf(settings: {

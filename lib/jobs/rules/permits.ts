@@ -8,9 +8,8 @@ import { invalidKeyError, keyFunctionError } from '../../errors/limit-key-errors
 import { showValue } from '../../errors/wording.js';
 import type { JobDefinition } from '../definition/job-definition.js';
 import { extrasOf, type SavedOrigin, tenantInText, tenantOf } from '../values/job-extras.js';
-import { estimateCost } from './costs.js';
-import { RATE_COST, reserveFor } from './features.js';
-import { DEBOUNCE_SUFFIX } from './job-rules.js';
+import { estimateCost, RATE_COST } from './costs.js';
+import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from './job-rules.js';
 import {
   ALLOWED_KEYS,
   keyText,
@@ -153,8 +152,8 @@ export function permitsOf(
     const costOf = limit.rateLimit?.cost;
     return costOf ? { ...permit, cost: estimateCost(name, limit.name, costOf, payload, context) } : permit;
   });
-  const needed = { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
-  return hasCost(permits) ? reserveFor([RATE_COST], needed) : needed;
+  if (hasCost(permits)) permits.push({ limit: FEATURE_LIMIT, key: RATE_COST, rateKey: RATE_COST });
+  return { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
 }
 
 /** Returns the stored form of a key of a `perTenant` limit. Jobs without a tenant count as one more tenant. */

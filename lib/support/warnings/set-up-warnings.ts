@@ -35,6 +35,9 @@ export const SET_UP_WARNINGS = {
   GROUP_MEMBERS_DIFFER: `The group <group:value> has the members <own> in this process, but <other> on node
     <node:value>. So pick() sends some keys to different instances, and their jobs lose their order and deduplication.
     Give the same members to every process that calls pick().`,
+  COST_IGNORED: `[every 10m for each <node>] Node <node:value> has a handler for the job <jobName:value>, but its nestjs-ratchet is
+    too old for the cost of the limit <limit:value>. That node can run the jobs of schedules, of SQL and of old processes without
+    counting their costs, so the cluster can exceed the limit. Upgrade or stop that node.`,
   LIMIT_NUMBERS_DIFFER: `The limit <limit:value> has <here> on this node, but <there> on another node. Each node applies
     its own numbers, so the cluster can exceed the lower ones. Unless a deploy is in progress, give all workers the same
     option overrides.`,

@@ -18,6 +18,7 @@ import { describeConcurrency, describeOrder, describeRates } from './store/limit
 import { describeChanges, describeKeptPermits, describeListing } from './store/limits/control.js';
 import { describeBreakers } from './store/limits/breakers.js';
 import { describeInternalLimits } from './store/limits/internal-limits.js';
+import { describeCosts } from './store/limits/costs.js';
 import { describeKeyNumbers } from './store/limits/key-numbers.js';
 import { describeDebounce } from './store/limits/debounce.js';
 import { describeMove } from './store/move.js';
@@ -114,6 +115,7 @@ export function describeStoreContract(
     describeCases(suite, 'limits: holds and changes', describeChanges);
     describeCases(suite, 'limits: reserved and debounced jobs', describeInternalLimits);
     describeCases(suite, 'limits: numbers of one key', describeKeyNumbers);
+    describeCases(suite, 'limits: rates with a cost', describeCosts);
     describeCases(suite, 'limits: breakers', describeBreakers);
     describeCases(suite, 'limits: kept permits', describeKeptPermits);
     describeCases(suite, 'limits: debounce', describeDebounce);

@@ -25,6 +25,7 @@ import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { CostCorrections } from './cost-corrections.js';
+import { CostlessNodes, type CostlessNodesParts } from './costless-nodes.js';
 import { DifferingNumbers } from './differing-numbers.js';
 import { FreedPermits } from './freed-permits.js';
 import { HeldBacklog } from './held-backlog.js';
@@ -57,7 +58,8 @@ export interface NodeLimitsParts extends Pick<
 > {
   readonly store: LimitStore;
   readonly jobs: Pick<JobRecords, 'declareScopes'>;
-  readonly nodes: Pick<NodeRegistry, 'reservations'>;
+  readonly nodes: Pick<NodeRegistry, 'reservations' | 'nodes'>;
+  readonly examination: CostlessNodesParts['examination'];
   readonly source: Pick<ClaimSource, 'limits'>;
   readonly settings: Pick<WorkerSettings, 'context' | 'overriddenLimits'>;
   /** Wakes all buckets of the node, so that they claim again. */
@@ -113,6 +115,7 @@ export class NodeLimits {
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;
     const differing = overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
+    const costless = new CostlessNodes(parts);
     this.#task = new PeriodicTask({
       clock,
       everyMs: CHECK_INTERVAL_MS,
@@ -120,6 +123,7 @@ export class NodeLimits {
         if (differing) await differing.check(this.#declared);
         await this.declare();
         await this.#checkForUnknownLimits();
+        await costless.check(this.#declared);
       },
       onError: (error) => void faults.failed('check of limits', error),
     });

@@ -132,6 +132,7 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
         'concurrency.onFailure',
         'rateLimit.max',
         'rateLimit.duration',
+        'rateLimit.cost',
         'concurrency.key',
         'breaker',
       ],

@@ -2,7 +2,7 @@
  * The SQL expressions for key queues and permits that the store's statements share with the functions in ../schema/.
  * Both must agree. For example, PostgreSQL uses a partial index only if a statement repeats the index's condition.
  */
-import { RATE_COST } from '../../../jobs/rules/features.js';
+import { RATE_COST } from '../../../jobs/rules/costs.js';
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import { TRIAL_REPORT_MS } from '../../../store/rules/breaker.js';
 import { QUEUE_ORDER, STATUS } from './job-codes.js';

@@ -23,6 +23,7 @@ export interface LimitShape extends LimitNumbers {
   readonly isKeyed?: boolean;
   readonly order?: LimitOrder;
   readonly breaker?: DeclaredBreaker;
+  readonly hasCost?: true;
 }
 
 export function limitOf({
@@ -31,6 +32,7 @@ export function limitOf({
   concurrency,
   rateLimit,
   breaker,
+  hasCost,
 }: LimitShape): DeclaredLimit {
   const keyed = { concurrency: isKeyed, rateLimit: isKeyed };
   return {
@@ -39,6 +41,7 @@ export function limitOf({
     rateLimit,
     keyed,
     ...(breaker && { breaker }),
+    ...(hasCost && { hasCost }),
     jobs: [{ name: JOB_NAME, shared: { key: !isKeyed, rateKey: !isKeyed } }],
   };
 }
