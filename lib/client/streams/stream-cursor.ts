@@ -44,6 +44,10 @@ export class StreamCursor {
     return this.#at.no;
   }
 
+  get writer(): string {
+    return this.#at.writer;
+  }
+
   /** True if the same execution has written `entry` and the entry in which the reader is. */
   hasWriterOf(entry: StreamEntry | undefined): boolean {
     return entry?.writer === this.#at.writer;

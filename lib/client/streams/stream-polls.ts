@@ -16,6 +16,8 @@ const INTERVAL_MS = { min: 25, max: 250 };
 const POLL = { entries: 20_000, bytes: 4_000_000, outlines: 200 };
 /** The limits of the page that one reader gets. A reader that has caught up asks for `minEntries`. */
 const PAGE = { minEntries: 4, maxEntries: 2_000, bytes: 256_000 };
+/** A failover can replace the entries that a reader has passed. So a quiet stream's last entry is read again this often. */
+const RECHECK_MS = 3_000;
 const POLL_OPERATION = 'the poll for streams';
 
 export interface Page {
@@ -33,6 +35,8 @@ export interface PageRequest {
   readonly count?: number | undefined;
   /** If true, the request is answered only when there is an entry. Otherwise the next poll answers it. */
   readonly waits: boolean;
+  /** The writer of the entry before `from`. A waiting request gets an empty page if that entry is lost or replaced. */
+  readonly previousWriter: string;
 }
 
 /** A request that has not been answered. The store's closing answers it with `undefined`. */
@@ -44,6 +48,7 @@ interface SharedRange extends StreamRange {
   readonly sinceMs: number;
   /** `-Infinity` makes the range a part of the next poll. */
   polledMs: number;
+  checkedMs: number;
 }
 
 export class StreamPolls {
@@ -75,7 +80,8 @@ export class StreamPolls {
     const { jobId, from, count = 4 * PAGE.minEntries } = request;
     const key = `${jobId} ${from}`;
     const range = this.#ranges.getOrInsertComputed(key, () => {
-      return { jobId, from, count, replies: new Map(), sinceMs: realTime.monotonicMs(), polledMs: -Infinity };
+      const sinceMs = realTime.monotonicMs();
+      return { jobId, from, count, replies: new Map(), sinceMs, polledMs: -Infinity, checkedMs: sinceMs };
     });
     range.replies.set(reply, request);
     if (!request.waits) range.polledMs = -Infinity;
@@ -140,18 +146,29 @@ export class StreamPolls {
       if ((entryCount += range.count) >= POLL.entries) break;
     }
     if (asked.length === 0) return false;
-    const ranges = asked.map(([, { jobId, from, count }]) => ({ jobId, from, count }));
+    const rechecks = ({ from, checkedMs }: SharedRange): boolean =>
+      from > 1 && nowMs - checkedMs >= RECHECK_MS;
+    const ranges = asked.map(([, range]) => {
+      const earlier = Number(rechecks(range));
+      return { jobId: range.jobId, from: range.from - earlier, count: range.count + earlier };
+    });
     const { entries, isCut } = await this.store.read(ranges, POLL.bytes);
     const byJob = Map.groupBy(entries, ({ jobId }) => jobId);
     let isBehind = isCut;
     for (const [key, range, replies] of asked) {
-      const page = pageOf(range, byJob.get(range.jobId) ?? [], isCut);
+      const ofJob = byJob.get(range.jobId) ?? [];
+      const page = pageOf(range, ofJob, isCut);
       const isEmpty = page.entries.length === 0;
       if (isEmpty && isCut) continue;
       isBehind ||= page.reaches === 'part';
+      const wasChecked = rechecks(range);
+      if (wasChecked) range.checkedMs = nowMs;
+      const keepsWaiting = ({ waits, previousWriter }: PageRequest): boolean =>
+        waits &&
+        (!wasChecked || ofJob.some(({ no, writer }) => no === range.from - 1 && writer === previousWriter));
       for (const reply of replies) {
         const request = range.replies.get(reply);
-        if (!request || (isEmpty && request.waits)) continue;
+        if (!request || (isEmpty && keepsWaiting(request))) continue;
         range.replies.delete(reply);
         reply(page);
       }

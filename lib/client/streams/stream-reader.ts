@@ -3,10 +3,13 @@
  * caller's tenant, and reports the job's end. A reader must deliver every value before that end, or fail.
  */
 import type { Subscription } from 'rxjs';
-import { ratchetError } from '../../errors/catalogue.js';
+import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import type { TerminalJobStatus } from '../../jobs/job-status.js';
+import { isOutage } from '../../store/faults/store-fault.js';
 import type { StreamOutline } from '../../store/streams/stream-store.js';
 import { defined } from '../../support/collections/defined.js';
+import { realTime } from '../../support/timing/clock.js';
+import { faultDelayMs } from '../../support/timing/retry.js';
 import type { JobState, JobWatch } from '../results/job-watch.js';
 import { StreamCursor } from './stream-cursor.js';
 import type { StreamEvent } from './stream-events.js';
@@ -79,6 +82,7 @@ export class StreamReader {
         from,
         count: count && count + Number(checks),
         waits: !checks && !job.ended,
+        previousWriter: cursor.writer,
       };
       const page = await this.#ask<Page>((reply) => polls.page(request, reply));
       if (!page) continue;
@@ -95,7 +99,7 @@ export class StreamReader {
       const events = cursor.eventsOf(entries);
       if (events.length > 0) yield events;
       if (!job.ended || isBehind) continue;
-      if (reaches === 'gap' || (this.#hasVanished && cursor.entryNo === 0))
+      if (reaches === 'gap' || (cursor.entryNo === 0 && (await this.#isDeleted())))
         throw ratchetError('STREAM_NOT_KEPT', jobId);
       const { status, error, continuedAs } = job;
       const ending = { status: status as TerminalJobStatus, ...defined({ error, continuedAs }) };
@@ -105,7 +109,7 @@ export class StreamReader {
   }
 
   /** Waits for `work`, but throws as soon as the reader is stopped. */
-  async waitFor(work: Promise<void>): Promise<void> {
+  async waitFor(work: Promise<unknown>): Promise<void> {
     const request = (reply: (isDone: true) => void) => (void work.then(() => reply(true)), () => undefined);
     while (!(await this.#ask<true>(request)));
   }
@@ -115,8 +119,24 @@ export class StreamReader {
     if (this.#failure) throw this.#failure.reason;
   }
 
+  /** Only the job can tell a stream that is empty from one that is gone. The question is repeated during an outage. */
+  async #isDeleted(): Promise<boolean> {
+    for (let failures = 1; !this.#hasVanished; failures += 1) {
+      const exists = this.parts.exists();
+      await this.waitFor(Promise.allSettled([exists]));
+      try {
+        return !(await exists);
+      } catch (error) {
+        if (isRatchetError(error, 'STORE_CLOSED')) this.#abandon();
+        else if (!isOutage(error)) throw error;
+      }
+      await this.#ask<true>((reply) => realTime.timer(faultDelayMs(failures), () => reply(true)));
+    }
+    return true;
+  }
+
   async *#startOver(): AsyncGenerator<readonly StreamEvent[]> {
-    if (!(await this.parts.exists())) throw ratchetError('STREAM_NOT_KEPT', this.parts.jobId);
+    if (await this.#isDeleted()) throw ratchetError('STREAM_NOT_KEPT', this.parts.jobId);
     yield this.#cursor.startOver();
     await this.#learnAttempts();
   }

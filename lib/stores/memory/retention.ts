@@ -8,6 +8,7 @@ import { DISCARD_NOTE_MS } from '../../store/jobs/watched-jobs.js';
 import { mayOutlastPeriod } from '../../store/rules/keys.js';
 import { canStillRun, type Need, needOf } from '../../store/rules/needed.js';
 import { owesUndo } from '../../store/rules/workflows.js';
+import { idTime } from '../../support/input/values.js';
 import { ageMs } from './cluster-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -43,6 +44,9 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
         (endedAt && execution.claimSeq === String(claimSeq)),
     );
   }
+  // The node of a job with `history: 'drop'` may have died before it deleted the stream.
+  for (const id of jobs.emitted.keys())
+    if (!jobs.get(id) && (idTime(id) ?? 0) < now.getTime() - request.historyMs) jobs.emitted.delete(id);
   const expired = [...jobs.idempotencyKeys].filter(
     ([, row]) => row.expiresAtMs <= now.getTime() && !(mayOutlastPeriod(row) && jobs.get(row.id)?.isLive),
   );

@@ -196,6 +196,19 @@ describe('the deletion of a job', () => {
     await scheduler.discard({ id: job.id });
     await expect(events.next()).rejects.toMatchObject({ code: 'STREAM_NOT_KEPT' });
   });
+
+  it('fails a reader that has found the job but no value yet, instead of giving it an empty stream', async () => {
+    const { app, start, scheduler } = await bootFlow(apps, (ctx) => ctx.emit('text'));
+    const job = await start();
+    await job.result();
+    const { streams } = connectionOf(app);
+    const read = streams.read.bind(streams);
+    jest.spyOn(streams, 'read').mockImplementationOnce(async (...given) => {
+      await scheduler.discard({ id: job.id });
+      return read(...given);
+    });
+    await expect(readAll(scheduler, job)).rejects.toMatchObject({ code: 'STREAM_NOT_KEPT' });
+  });
 });
 
 describe('a value that cannot be stored', () => {
@@ -225,6 +238,29 @@ describe('a value that cannot be stored', () => {
 });
 
 describe('an outage', () => {
+  it('corrects the text of a reader after a failover has replaced it, although the job emits nothing more', async () => {
+    const { app, start, scheduler } = await bootFlow(apps, (ctx) => {
+      ctx.emit('lost');
+      return ctx.sleep('approval', '1h');
+    });
+    const live = follow(scheduler, await start());
+    await live.sees('lost');
+    const { streams, jobs } = connectionOf(app);
+    const read = streams.read.bind(streams);
+    jest.spyOn(jobs, 'get').mockImplementationOnce(outage);
+    jest.spyOn(streams, 'read').mockImplementation(async (...given) => {
+      const { entries, isCut } = await read(...given);
+      const rewritten = entries.map((entry) => ({
+        ...entry,
+        writer: 'other',
+        values: entry.values.replace('lost', 'new'),
+      }));
+      return { entries: rewritten, isCut };
+    });
+    await live.sees('new');
+    expect(shown(live.events)).toEqual(['lost', '<drop>', 'new']);
+  });
+
   it('delays the record of a step and the end of the job until the values are stored once', async () => {
     const { app, start, scheduler } = await bootFlow(apps, (ctx) =>
       ctx.step('answer', () => emitAll(ctx, [1, 2])),

@@ -22,6 +22,7 @@ import { deleteJobs, finishAbandonedDeletion } from '../jobs/delete-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import type { JobFilter } from '../jobs/job-filter.js';
 import { deleteUnusedBatches } from '../steps/batches.js';
+import { deleteOrphanedStreams } from '../steps/streams.js';
 import {
   type EndedKey,
   endedWithin,
@@ -63,6 +64,13 @@ export class Retention {
     await this.#part('dead letters', () => this.#deleteEnded('deadLetter'));
     await this.#part('history', () => this.#deleteEnded('history'));
     await this.#part('deleted jobs', () => this.#repeat(() => finishAbandonedDeletion(database)));
+    await this.#part('streams without a job', async () => {
+      const beforeMs = now.getTime() - request.historyMs;
+      let from: string | undefined;
+      await this.#repeat(
+        async () => (from = await deleteOrphanedStreams(database, beforeMs, from)) !== undefined,
+      );
+    });
     await this.#part('executions', async () => {
       await this.#deleteAll('execution', { endedAt: { $lt: executionsBefore } });
       await this.#repeat(() => trimClosed(database, executionsBefore));

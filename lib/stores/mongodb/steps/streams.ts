@@ -17,9 +17,12 @@ import type { Database } from '../database.js';
 import { CODE } from '../faults.js';
 import { addExtras } from '../jobs/add-extras.js';
 import { missingAmong } from '../jobs/delete-jobs.js';
+import { idPrefixAt } from '../jobs/job-filter.js';
 import { stepRange } from './step-documents.js';
 import { deleteStreams, entriesOf, entryDocument, entryId, positionOf } from './stream-documents.js';
 import { readHeld } from './write-steps.js';
+
+const SWEEP_ENTRIES = 1_000;
 
 export function mongoStreams(database: Database): StreamStore {
   return {
@@ -30,6 +33,26 @@ export function mongoStreams(database: Database): StreamStore {
     deleteDropped: (jobIds) =>
       database.request('service', async () => deleteStreams(database, await missingAmong(database, jobIds))),
   };
+}
+
+/**
+ * Deletes the streams of some jobs that no longer exist, and were created before `beforeMs`. A job with `history: 'drop'` leaves its
+ * stream if its node dies. Returns the `from` for the next call, or undefined at the end.
+ */
+export async function deleteOrphanedStreams(
+  database: Database,
+  beforeMs: number,
+  from = '',
+): Promise<string | undefined> {
+  const options = { projection: { _id: 1 }, sort: { _id: 1 }, limit: SWEEP_ENTRIES, ...ONE_BATCH } as const;
+  const entries = await entriesOf(database)
+    .find({ _id: { $gte: from, $lt: idPrefixAt(beforeMs) } }, options)
+    .toArray();
+  const jobIds = [...new Set(entries.map(({ _id }) => positionOf(_id).jobId))];
+  const last = jobIds.at(-1);
+  if (!last) return undefined;
+  await deleteStreams(database, await missingAmong(database, jobIds));
+  return stepRange(last).$lt;
 }
 
 async function append(database: Database, appends: readonly StreamAppend[]): Promise<Unserved> {

@@ -14,7 +14,11 @@ export const MAX_DELETED_ROWS = 5_000;
 export class JobRows {
   readonly requireUnlocked: MakeStatement;
 
-  constructor(readonly table: string) {
+  /** @param order - The columns by which the rows are deleted. */
+  constructor(
+    readonly table: string,
+    private readonly order = 'job_id',
+  ) {
     this.requireUnlocked = requireUnlocked(table);
   }
 
@@ -25,7 +29,7 @@ export class JobRows {
   readonly #deletePage: MakeStatement = (schema) => ({
     text: `
 with page as materialized (
-  select ctid, job_id from ${schema}.${this.table} where job_id = any ($1::uuid[]) order by job_id limit ${MAX_DELETED_ROWS}
+  select ctid, job_id from ${schema}.${this.table} where job_id = any ($1::uuid[]) order by ${this.order} limit ${MAX_DELETED_ROWS}
 ),
 gone as (delete from ${schema}.${this.table} where ctid = any (array(select ctid from page)) returning 1)
 select count(*)::int as deleted, (select job_id from page order by job_id desc limit 1) as last from gone`,
@@ -55,4 +59,5 @@ select count(*)::int as deleted, (select job_id from page order by job_id desc l
 
 export const LOG_ROWS = new JobRows('job_log');
 export const STEP_ROWS = new JobRows('step');
-export const STREAM_ROWS = new JobRows('stream');
+/** A reader relies on a stream being deleted from its start. */
+export const STREAM_ROWS = new JobRows('stream', 'job_id, no');

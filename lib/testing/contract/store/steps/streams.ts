@@ -106,6 +106,24 @@ export function describeStreams({ it, expect }: Cases): void {
     expect([await valuesOf(scene, dropped), await valuesOf(scene, kept)]).toEqual([[], ['[[1,1]]']]);
   });
 
+  it('lets retention delete the stream of a dropped job whose node has died, but not at once', async (scene) => {
+    const [dropped, live] = [await scene.node.claimOne(), await scene.node.claimOne()];
+    for (const job of [dropped, live]) await append(scene, job, entry(1));
+    await scene.node.settle(dropped, { outcome: 'succeeded', drop: true });
+    const lengthsAfterRetention = async (): Promise<number[]> => {
+      await scene.jobs.retain({
+        historyMs: DAY_MS,
+        executionMs: DAY_MS,
+        deadLetterMs: DAY_MS,
+        historyBytes: 1e12,
+      });
+      return [(await valuesOf(scene, dropped)).length, (await valuesOf(scene, live)).length];
+    };
+    expect(await lengthsAfterRetention()).toEqual([1, 1]);
+    scene.travel(2 * DAY_MS);
+    expect(await lengthsAfterRetention()).toEqual([0, 1]);
+  });
+
   it('deletes a stream when a discard or retention deletes its job', async (scene) => {
     const jobs = [
       await scene.node.claimOne(),
