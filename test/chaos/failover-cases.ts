@@ -8,6 +8,7 @@
  */
 import { expect } from '@jest/globals';
 import { type JobDefinition, LockStore, RatchetLocks } from 'nestjs-ratchet';
+import { follow, valuesAfter } from '../behaviour/streams/support.js';
 import { until } from '../support/until.js';
 import {
   type Action,
@@ -155,6 +156,28 @@ export const CASES: Record<string, FailoverCase> = {
       { do: 'pass', gate: FAILOVER },
     ],
   ),
+
+  async *'a reader drops a lost value, and gets the new value while the job waits'(fleet) {
+    const id = await start(fleet, [
+      { do: 'say', name: 'kept' },
+      untilLag,
+      { do: 'say', name: 'lost' },
+      forSignal,
+    ]);
+    const { events, all } = follow(fleet.scheduler, { id });
+    yield;
+    await until(() => valuesAfter(events).length === 2);
+    await fleet.sees(HAS_STATUS, [id, 'waiting']);
+    const [kept, lost] = valuesAfter(events);
+    yield;
+    await until(() => (valuesAfter(events)[1] ?? lost) !== lost, 30_000);
+    await insist(() => fleet.scheduler.signal(Signal, 'go', { key: id }));
+    yield;
+    const values = valuesAfter(await all);
+    expect(values).toHaveLength(2);
+    expect(values[0]).toBe(kept);
+    await expectSuccess(fleet, id, [], { kept, lost: values[1] });
+  },
 
   async *'ctx.claimSeq after the failover is greater than that of every lost claim'(fleet) {
     const program: Action[] = [{ do: 'stumble', until: 5 }];

@@ -18,6 +18,8 @@ export type Action =
   | { do: 'insert'; name: string }
   /** A step that returns a new random value each time. With `undoGate`, it has a compensation that waits for that gate. */
   | { do: 'call'; name: string; gate?: string; ms?: number; undoGate?: string }
+  /** A step that emits and returns a new random value each time. */
+  | { do: 'say'; name: string }
   /** A transactional step that writes a ledger entry, along with the answer of the step `quote`. */
   | { do: 'book'; name: string; undoable?: boolean }
   /** A transactional step that enqueues a child. */

@@ -59,6 +59,12 @@ const ACTIONS = {
       },
       undoGate ? { compensate: () => pass(ctx, undoGate) } : {},
     ),
+  say: (ctx, { name }) =>
+    ctx.step(name, ({ emit }) => {
+      const text = randomUUID();
+      emit(text);
+      return text;
+    }),
   book: (ctx, { name, undoable }, result) =>
     ctx.step(name, async ({ transaction }) => void (await book(transaction, ctx, name, result.quote)), {
       transactional: true,
