@@ -15,6 +15,7 @@ import {
 import { type BreakerChange, type BreakerReport } from '../../lib/store/limits/limit-store.js';
 import { realTime } from '../../lib/support/timing/clock.js';
 import { AccountHistory } from './account-history.js';
+import { StreamHistory } from './stream-history.js';
 import { type Action, type Fault, type JobPlan, type OrderEvent } from './workload/workload.js';
 
 export interface Span {
@@ -346,6 +347,7 @@ export class History {
   };
   readonly chats = { messages: [] as ChatMessage[], works: [] as ChatWork[] };
   readonly accounts = new AccountHistory();
+  readonly streams = new StreamHistory();
   readonly orders: OrderCall[] = [];
   readonly orderJobs = new Map<string, OrderJob>();
   readonly archivedIds = new Set<string>();

@@ -10,6 +10,7 @@ import {
   type Request,
 } from './history.js';
 import { type Verdict } from './simulate.js';
+import { streamLines } from './stream-history.js';
 
 type Line = readonly [atMs: number, text: string];
 
@@ -91,7 +92,7 @@ function orderLine({ orderJobs }: History, { order, jobId, refusal, fromMs, toMs
 }
 
 function jobLines(history: History, job: JobHistory): Line[] {
-  const lines: Line[] = job.calls.flatMap(callLines);
+  const lines: Line[] = [...job.calls.flatMap(callLines), ...streamLines(history.streams, job.id)];
   for (const { kind, claimSeq, atMs, wasAccepted } of history.staleWrites.filter(
     ({ jobId }) => jobId === job.id,
   ))

@@ -8,6 +8,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { accountPaths } from './account-history.js';
 import { hasTimedOut, type History } from './history.js';
+import { streamPaths } from './stream-history.js';
 import { type DefinitionPlan, type Event, type Settings, type Workload } from './workload/workload.js';
 
 /** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
@@ -78,6 +79,7 @@ export function pathsOf({
   chats,
   drafts,
   accounts,
+  streams,
 }: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
@@ -108,6 +110,7 @@ export function pathsOf({
     ...[...drafts.refusals].map((code) => `fork answered ${code}`),
     ...chats.works.map(({ kind, wasCanceled }) => `chat ${wasCanceled ? 'canceled' : kind}`),
     ...accountPaths(accounts),
+    ...streamPaths(streams),
     ...removals.map(({ spared = 0 }) => `removal spared ${spared}`),
     ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),

@@ -27,6 +27,7 @@ import { REPAIR_RULES } from './repairs.js';
 import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
 import { STEP_RULES } from './steps.js';
+import { STREAM_RULES } from './streams.js';
 import { SUCCESSOR_RULES } from './successors.js';
 import { TENANT_RULES } from './tenants.js';
 import { TIME_RULES } from './times.js';
@@ -58,6 +59,7 @@ const RULES: Rules = {
   ...CALL_RULES,
   ...UNDO_RULES,
   ...DRAFT_RULES,
+  ...STREAM_RULES,
   ...ACCOUNT_RULES,
   ...REPAIR_RULES,
   ...HABIT_RULES,

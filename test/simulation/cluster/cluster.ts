@@ -27,6 +27,7 @@ import { OrderHandlers } from './orders.js';
 import { remoteStore } from './remote-store.js';
 import { Service } from './service.js';
 import { Network, SimulatedProcess } from './simulated-process.js';
+import { StreamReaders } from './stream-readers.js';
 
 /** The shortest time for which Ratchet can keep ended jobs. */
 export const RETENTION_MS = 3_600_000;
@@ -73,6 +74,7 @@ export class Cluster {
       approval: approvalOf(workload),
       badDeploys: new Set(),
       appData,
+      readers: new StreamReaders(workload, history, (node) => this.appOf(node)),
     };
     const machines = [
       { id: 'web' },
@@ -88,7 +90,9 @@ export class Cluster {
 
   /** Boots all processes. Returns a further app for the observer, which no fault or delay disturbs. */
   async start(): Promise<INestApplicationContext> {
-    const observer = await this.#createApp({ store: this.store, nodeId: 'observer', worker: false });
+    const observer = await this.world.readers.observeWith(this.store, (store) =>
+      this.#createApp({ store, nodeId: 'observer', worker: false }),
+    );
     for (const machine of this.#machines) await this.#boot(machine);
     return observer;
   }
@@ -133,6 +137,7 @@ export class Cluster {
   }
 
   async close(): Promise<void> {
+    this.world.readers.close();
     for (const machine of this.#machines) machine.up = undefined;
     await Promise.all([...this.#open].map((app) => this.#close(app)));
   }
@@ -349,7 +354,7 @@ export class Cluster {
       ? [handlers, ...digests, ...(orderPeriodMs ? [OrderHandlers] : [])]
       : [];
     if (handlers && this.workload.events.some(({ kind }) => kind === 'draft'))
-      providers.push(draftProvider(this.history));
+      providers.push(draftProvider(this.world));
     if (handlers && process && this.workload.events.some(({ kind }) => kind === 'chat'))
       providers.push(chatProvider(this.history, process.node));
     if (handlers && process && this.workload.settings.accounts)

@@ -1,4 +1,5 @@
 /** The handlers of the simulated app. They do what the plans say, and note in the history whatever they see. */
+import { AsyncResource } from 'node:async_hooks';
 import { type INestApplicationContext, Inject, type Type } from '@nestjs/common';
 import {
   type ChunkItem,
@@ -36,6 +37,7 @@ import {
   SECRET,
   switchingTenantAfter,
 } from './definitions.js';
+import { Emitter } from './emitter.js';
 import {
   changingList,
   forgetSteps,
@@ -49,6 +51,7 @@ import {
 import { namesOf } from './renames.js';
 import { FAULTS, type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
+import { type StreamReaders } from './stream-readers.js';
 import { probeInHandler } from './tenant-probes.js';
 
 const Leftover = defineJob<string>(LEFTOVER);
@@ -62,6 +65,7 @@ export interface World {
   readonly badDeploys: Set<{ readonly node: string }>;
   /** Only a store with transactions has this. */
   readonly appData: AppData | undefined;
+  readonly readers: StreamReaders;
 }
 
 /** The result of a job or a step names the work that produced it. */
@@ -109,6 +113,8 @@ export async function registerHandler(
 }
 
 class Handler {
+  readonly #emitters = new WeakMap<Call, Emitter>();
+
   constructor(
     private readonly world: World,
     private readonly process: SimulatedProcess,
@@ -206,10 +212,17 @@ class Handler {
   async #runJob(call: Call, ctx: JobContext): Promise<unknown> {
     const { history, service, definitions, appData } = this.world;
     const job = history.plans.get(call.label)!;
+    const emitter = this.plan.emits ? new Emitter(history.streams, ctx) : undefined;
+    if (emitter) {
+      this.#emitters.set(call, emitter);
+      this.world.readers.follow(call.jobId);
+    }
     try {
+      emitter?.own('start');
       const renamed = this.#renamedPart(call);
       for (const [index, part] of (this.plan.parts ?? []).entries()) {
         if (job.reportsParts && part.kind !== 'enqueue') ctx.progress(index);
+        emitter?.own(`before ${part.name}`);
         call.misfit = part === renamed ? part.name : undefined;
         await this.#runPart(part === renamed ? { ...part, name: `${part.name} renamed` } : part, call, ctx);
       }
@@ -250,6 +263,7 @@ class Handler {
         call.end ??= 'canceled';
         ctx.cancel('The plan says so.');
       }
+      emitter?.end();
       if (this.plan.parts && has(this.plan, 'forgetsSteps')) forgetSteps(ctx, call);
       this.#end(call, 'returned');
       return { workId, secret: job.returnsTooMuch ? TOO_MUCH : SECRET } satisfies Result;
@@ -333,6 +347,7 @@ class Handler {
     switch (part.kind) {
       case 'step': {
         const result = await this.#runStep(part, call, ctx);
+        this.#emitters.get(call)?.received(result);
         if (!has(this.plan, 'readsLostMembers')) return result;
         readLostMembers(result, call);
         return { workId: result.workId, secret: result.secret };
@@ -394,7 +409,7 @@ class Handler {
     const { name, compensates, compensatesFailure, extraMs = 0, isTransactional } = part;
     const { history, service, appData } = this.world;
     const transactional = isTransactional === true && appData !== undefined;
-    const work = async (
+    const callService = async (
       at: string,
       step: StepContext & { transaction?: unknown },
       undone?: Pick<Result, 'workId'>,
@@ -416,6 +431,11 @@ class Handler {
       const result = { workId, secret: SECRET };
       return has(this.plan, 'readsLostMembers') ? withLostMembers(result) : result;
     };
+    const work: typeof callService = (at, step, undone) =>
+      this.#emitters.get(call)?.inStep(at, step, (emit) => {
+        const stop = this.process.timer(history.plans.get(call.label)!.workMs / 2, AsyncResource.bind(emit));
+        return callService(at, step, undone).finally(stop);
+      }) ?? callService(at, step, undone);
     const compensate = (result: Result, step: StepContext) => work(`undo ${name}`, step, result);
     // Without a result, the service finds the effect by the step's key.
     const compensateAlways = (

@@ -194,8 +194,10 @@ export class Operator {
     this.history.plans.set(job.label, job);
     const { transaction: plan } = action;
     if (!plan || !appData) {
-      const { jobId } = await this.#send(action, enqueue, { node: action.node });
+      const { jobId, jobName } = await this.#send(action, enqueue, { node: action.node });
       if (jobId && action.isAwaited) void this.#awaitResult(jobId);
+      if (jobId && this.workload.definitions.some(({ name, emits }) => emits && name === jobName))
+        this.cluster.world.readers.follow(jobId);
       return;
     }
     await this.#send(action, async (app, request) => {

@@ -104,6 +104,7 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
     if (workload.settings.retention)
       for (const event of workload.events) if (event.kind === 'order') await operator.act(event);
     await observer.finish();
+    await cluster.world.readers.finish();
     history.committed = await stage.appData?.committed();
   } catch (error) {
     history.surprises.push((error as Error).stack ?? String(error));

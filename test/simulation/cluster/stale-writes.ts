@@ -68,8 +68,9 @@ function writesOf(request: string, given: unknown): Write[] {
         isAcceptedBy: ({ lost }: Unserved) => !lost.includes(claim.id),
       }));
     case 'steps.endWaits':
+    case 'streams.append':
       return (given as ClaimRef[]).map((claim) => ({
-        kind: 'end of a wait',
+        kind: request === 'streams.append' ? 'value' : 'end of a wait',
         claim,
         isAcceptedBy: ({ lost }: Unserved) => !lost.includes(claim.id),
       }));

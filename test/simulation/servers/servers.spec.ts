@@ -20,9 +20,11 @@ const COUNT = Number(process.env['RATCHET_SIMULATION_COUNT'] ?? 12);
 const HAS_FLOOD = STORE_ENTRY.name === 'PostgreSQL' && !process.env['RATCHET_SIMULATION_FROM'];
 /** These seeds have accounts, with sends in transactions. */
 const ACCOUNT_SEEDS = [600_008, 600_116];
+/** These seeds have streams, with transactions, kills, cancels, redrives, forks and encryption. */
+const STREAM_SEEDS = [910_071, 910_086];
 const SEEDS = [
   ...Array.from({ length: COUNT }, (_, index) => FIRST_SEED + index),
-  ...(process.env['RATCHET_SIMULATION_FROM'] ? [] : ACCOUNT_SEEDS),
+  ...(process.env['RATCHET_SIMULATION_FROM'] ? [] : [...ACCOUNT_SEEDS, ...STREAM_SEEDS]),
   ...(HAS_FLOOD ? FLOOD_SEEDS.slice(-1) : []),
 ];
 /** On PostgreSQL, every third seed runs a second time, with the cursors that admissions use behind an old snapshot. */

@@ -10,6 +10,7 @@ import { generateDefinitions } from './generate-definitions.js';
 import { generateEvents } from './generate-events.js';
 import { addDrafts, hasDrafts } from './drafts.js';
 import { addOrders, hasOrders } from './orders.js';
+import { addStreams } from './streams.js';
 import { varyWorkload } from './variations.js';
 import { type NodePlan, type Settings, stepsOf, type Workload } from './workload.js';
 
@@ -88,6 +89,10 @@ export class Choices extends Random {
 }
 
 export function generateWorkload(seed: number): Workload {
+  return addStreams(generateWithoutStreams(seed));
+}
+
+function generateWithoutStreams(seed: number): Workload {
   // Neighbouring seeds would otherwise begin with related numbers.
   const choose = new Choices(Math.imul(seed, 0x9e3779b1));
   const lanes = choose.has('lanes') ? ['default', 'mail'] : ['default'];

@@ -10,6 +10,7 @@ const OPTIONAL_FIELDS = [
     'splits',
     'hasFailureHandler',
     'dropsHistory',
+    'emits',
     'newCode',
     'isTransactional',
     'compensatesFailure',

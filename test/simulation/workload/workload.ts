@@ -169,6 +169,8 @@ export interface DefinitionPlan {
   /** The workflow changes the context of each step afterwards, and its `enqueue` parts also act for other tenants. */
   readonly switchesTenants?: boolean;
   readonly habits?: readonly Habit[];
+  /** The handler, its steps and its compensations emit values, and each job has a reader. */
+  readonly emits?: boolean;
   /** Makes the job a workflow. */
   readonly parts?: readonly Part[];
 }
@@ -290,6 +292,7 @@ export interface DraftEvent {
   readonly kind: 'draft';
   /** The workflow calls `ctx.commit` between its two steps with a compensation. */
   readonly commits: boolean;
+  readonly emits?: boolean;
   /** Which jobs fail after their last step, and are undone. */
   readonly fails: 'never' | 'original' | 'forks';
   /** `afterMs` counts from the previous call. */
