@@ -58,7 +58,8 @@ export const STREAM_RULES: Rules = {
 
   *'a late reader gets no drop'(facts) {
     for (const reading of endedReadings(facts))
-      if (reading.isLate && reading.drops > 0) yield fault(facts, reading, 'It got a drop.');
+      if (reading.isLate && reading.drops > 0 && !mayBeRedriven(facts, reading))
+        yield fault(facts, reading, 'It got a drop.');
   },
 
   *'a reader gets the end, or an error that says that the job was deleted'(facts) {

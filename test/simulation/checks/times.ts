@@ -57,18 +57,20 @@ export const TIME_RULES: Rules = {
     for (const [call, job] of facts.calls) {
       const { timeoutMs = Infinity, restoreMs = 0, parts, isTransactional } = job.definition;
       const { fromMs, ranMs } = longestOwnRunOf(call);
-      // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, or
-      // the context is restored.
+      // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, a
+      // stream is continued, or the context is restored.
       const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
       // A request may wait for an earlier one, and each takes the latency there and back.
-      const pinMs = has(job.definition, 'generatesDefault') ? 4 * facts.workload.settings.latencyMs : 0;
+      const continuesStream = job.definition.emits === true && call !== job.calls[0];
+      const requests = Number(has(job.definition, 'generatesDefault')) + (continuesStream ? 2 : 0);
+      const storeMs = requests * 4 * facts.workload.settings.latencyMs;
       const hasKnownStart =
-        restoreMs + pinMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
+        restoreMs + storeMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
       if (
         !parts &&
         !isTransactional &&
         hasKnownStart &&
-        timedOutAfterMs < timeoutMs - restoreMs - pinMs - facts.toleranceMs
+        timedOutAfterMs < timeoutMs - restoreMs - storeMs - facts.toleranceMs
       )
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
       // The time in which Ratchet waits for a recorded step does not count. A replay may wait twice: before and after it

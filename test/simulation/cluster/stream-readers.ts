@@ -127,7 +127,7 @@ export class StreamReaders {
       });
       if (end.status ?? !(process.isKilled || DISCONNECTS.includes(end.errorCode ?? ''))) {
         this.#note(reader, end);
-        if (end.status) await this.#readLate(reader.jobId);
+        if (end.status) await this.#readLate(reader.jobId, end.fromMs);
         reader.reading = undefined;
         return;
       }
@@ -137,7 +137,8 @@ export class StreamReaders {
     }
   }
 
-  async #readLate(jobId: string): Promise<Reading> {
+  /** @param fromMs - A redrive since this time may have made the job live again. */
+  async #readLate(jobId: string, fromMs = this.history.nowMs): Promise<Reading> {
     const reader = new Reader(jobId);
     const end = await this.#connect(this.#observer, reader, { timeout: PATIENCE_MS, appearWithin: 1 });
     const steps = end.status ? await this.#observer.steps(jobId) : [];
@@ -146,7 +147,7 @@ export class StreamReaders {
         ? ((value as { workId?: number } | undefined)?.workId ?? [])
         : [],
     );
-    return this.#note(reader, { ...end, isLate: true, recordedWorkIds });
+    return this.#note(reader, { ...end, fromMs, isLate: true, recordedWorkIds });
   }
 
   /** @param deliver - Resolves to false if the event does not reach the reader. */
