@@ -613,13 +613,19 @@ export class JobSteps {
     if (!isTaken) this.#replay.halt(call);
   }
 
+  /** A result that a redrive has kept can follow a newer result. It then starts no stretch, because the stream needs rising numbers. */
+  #noteAnswer(record: StepRecord, answerNo: number): void {
+    const { stream } = this.parts.context;
+    if (answerNo < this.answerNo && this.records.isOptional(record))
+      return stream?.overtaken(answerNo, this.answerNo);
+    this.answerNo = answerNo;
+    stream?.answered(answerNo);
+  }
+
   #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
     if (record.kind !== 'changed') this.#position.noteResult(record.name);
     if (record.state === 'failed') this.#hasGivenFailure = true;
-    if (record.answerNo !== undefined) {
-      this.answerNo = record.answerNo;
-      this.parts.context.stream?.answered(record.answerNo);
-    }
+    if (record.answerNo !== undefined) this.#noteAnswer(record, record.answerNo);
     if (record.kind === 'batch') this.#noteIfFailed(record);
     return answerOf(record);
   }

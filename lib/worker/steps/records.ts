@@ -214,6 +214,11 @@ export class Records {
     return { answers: answers.sort((a, b) => a.no - b.no), lastNo: this.#lastAnswerNo };
   }
 
+  /** True if a redrive has kept the record, but runs an earlier step again. */
+  isOptional(record: StepRecord): boolean {
+    return isOptional(record, this.round);
+  }
+
   /** Returns the `answerNo` of each result that a replay takes from its record. */
   keptAnswerNos(): number[] {
     return [...this.#all.values()].flatMap((record) => (needsRun(record) ? [] : (record.answerNo ?? [])));

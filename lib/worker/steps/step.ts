@@ -77,6 +77,8 @@ export interface StepsStream {
   drop(step: string): void;
   /** Called just before the handler receives the result with this number. */
   answered(answerNo: number): void;
+  /** Called instead of `answered` if the handler has already received the newer result `byNo`, and stays in that stretch. */
+  overtaken(answerNo: number, byNo: number): void;
   /** Notes that the handler's own values are complete, because the handler has begun to wait. */
   seal(): void;
   /** Resolves when all values so far are stored. The promises of several calls resolve in the order of the calls. */

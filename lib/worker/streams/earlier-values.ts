@@ -42,6 +42,16 @@ export class EarlierValues {
     }
   }
 
+  /** True if the stream has all the values of the stretch after this result. */
+  hasStretch(answerNo: number): boolean {
+    return this.#answerNos.has(answerNo) && answerNo <= this.#lastStretch;
+  }
+
+  /** Called when a kept stretch is dropped after all. */
+  forget({ count }: StreamAttempt): void {
+    this.#unrepeatedCount -= count;
+  }
+
   /**
    * Returns true if the stream already has the value that the handler emits now, after the result `answerNo`. A parallel branch
    * that awaits other work can reach its value in a later stretch than before. The count covers that case.

@@ -105,6 +105,14 @@ export class StreamWriter implements StepsStream {
     if ((this.#attempts.get(answerNo)?.no ?? 0) >= this.#firstOwnNo) this.drop(answerNo);
   }
 
+  /** The code after the older result emits its values again, as a part of the newer stretch. */
+  overtaken(answerNo: number, byNo: number): void {
+    const stretch = this.#attempts.get(answerNo);
+    if (!stretch || this.#earlier?.hasStretch(byNo)) return;
+    this.#earlier?.forget(stretch);
+    this.drop(answerNo);
+  }
+
   seal(): void {
     const stretch = this.#lastStretch;
     if (!stretch || stretch.isSealed) return;

@@ -162,6 +162,33 @@ describe('a step that runs again', () => {
     expect(shown(await readAll(scheduler, job))).toEqual(['good', 'whole', '<succeeded>']);
   });
 
+  it("keeps the handler's values once and in order, if a redrive keeps the results of later steps", async () => {
+    let isBroken = true;
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      await ctx.step('book', () => 1, { compensate: () => undefined });
+      ctx.emit('booked');
+      await ctx.sleep('think', 50);
+      ctx.emit('thought');
+      for (const step of ['mail', 'text']) {
+        await ctx.step(step, () => 1, { atMostOnce: true });
+        ctx.emit(`sent ${step}`);
+      }
+      if (isBroken) throw new UnrecoverableError('rejected');
+    });
+    const job = await start();
+    await failureOf(scheduler, job);
+    isBroken = false;
+    await scheduler.redrive(job.id);
+    await job.result();
+    expect(shown(await readAll(scheduler, job))).toEqual([
+      'booked',
+      'thought',
+      'sent mail',
+      'sent text',
+      '<succeeded>',
+    ]);
+  });
+
   it('is dropped if it has emitted from a callback outside the async context of the job', async () => {
     const connection = new AsyncResource('connection');
     const { start, scheduler } = await bootFlow(apps, (ctx) =>

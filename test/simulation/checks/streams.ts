@@ -112,16 +112,23 @@ function follows(facts: Facts, { values }: Reading, { jobId, claimSeq, passages 
   const starts = values.flatMap((value, index) => (emissionOf(facts, value).isStep ? [] : index));
   if (starts[0] !== 0 || starts.length !== passages.length) return false;
   const job = facts.job(jobId);
+  // A workflow keeps the values that an earlier execution has emitted at the same place.
+  const startsOver = job !== undefined && !job.definition.parts;
+  const failedClaim = job?.endings.findLast(({ status }) => status === 'failed')?.claimSeq ?? 0;
+  const isInPlace = ({ isStep, workId = NaN, claimSeq: emittedBy }: Emission, index: number): boolean =>
+    // The values of a step that a redrive has kept stay before all that runs again.
+    !isStep ||
+    passages.some(
+      ({ workIds }, at) =>
+        workIds.includes(workId) && (at === index || (at > index && emittedBy <= failedClaim)),
+    );
   return passages.every(({ at, workIds }, index) => {
-    const [first, ...ofSteps] = values.slice(starts[index], starts[index + 1]);
-    const own = emissionOf(facts, first!);
-    // A workflow keeps the values that an earlier execution has emitted at the same place.
-    const startsOver = job !== undefined && !job.definition.parts;
+    const found = values.slice(starts[index], starts[index + 1]).map((value) => emissionOf(facts, value));
     return (
-      own.at === at &&
-      (own.claimSeq === claimSeq || !startsOver) &&
-      ofSteps.every((value) => workIds.includes(emissionOf(facts, value).workId ?? NaN)) &&
-      workIds.every((workId) => holdsAll(facts, ofSteps, workId))
+      found[0]!.at === at &&
+      (found[0]!.claimSeq === claimSeq || !startsOver) &&
+      found.every((emission) => isInPlace(emission, index)) &&
+      workIds.every((workId) => holdsAll(facts, values, workId))
     );
   });
 }
