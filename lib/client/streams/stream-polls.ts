@@ -11,7 +11,7 @@ import { Alarm, realTime } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 
 /** A stream is polled at a tenth of the time for which it has been quiet, within these bounds. */
-const INTERVAL_MS = { min: 25, max: 250 };
+const INTERVAL_MS = { min: 20, max: 250 };
 /** The limits of one query. */
 const POLL = { entries: 20_000, bytes: 4_000_000, outlines: 200 };
 /** The limits of the page that one reader gets. A reader that has caught up asks for `minEntries`. */

@@ -9,7 +9,7 @@ import { Alarm, realTime } from '../../support/timing/clock.js';
 import { type Journal, LOST } from '../steps/journal.js';
 
 /** Values wait this long, so that the values of all jobs of a node share one statement. */
-const WRITE_AFTER_MS = 30;
+const WRITE_AFTER_MS = 20;
 /**
  * The limits for the unwritten values of a node, in characters. The first applies while the database does not answer. The second is
  * above the limit of one stream, so that one job's burst always fits.
