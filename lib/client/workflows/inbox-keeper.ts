@@ -6,7 +6,7 @@ import type { JobStatus } from '../../jobs/job-status.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
-import type { UnheldInbox } from '../../store/steps/inbox.js';
+import { NEVER_AWAITED, type UnheldInbox } from '../../store/steps/inbox.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { newId } from '../../support/randomness.js';
@@ -16,7 +16,7 @@ import type { Intake } from '../enqueue/intake/intake.js';
 /**
  * - `start`: the signals came too late for their job, so they get a new one.
  * - `keep`: their job has failed or was canceled. A new job would defeat the cancel, or overtake a redrive.
- * - `ignored`: a job that was started for them has read none. Further jobs would do the same for ever.
+ * - `ignored`: a job that was started for them has read none, or has never waited for its own signal. Further jobs would do the same for ever.
  *
  * @param status - The status of the job that was to read the signals. A job that has succeeded may have left no history.
  */
@@ -25,7 +25,7 @@ export function fateOfSignals(
   status: JobStatus | undefined,
 ): 'start' | 'keep' | 'ignored' {
   if (status === 'failed' || status === 'canceled') return 'keep';
-  return offered === backlog ? 'ignored' : 'start';
+  return offered === backlog || offered === NEVER_AWAITED ? 'ignored' : 'start';
 }
 
 export class InboxKeeper {

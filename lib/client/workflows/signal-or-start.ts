@@ -104,8 +104,9 @@ async function deliver(
   const holderId = await post('holder');
   if (holderId) return new AwaitableHandle(results, { id: holderId, created: false, name }, job);
   // The enqueue applies all rules of keys and tenants, so a call that it refuses stores no signal.
-  const inserted = await submitOneTraced(events, job, (traced) => intake.submit(traced, transaction));
-  const handle = handleOf(results, job, inserted);
+  const first = { ...job, metadata: withMoreExtras(job.metadata, { startedBy: { signal, identity } }) };
+  const inserted = await submitOneTraced(events, first, (traced) => intake.submit(traced, transaction));
+  const handle = handleOf(results, first, inserted);
   const twinKey = handle.created ? undefined : twinKeyOf(ownKey, tenant);
   const isWithTwin = twinKey !== undefined && (await post({ id: handle.id, orNothing: true }, twinKey));
   if (!isWithTwin) await post({ id: handle.id });

@@ -42,7 +42,11 @@ export class Successors {
       ...made,
       ...defined({ businessKey, maxRetries, backoff, timeoutMs }),
       lane,
-      metadata: withMoreExtras(made.metadata, { chain, hasInbox: extras?.hasInbox }),
+      metadata: withMoreExtras(made.metadata, {
+        chain,
+        hasInbox: extras?.hasInbox,
+        startedBy: extras?.startedBy,
+      }),
       parent: { id, claimSeq },
     };
     return { job: next, chainId: chain.id };

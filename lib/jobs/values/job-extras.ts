@@ -42,6 +42,8 @@ export interface JobExtras {
   readonly chain?: Chain | undefined;
   /** Set if `signalOrStart` has started the job or its chain, so that the key's inbox is checked as soon as the job ends. */
   readonly hasInbox?: true | undefined;
+  /** The signal whose call of `signalOrStart` has enqueued the job or its chain. */
+  readonly startedBy?: { readonly signal: string; readonly identity: string } | undefined;
   /** Set once the job has emitted a value, so that only such a job looks for its stream. The store adds this field, so it is never encrypted. */
   readonly hasStream?: true | undefined;
   /** The JSON text of the job's `Pins` (pins.ts). It is a string, so that a store neither reads nor reorders it. */

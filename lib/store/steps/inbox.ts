@@ -12,6 +12,9 @@ export const IN_INBOX = '@inbox ';
 /** One call of `checkInboxes` for all inboxes reads about this many signals. */
 export const INBOX_PAGE = 1_000;
 
+/** The `offered` of a signal whose own job has ended without waiting for that signal. */
+export const NEVER_AWAITED = 'never awaited';
+
 export interface InboxSignal {
   /** The job name. */
   readonly name: string;
@@ -47,7 +50,7 @@ export interface UnheldInbox extends Pick<InboxSignal, 'name' | 'businessKey' | 
   readonly jobId: string | undefined;
   /** A text that changes when a signal is read or added. See `backlogOf`. */
   readonly backlog: string;
-  /** The `backlog` for which a job was last started. */
+  /** The `backlog` for which a job was last started, or `NEVER_AWAITED`. */
   readonly offered: string | undefined;
   /** Set if `start` cannot be decrypted. */
   readonly unreadable?: Error;
@@ -55,7 +58,7 @@ export interface UnheldInbox extends Pick<InboxSignal, 'name' | 'businessKey' | 
 
 /** Says what has become of the unread signals of an inbox. A change with `newest` leaves out the signals that came later. */
 export type InboxChange =
-  /** A job was started for an `UnheldInbox`. */
+  /** A job was started for the signal `newest`. Nothing changes if that signal is read or set aside. */
   | (Pick<UnheldInbox, 'inbox' | 'newest'> & { readonly startedId: string; readonly offered: string })
   /**
    * The signals of an `UnheldInbox` are set aside: they start no job, but the key's next job reads them. The signal `newest`

@@ -501,7 +501,8 @@ export abstract class StepStore<Tx = unknown> {
    * undone, it also becomes the `jobId` of the newest signal. The other inboxes are returned. Must not wait for locks.
    */
   abstract checkInboxes(which: InboxesToCheck): Promise<CheckedInboxes>;
-  abstract changeInbox(change: InboxChange): Promise<void>;
+  /** A change with `startedId` resolves to `missed` if its signal is not stored yet, or is locked. */
+  abstract changeInbox(change: InboxChange): Promise<'missed' | void>;
   abstract countUnread(inbox: string): Promise<number>;
 
   /**

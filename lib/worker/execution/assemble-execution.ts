@@ -115,6 +115,7 @@ export function assembleExecution(
     outcome,
     decision,
     payloads: node.payloads,
+    steps: node.steps,
     createStream: () => owner.createStream(),
     clock,
     claimedMs,

@@ -13,8 +13,10 @@ import { decodePayload, needsDecoding } from '../../jobs/values/stored-payload.j
 import type { PayloadDecoder } from '../../store/jobs/payload-decoder.js';
 import { HASHED_KEYS_MARK } from '../../jobs/definition/steps.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { StepStore } from '../../store/steps/step-store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { JobSteps } from '../steps/job-steps.js';
+import { noteUnawaited } from '../steps/starting-signal.js';
 import type { FailedStep } from '../steps/step.js';
 import type { StreamWriter } from '../streams/stream-writer.js';
 import type { ExecutionContext } from './context.js';
@@ -38,6 +40,7 @@ export interface CallParts {
   readonly decision: Pick<Decision, 'isCanceled'>;
   readonly payloads: PayloadDecoder | undefined;
   readonly createStream: () => StreamWriter;
+  readonly steps: { readonly store: Pick<StepStore, 'changeInbox'> };
   readonly clock: Clock;
   /** When the node received the job, on the monotonic clock. */
   readonly claimedMs: number;
@@ -169,13 +172,28 @@ export class HandlerCall {
       this.wasInvoked = true;
       // An undo replays the handler in any case.
       outcome.setStarted(!runner.steps?.isUndoing);
-      return runner.enclose(() => handler.invoke(payload, context));
+      return runner.enclose(() => this.#run(payload));
     } catch (error) {
       // oxlint-disable-next-line typescript/prefer-promise-reject-errors -- whatever the handler threw
       return Promise.reject(error);
     } finally {
       this.#advanceTo('called');
     }
+  }
+
+  #run(payload: unknown): unknown {
+    const { job, handler, context, steps } = this.parts;
+    const startedBy = extrasOf(job.metadata)?.startedBy;
+    if (!startedBy) return handler.invoke(payload, context);
+    const awaited = (context.awaitedSignals = new Set());
+    let hasReturned = false;
+    return Promise.try(() => handler.invoke(payload, context))
+      .then((result) => ((hasReturned = true), result))
+      .finally(() => {
+        if (awaited.has(startedBy.signal)) return undefined;
+        const isDone = hasReturned && context.snoozeMs === undefined;
+        return noteUnawaited(steps.store, job, startedBy.identity, isDone, context.signal);
+      });
   }
 
   #advanceTo(state: 'called' | 'ended'): void {

@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import { defineJob, defineSignal, Job, type JobContext } from 'nestjs-ratchet';
+import { defineJob, defineSignal, Job, type JobContext, type JobPolicy } from 'nestjs-ratchet';
 import { z } from 'zod';
 import { testKey } from '../../support/encryption-key.js';
 import { deferred } from '../../support/engine-node.js';
@@ -9,6 +9,7 @@ import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { ListKit } from '../../support/testing/app.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { accountLoop, bootAccounts, Event, KEY, upTo } from './accounts.js';
 import { useKit } from './flows.js';
@@ -315,14 +316,60 @@ describe('scheduler.signalOrStart', () => {
     expect(log).toEqual([1, 2, -2, -1, 1, 2, 3, 4]);
   });
 
-  it('stops starting a job that never receives its signal, and says so', async () => {
-    const Deaf = defineJob('deaf');
-    const deaf = jest.fn();
-    const { app, scheduler } = await apps.boot({ deaf: [Deaf, deaf] });
-    const { id } = await scheduler.signalOrStart(Event, 1, { job: Deaf, businessKey: KEY });
-    await until(() => apps.lines(/without receiving any of them/).length === 1);
-    expect([deaf.mock.calls.length, await connectionOf(app).steps.isInUse()]).toEqual([2, false]);
-    expect(await scheduler.explain(id)).toMatchObject({ unreadSignals: 1 });
+  describe.each([
+    ['at once', false],
+    ['late', true],
+  ])('if the signal is stored %s', (_, isLate) => {
+    async function bootDeaf(body: (ctx: JobContext) => unknown, policy: JobPolicy = {}) {
+      const Deaf = defineJob('deaf', { maxRetries: 0, ...policy });
+      const jobIds = new Set<string>();
+      const deaf = (payload: unknown, ctx: JobContext) => (payload ?? jobIds.add(ctx.jobId), body(ctx));
+      const { app, scheduler } = await apps.boot({ deaf: [Deaf, deaf] });
+      const { steps } = connectionOf(app);
+      const post = steps.post.bind(steps);
+      jest.spyOn(steps, 'post').mockImplementation(async (signal, transaction) => {
+        // This delay is the fault: the handler ends between the enqueue and the signal.
+        if (isLate && signal.to !== 'holder') await sleep(300);
+        return await post(signal, transaction);
+      });
+      const send = async () => {
+        const job = await scheduler.signalOrStart(Event, 1, { job: Deaf, businessKey: KEY });
+        await until(async () => !(await steps.isInUse()) && !(await scheduler.count({ status: LIVE })));
+        return job;
+      };
+      return { scheduler, send, jobIds };
+    }
+    const LIVE = ['pending', 'running', 'waiting'] as const;
+    const Other = defineSignal('other');
+
+    it.each<[string, (ctx: JobContext) => unknown, JobPolicy?]>([
+      ['never waits', () => undefined, {}],
+      ["never waits, with history: 'drop'", () => undefined, { history: 'drop' }],
+      ['only sleeps', (ctx) => ctx.sleep('pause', 10), {}],
+      ['waits for another signal', (ctx) => ctx.waitForSignal('wait', Other, { timeout: 10 }), {}],
+      ['continues in a job that never waits', (ctx) => ctx.payload ?? ctx.continue(1), {}],
+    ])('runs a handler that %s once for each call, and says so', async (_title, body, policy) => {
+      const { send, jobIds } = await bootDeaf(body, policy);
+      const sent = [await send(), await send()];
+      expect([...jobIds]).toEqual(sent.map(({ id }) => id));
+      expect(apps.lines(/without receiving any of them/)).toHaveLength(1);
+    });
+
+    it('starts no second job after a failure before the first wait, and keeps the signal', async () => {
+      const { scheduler, send, jobIds } = await bootDeaf(() => Promise.reject(new Error('broken')));
+      const { id } = await send();
+      expect([...jobIds]).toEqual([id]);
+      expect(await scheduler.explain(id)).toMatchObject({ unreadSignals: 1 });
+    });
+
+    it('delivers the signal to a handler whose wait is short', async () => {
+      const got: unknown[] = [];
+      const { send } = await bootDeaf(async (ctx) =>
+        got.push(await ctx.waitForSignal('wait', Event, { timeout: 1 })),
+      );
+      await send();
+      expect(got.filter(Boolean)).toEqual([1]);
+    });
   });
 
   it('sends its signal once from a workflow that is replayed', async () => {

@@ -100,7 +100,8 @@ export class InboxTable {
     return { wakes: news.some(({ signal }) => awaited.has(signal)) ? holder : undefined };
   }
 
-  change(change: InboxChange): void {
+  change(change: InboxChange): 'missed' | void {
+    if ('startedId' in change && !this.#byIdentity.has(change.newest)) return 'missed';
     if ('redrivenId' in change && change.forgotten)
       this.#unreadAgain(change.inbox, change.redrivenId, change.forgotten);
     const unread = this.#unread.get(change.inbox) ?? [];

@@ -108,7 +108,7 @@ export async function checkInboxes(database: Database, which: InboxesToCheck): P
   return { streams, again: locked.length > 0 ? 'soon' : undefined, unheld: unheld.flat(), next };
 }
 
-export async function changeInbox(database: Database, change: InboxChange): Promise<void> {
+export async function changeInbox(database: Database, change: InboxChange): Promise<'missed' | void> {
   const { inbox: active, offered } = change;
   if ('redrivenId' in change) {
     if (change.forgotten) await unreadAgain(database, active, { id: change.redrivenId, ...change.forgotten });
@@ -121,7 +121,9 @@ export async function changeInbox(database: Database, change: InboxChange): Prom
   const { newest: _id } = change;
   if ('startedId' in change) {
     const update = { $set: { jobId: change.startedId, offered } };
-    return await writeBriefly(database, [{ updateOne: { filter: { _id, active }, update } }]);
+    await writeBriefly(database, [{ updateOne: { filter: { _id, active }, update } }]);
+    const stored = await inboxesOf(database).findOne({ _id }, { projection: { active: 1, offered: 1 } });
+    return stored && (!stored.active || stored.offered === offered) ? undefined : 'missed';
   }
   const newest = await inboxesOf(database).findOne({ _id, active }, { projection: OLDEST_FIRST });
   if (!newest) return;

@@ -145,8 +145,11 @@ export async function checkInboxes(session: PostgresSession, which: InboxesToChe
 /** Parameters: `$1` the newest signal, `$2` the started job, and `$3` the backlog. */
 const noteStart: MakeStatement = (schema) => ({
   text: `
-update ${schema}.inbox i set job_id = $2::uuid, offered = $3::text
- where i.id = (select n.id from ${schema}.inbox n where n.id = $1::uuid and n.state < ${INBOX.aside} for update skip locked)`,
+with noted as (
+  update ${schema}.inbox i set job_id = $2::uuid, offered = $3::text
+   where i.id = (select n.id from ${schema}.inbox n where n.id = $1::uuid and n.state < ${INBOX.aside} for update skip locked) returning 1
+)
+select 'found' as tag from noted union all select 'found' from ${schema}.inbox n where n.id = $1::uuid and n.state >= ${INBOX.aside}`,
 });
 
 /** Parameters: `$1` inbox, `$2` its newest signal, and `$3` and `$4` the job and the backlog that this signal must still have. */
@@ -176,7 +179,7 @@ update ${schema}.inbox i set state = ${INBOX.known}, step = null
    and exists (select from (values ($1::uuid, $2::bigint)) g (id, seq) join ${schema}.job j on ${isHeld(schema)} for share of j)`,
 });
 
-export async function changeInbox(session: PostgresSession, change: InboxChange): Promise<void> {
+export async function changeInbox(session: PostgresSession, change: InboxChange): Promise<'missed' | void> {
   const { inbox, offered = null } = change;
   if ('redrivenId' in change && change.forgotten) {
     const { claimSeq, steps } = change.forgotten;
@@ -184,9 +187,10 @@ export async function changeInbox(session: PostgresSession, change: InboxChange)
   }
   if ('redrivenId' in change)
     await session.pinned('service', noteRedrive, [inbox, change.redrivenId, offered]);
-  else if ('startedId' in change)
-    await session.pinned('service', noteStart, [change.newest, change.startedId, offered]);
-  else await session.pinned('service', setAside, [inbox, change.newest, change.jobId ?? null, offered]);
+  else if ('startedId' in change) {
+    const found = await session.pinned('service', noteStart, [change.newest, change.startedId, offered]);
+    if (found.length === 0) return 'missed';
+  } else await session.pinned('service', setAside, [inbox, change.newest, change.jobId ?? null, offered]);
 }
 
 const selectUnread: MakeStatement = (schema) => ({
