@@ -321,7 +321,8 @@ export class JobScheduler extends JobActions {
    * with `STREAM_NOT_KEPT` if the job is deleted before all values are read. If this application shuts down, the Observable
    * completes early, and a `for await` loop throws `STREAM_ABANDONED`.
    * @throws `INVALID_JOB_ID` if the id is not a string.
-   * @throws `INVALID_RESULT_OPTION` if an option is invalid.
+   * @throws `INVALID_EVENT_ID` if `lastEventId` is not the id of an event.
+   * @throws `INVALID_RESULT_OPTION` if another option is invalid.
    * @see docs/streams.md
    *
    * @example

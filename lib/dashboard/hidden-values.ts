@@ -105,12 +105,13 @@ export class HiddenValues {
   }
 
   async #hideInJob(details: ReadAnswers['job']): Promise<ReadAnswers['job']> {
-    const { job, explanation, steps } = details;
+    const { job, explanation, steps, stream } = details;
     // Without a job, the explanation can still quote an error, if the job was deleted between the two reads.
     if (job && (await this.#maySee(jobFacts(job)))) return details;
     return hideFields({
       ...details,
       explanation: { ...explanation, sentence: sentenceWithoutError(explanation) },
+      stream: stream && { ...stream, texts: [{ text: HIDDEN }], isCut: false },
       // The value of a `changed` entry only says which code path the job uses.
       steps: steps.map((step) =>
         step.value === undefined || step.kind === 'changed' ? step : { ...step, value: HIDDEN },

@@ -29,6 +29,9 @@ export interface JobMeter {
   stepEnded(job: MeasuredJob, failed: boolean): void;
   /** Counts the large step results that a replay finds in the node's cache, and those that it has to fetch. */
   resultsLoaded?(cached: number, unfetched: number): void;
+  /** Counts the values that a job has added to its stream, and the attempts whose values it has dropped. */
+  streamed?(job: MeasuredJob, values: number, droppedAttempts: number): void;
+  readersChanged?(by: 1 | -1): void;
   /** Counts a wakeup that this node received. */
   woken(): void;
   /** Counts a claim that found jobs which this node had first left to another node. */

@@ -57,6 +57,8 @@ interface JobSeries {
   readonly duration: Distribution;
   /** The step counters. They are created at the first step or wait, so that jobs without steps have no such series. */
   steps?: Record<'succeeded' | 'failed', Value>;
+  /** The counters of streams, which only a job that emits has. */
+  stream?: Record<'emitted' | 'dropped', Value>;
 }
 
 /** The option that sets the maximum number of values for each kind of label. */
@@ -136,6 +138,18 @@ export class EngineMeter implements JobMeter {
   resultsLoaded(cached: number, unfetched: number): void {
     this.instruments.replayedResults.of('cache').value += cached;
     this.instruments.replayedResults.of('database').value += unfetched;
+  }
+
+  streamed(job: MeasuredJob, values: number, droppedAttempts: number): void {
+    const series = this.#job(job);
+    const { emitted, droppedAttempts: dropped } = this.instruments;
+    series.stream ??= { emitted: emitted.of(...series.labels), dropped: dropped.of(...series.labels) };
+    series.stream.emitted.value += values;
+    series.stream.dropped.value += droppedAttempts;
+  }
+
+  readersChanged(by: 1 | -1): void {
+    this.instruments.readers.of().value += by;
   }
 
   woken(): void {

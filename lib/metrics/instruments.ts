@@ -60,6 +60,20 @@ export function makeInstruments() {
       help: "Number of large step results that replays needed, by source: the node's cache or the database.",
       labels: ['source'],
     }),
+    emitted: new Counter({
+      name: 'ratchet.stream.values',
+      help: 'Number of values that jobs added to their streams with ctx.emit, including those that were dropped later.',
+      labels: JOB_LABELS,
+    }),
+    droppedAttempts: new Counter({
+      name: 'ratchet.stream.dropped_attempts',
+      help: 'Number of attempts whose values were dropped from a stream, because a step or handler ran again.',
+      labels: JOB_LABELS,
+    }),
+    readers: new Gauge({
+      name: 'ratchet.stream.readers',
+      help: 'Number of open readers of streams in this process.',
+    }),
     dead: new Counter({
       name: 'ratchet.jobs.dead',
       help: 'Number of jobs that failed permanently and moved to the dead letter, after errors or crashes.',

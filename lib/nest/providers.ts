@@ -531,6 +531,7 @@ function operatorProvider(): Provider {
         reasons: store.reasons,
         log: store.actions,
         searcher: store.statistics,
+        streams: store.streams,
         instance: options.engine.instance,
         archiving: { archive: store.archive, examination: store.reasons.examination },
       }),

@@ -1,6 +1,7 @@
-/** The view of a single job: an explanation of its current status, followed by its data, steps, executions and logs. */
+/** The view of a single job: an explanation of its current status, followed by its data, steps, executions, logs and stream. */
 import { useContext } from 'preact/hooks';
 import { dueTime } from '../../lib/admin/operator/step-words.js';
+import { streamSummary } from '../../lib/admin/operator/stream-words.js';
 import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, count } from '../format.js';
@@ -119,6 +120,7 @@ function JobPage(story: Found) {
               <Timeline {...story} isHeld={isHeld} />
             </RefusedActions.Provider>
           )}
+          <Stream {...story} />
           <Progress value={job.progress} />
           <Data title="Payload" value={job.payload} />
           <Data title="Result" value={job.result} />
@@ -255,6 +257,26 @@ function Executions({ executions }: JobReport) {
           { title: 'Duration', kind: 'number', cell: ({ beganAt, endedAt }) => between(beganAt, endedAt) },
         ]}
       />
+    </Card>
+  );
+}
+
+function Stream({ stream }: JobReport) {
+  if (!stream) return null;
+  return (
+    <Card title="Stream" aside={<span class="muted">{streamSummary(stream)}</span>}>
+      {stream.texts[0]?.text === HIDDEN ? (
+        <HiddenContent />
+      ) : (
+        <pre tabIndex={0} class="stream">
+          {stream.texts.map(({ step, text }) => (
+            <span>
+              {step !== undefined && <bdi class="muted">{step}</bdi>}
+              <bdi>{text}</bdi>
+            </span>
+          ))}
+        </pre>
+      )}
     </Card>
   );
 }

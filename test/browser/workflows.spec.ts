@@ -69,6 +69,40 @@ describe('a call in the timeline', () => {
   });
 });
 
+describe('the stream of a job', () => {
+  it('shows the tokens that count as text, without a secret', async () => {
+    const { scheduler, go } = await boot({
+      async answer(_, ctx) {
+        const model = ({ attempt }: { attempt: number }) => {
+          if (attempt === 1) return (ctx.emit('A false start'), Promise.reject(new Error('cut off')));
+          for (const token of [
+            'Your order ',
+            'is <b>late</b>.\nCall with Bear',
+            'er abc',
+            '123-def ',
+            'W'.repeat(200),
+          ])
+            ctx.emit(token);
+          return undefined;
+        };
+        await ctx.step('model 1', model, { maxRetries: 1, backoff: { type: 'fixed', delay: 1 } });
+        await ctx.step('tool 1', () => ctx.emit({ tool: 'refund', cents: 1200 }));
+        ctx.emit('Done.');
+      },
+    });
+    const job = await scheduler.enqueueNamed('answer');
+    await job.result();
+    await go(`job?id=${job.id}`);
+    const card = page.getByRole('region', { name: 'Stream' });
+    const text = await card.innerText();
+    await shoot('stream');
+    expect(text).toMatch(/7 values, \d+ bytes, 1 dropped attempt/);
+    expect(text).toContain('model 1\nYour order is <b>late</b>.\nCall with Bearer [redacted] W');
+    expect(text).toContain('tool 1\n{"tool":"refund","cents":1200}');
+    expect(text).not.toContain('false start');
+  });
+});
+
 describe('a failed fan-out', () => {
   const Render = defineJob<number>('page.render');
 

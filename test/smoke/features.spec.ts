@@ -29,6 +29,7 @@ import { basicAuthGuard, RatchetDashboardModule } from 'nestjs-ratchet/dashboard
 import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
 import { z } from 'zod';
 import { measured, reaches } from '../behaviour/metrics/scrape.js';
+import { readAll, valuesAfter } from '../behaviour/streams/support.js';
 import { cli } from '../support/terminal.js';
 import { deferred } from '../support/engine-node.js';
 import { PostgresApps } from '../support/postgres-apps.js';
@@ -297,6 +298,24 @@ describe('on PostgreSQL, a job with steps', () => {
       scheduler.signalOrStart(Added, item, { job: Cart, payload: [], businessKey: 'cart' });
     const [first] = await Promise.all([add('tea'), add('milk')]);
     expect(await first.result()).toEqual(['tea', 'milk']);
+  });
+
+  it("streams its values to another process, without those of a step's failed attempt", async () => {
+    const { scheduler } = await apps.boot({
+      answer: (_, ctx) =>
+        ctx.step(
+          'model',
+          ({ attempt }) => (ctx.emit(`try ${attempt}`), attempt > 1 || Promise.reject(new Error('cut'))),
+          {
+            maxRetries: 1,
+            backoff: { type: 'fixed', delay: 1 },
+          },
+        ),
+    });
+    const reader = await apps.boot({}, { worker: false });
+    const events = await readAll(reader.scheduler, await scheduler.enqueueNamed('answer'));
+    expect(valuesAfter(events)).toEqual(['try 2']);
+    expect(events.at(-1)?.data).toEqual({ type: 'end', status: 'succeeded' });
   });
 
   it('is undone in reverse order when it fails', async () => {

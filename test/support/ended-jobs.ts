@@ -1,4 +1,5 @@
 /** Fills a store with jobs that ended some days ago, without running a node. */
+import type { StreamEntry } from '../../lib/store/streams/stream-entry.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { ContractNode } from '../../lib/testing/contract/store/jobs/bench.js';
@@ -13,8 +14,9 @@ export async function endedJobs(
     daysAgo,
     count = 1,
     failed = false,
+    entry,
     ...job
-  }: { daysAgo: number; count?: number; failed?: boolean } & Partial<NewJob>,
+  }: { daysAgo: number; count?: number; failed?: boolean; entry?: StreamEntry } & Partial<NewJob>,
 ): Promise<string[]> {
   const { jobs, nodes, testing } = connection;
   jobs.travel(-daysAgo * DAY_MS);
@@ -26,11 +28,16 @@ export async function endedJobs(
   const end = failed
     ? ({ outcome: 'failed', error: 'broken' } as const)
     : ({ outcome: 'succeeded', result: '42' } as const);
-  for (let claimed = await node.claim(1_000); claimed.length > 0; claimed = await node.claim(1_000))
+  for (let claimed = await node.claim(1_000); claimed.length > 0; claimed = await node.claim(1_000)) {
+    if (entry)
+      await connection.streams.append(
+        claimed.map(({ id, claimSeq }) => ({ id, claimSeq, entry, marksJob: true })),
+      );
     await node.exchange({
       settle: claimed.map(({ id, claimSeq }) => ({ id, claimSeq, ...end })),
       wait: true,
     });
+  }
   await nodes.removeNode(ref);
   jobs.travel(0);
   return made.map(({ id }) => id).sort();

@@ -42,6 +42,7 @@ import type { JobLogLine } from '../../store/jobs/job-logs.js';
 import { type ExecutionView, narrowedTo, type PageRequest } from '../../store/jobs/job-control.js';
 import type { LimitInfo, LimitKeyInfo } from '../../store/limits/limit-store.js';
 import type { DeadLetterSummary, StatisticsStore } from '../../store/operations/statistics-store.js';
+import type { StreamStore } from '../../store/streams/stream-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
@@ -56,6 +57,7 @@ import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
 import type { TenantRemoval, TenantRemover } from '../../client/tenants/tenant-remover.js';
 import { tenantField, type TenantId, tenantText } from '../../jobs/rules/tenants.js';
 import { Redaction } from './redaction.js';
+import { type StreamTail, streamTailOf } from './stream-tail.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';
 import { checkSignalScope } from './signal-action.js';
@@ -65,6 +67,7 @@ export interface OperatorParts extends Services {
   readonly remover: TenantRemover;
   readonly redact: Redact;
   readonly searcher: Pick<StatisticsStore, 'search'>;
+  readonly streams: Pick<StreamStore, 'outlines' | 'read'>;
   readonly log: ActionLog;
   readonly encryption: RatchetEncryption;
   /** Supplies the state of encryption on each node. Undefined if the database cannot be encrypted. */
@@ -89,6 +92,8 @@ export interface JobDetails extends Timeline {
   /** The job's last 100 executions. */
   readonly executions: readonly ExecutionView[];
   readonly logs: readonly JobLogLine[];
+  /** Undefined if the job has emitted nothing. */
+  readonly stream: StreamTail | undefined;
   readonly explanation: Explanation;
 }
 
@@ -267,11 +272,12 @@ export class Operator {
     const { scheduler } = this.#parts;
     const [job, own] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
     const explanation = (own.reason === 'not_found' ? await explainHeldJob(scheduler, id) : undefined) ?? own;
-    const [executions, logs, records] = job
+    const [executions, logs, records, stream] = job
       ? await Promise.all([
           scheduler.executions(id, { last: MAX_EXECUTIONS }),
           scheduler.logs(id),
           scheduler.steps(id, { results: maxSteps }),
+          streamTailOf(this.#parts.streams, job, this.#redaction),
         ])
       : [[], [], []];
     // While a job runs its compensations, its explanation can quote two errors: the one that failed the job, and the
@@ -283,6 +289,7 @@ export class Operator {
       ...this.#redaction.of({ job, explanation: { ...explanation, sentence } }, job?.name),
       executions: await this.#redaction.ofEach(executions, job?.name),
       logs: await this.#redaction.ofEach(logs, job?.name),
+      stream,
       ...(job ? await this.#timeline(job, records, maxSteps) : { steps: [], earlierSteps: 0 }),
     };
   }

@@ -9,6 +9,7 @@ import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { causeText, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
+import { streamSummary } from '../../admin/operator/stream-words.js';
 import { cursorAfter, readPage, timeOfCursor } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
@@ -122,7 +123,9 @@ async function listErrors({
 
 export const explain: Command = {
   summary: 'Explain why a job has its current status',
-  usages: [['ID', "show the reason and what to do, then the job's details, steps, executions and log"]],
+  usages: [
+    ['ID', "show the reason and what to do, then the job's details, steps, executions, log and stream"],
+  ],
   maxWords: 1,
   lookup(call) {
     const id = readIdArgument(call, 'job');
@@ -132,7 +135,7 @@ export const explain: Command = {
   async run(call) {
     const { session } = call;
     const id = readIdArgument(call, 'job');
-    const { explanation, job, executions, logs, ...timeline } = await (
+    const { explanation, job, executions, logs, stream, ...timeline } = await (
       await session.app()
     )
       .get(Operator)
@@ -153,7 +156,7 @@ export const explain: Command = {
       message: (line) => line.message,
     });
     return {
-      json: { ...explanation, fix, job, executions, logs, ...timeline },
+      json: { ...explanation, fix, job, executions, logs, stream, ...timeline },
       lines: paragraphs(
         [explanation.sentence, ...(fix ? [fix] : [])],
         section('Job', job && jobFacts(job)),
@@ -164,6 +167,15 @@ export const explain: Command = {
         section('Steps', timelineLines(timeline)),
         section('Executions', attempts),
         section('Log', log),
+        section(
+          'Stream',
+          stream && [
+            streamSummary(stream),
+            ...stream.texts.flatMap(({ step, text }) =>
+              section(step === undefined ? 'Job' : `Step ${showValue(step)}`, text.split(/\r?\n/)),
+            ),
+          ],
+        ),
       ),
       hints: timeline.earlierSteps > 0 ? [`To see more steps, run: ${session.suggest('steps', id)}`] : [],
       exit: job || explanation.reason === 'spooled' ? 'done' : 'refused',

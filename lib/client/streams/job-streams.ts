@@ -2,6 +2,7 @@
  * Implements `JobScheduler.stream`: checks the options, and gives each subscription or `for await` loop a `StreamReader`. All
  * readers of a process share their queries.
  */
+import { setImmediate } from 'node:timers/promises';
 import type { Subscriber } from 'rxjs';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -25,6 +26,9 @@ export interface JobStreamsParts {
   readonly events: EngineEvents;
 }
 
+/** A page can hold so many short tokens that Nest 12 would drop the client as too slow, if they came at once. */
+const EVENTS_PER_TURN = 200;
+
 const isEventId = (value: unknown): value is string | null =>
   value === null || value === '' || (typeof value === 'string' && EVENT_ID.test(value));
 
@@ -32,6 +36,12 @@ const STREAM_RULES = {
   ...WATCH_RULES,
   lastEventId: accept.when(isEventId, 'the id of an event of this stream, such as the header Last-Event-ID'),
 } satisfies RulesFor<StreamOptions>;
+
+/** An event id comes from a request, so a wrong one is the client's mistake. */
+const refusal: ReturnType<typeof refusalOf> = (path, value, allowed, thrown) =>
+  path.endsWith('lastEventId')
+    ? ratchetError('INVALID_EVENT_ID', 'stream', 'lastEventId', value, allowed)
+    : refusalOf('stream')(path, value, allowed, thrown);
 
 type StreamSettings = ReadFields<typeof STREAM_RULES>;
 
@@ -45,9 +55,9 @@ export class JobStreams {
     this.#polls = new StreamPolls(parts.store, parts.events);
   }
 
-  /** @throws `INVALID_RESULT_OPTION` */
+  /** @throws `INVALID_RESULT_OPTION` or `INVALID_EVENT_ID` */
   stream(jobId: string, options: unknown, scope: JobScope | undefined): JobStream {
-    const settings = readInput(options, 'options', refusalOf('stream'), (input) =>
+    const settings = readInput(options, 'options', refusal, (input) =>
       input.orEmpty().fields(STREAM_RULES, {
         allowed: 'an object with the optional keys lastEventId, timeout, signal and appearWithin',
       }),
@@ -84,7 +94,10 @@ export class JobStreams {
       timeout === undefined
         ? undefined
         : clock.timer(timeout, () => reader.stop(ratchetError('RESULT_TIMEOUT', jobId, timeout)), true);
+    const { meter } = this.parts.events;
+    meter?.readersChanged?.(1);
     const close = (): void => {
+      meter?.readersChanged?.(-1);
       cancelTimer?.();
       signal?.removeEventListener('abort', abort);
       reader.close();
@@ -112,8 +125,12 @@ async function push(reader: StreamReader, subscriber: Subscriber<StreamEvent>): 
   const pace = new SsePace();
   try {
     for await (const events of reader.pages()) {
-      const taking = isolated(() => pace.deliver(events, (event) => subscriber.next(event)));
-      if (taking) await reader.waitFor(taking);
+      for (let from = 0; from < events.length; from += EVENTS_PER_TURN) {
+        if (from > 0) await reader.waitFor(setImmediate());
+        const group = events.slice(from, from + EVENTS_PER_TURN);
+        const taking = isolated(() => pace.deliver(group, (event) => subscriber.next(event)));
+        if (taking) await reader.waitFor(taking);
+      }
     }
   } catch (error) {
     if (!isRatchetError(error, 'STREAM_ABANDONED')) return subscriber.error(error);

@@ -1,7 +1,9 @@
 /** The errors of `ctx.emit` and `scheduler.stream`. row.ts explains the format. */
-import { type ErrorTable, UNAVAILABLE } from './row.js';
+import { type ErrorTable, INVALID, invalidArgument, UNAVAILABLE } from './row.js';
 
 export const STREAM_ERRORS = {
+  /** The `lastEventId` of `stream()` is not the id of an event. The value usually comes from a client's header `Last-Event-ID`. */
+  INVALID_EVENT_ID: { name: 'InvalidEventIdError', http: INVALID, describe: invalidArgument },
   /**
    * A value of `ctx.emit` cannot be stored. The call itself does not throw. Its step or handler fails when it returns, and is
    * not retried. See docs/streams.md#limits.

@@ -69,7 +69,7 @@ export const NOTICES = {
     handlers will run jobs as soon as the database replies.`,
   BUFFERED_JOBS_NOT_SAVED: `[every 30s] <count#buffered job> cannot be saved at the moment. Ratchet keeps <them> in
     memory and tries again. Error: <error>`,
-  STEPS_NOT_SAVED: `[every 10s] The database cannot record steps at the moment, so jobs with steps wait until it can.
+  STEPS_NOT_SAVED: `[every 10s] The database cannot record steps or streams at the moment, so jobs that use them wait until it can.
     This does not use a retry. The cause: <error>`,
   HOLD_NOT_SAVED: '<call> could not be saved, so other jobs of the limit keep starting. Cause: <error>',
   COSTS_NOT_SAVED: `[every 1m] The actual costs of <count#job> could not be saved. Ratchet keeps trying to add the costs above

@@ -75,7 +75,7 @@ export interface TestSignal {
 export interface RecordedCalls {
   /** The values of `ctx.progress`. */
   readonly progress: readonly unknown[];
-  /** The values of `ctx.emit` and `step.emit`. Here a value that cannot be stored throws at once. */
+  /** The values of `ctx.emit` and `step.emit`, also those that a step has emitted before it failed. Here a value that cannot be stored throws at once. */
   readonly emitted: readonly unknown[];
   /** The delay of the last `ctx.snooze`, in milliseconds. */
   readonly snoozeMs: number | undefined;

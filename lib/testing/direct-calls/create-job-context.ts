@@ -25,7 +25,6 @@ import type { JobPriority } from '../../jobs/definition/priority.js';
 import type { Recurrence } from '../../jobs/definition/recurrence.js';
 import type { TimerWait } from '../../jobs/definition/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
-import { encodeStreamValue } from '../../jobs/values/stream-value.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import {
   accept,
@@ -318,7 +317,7 @@ class DirectContext extends JobContext implements TestJobContext {
   }
 
   override emit(value: unknown): void {
-    if (value !== undefined) this.recorded.emitted.push(JSON.parse(encodeStreamValue(value)));
+    this.#steps.emit(value);
   }
 
   override snooze(delay: Duration | Date): void {

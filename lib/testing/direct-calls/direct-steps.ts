@@ -26,6 +26,7 @@ import {
   type RenameOptions,
   type StepContext,
 } from '../../jobs/definition/steps.js';
+import { encodeStreamValue } from '../../jobs/values/stream-value.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 import { inTime, isolated, realTime, wallClockMs } from '../../support/timing/clock.js';
 import { NO_STEPS_AT_MOST_ONCE } from '../../worker/execution/once-guard.js';
@@ -60,6 +61,7 @@ interface RunningStep {
   readonly isTransactional: boolean;
   readonly signal: AbortSignal;
   isOver: boolean;
+  hasFailed?: true;
 }
 
 const { resultBytes } = DEFAULTS.limits;
@@ -91,6 +93,12 @@ export class DirectSteps {
     const scope = jobStorage.getStore();
     const step = scope?.job === this.context ? (scope.step as RunningStep | undefined) : undefined;
     return step?.isOver ? undefined : step;
+  }
+
+  /** As on a node, a step that has failed keeps its values so far, and its later values are ignored. */
+  emit(value: unknown, step = jobStorage.getStore()?.step as RunningStep | undefined): void {
+    if (value === undefined || step?.hasFailed || step?.signal.aborted) return;
+    this.recorded.emitted.push(JSON.parse(encodeStreamValue(value)));
   }
 
   /** @throws `TESTING_NOT_SUPPLIED` if the test has not set the option `transaction`. */
@@ -321,7 +329,7 @@ export class DirectSteps {
       idempotencyKey: this.#keyOf(name),
       attempt: 1,
       signal,
-      emit: (value: unknown) => context.emit(value),
+      emit: (value: unknown) => this.emit(value, step),
     };
     if (transaction !== undefined) Object.assign(given, { transaction });
     const step: RunningStep = {
@@ -342,6 +350,7 @@ export class DirectSteps {
       jobSignal.throwIfAborted();
       return encode(result);
     } catch (error) {
+      step.hasFailed = true;
       if (transaction !== undefined)
         recorded.children = recorded.children.filter(({ id }) => !step.childIds.has(id));
       jobSignal.throwIfAborted();

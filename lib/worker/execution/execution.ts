@@ -224,6 +224,7 @@ export class Execution implements Stages, ContextOwner {
       job,
       marksJob,
       () => !this.#parts.decision.isOpen,
+      (values, dropped) => node.events.meter?.streamed?.(job, values, dropped),
     );
   }
 

@@ -45,6 +45,7 @@ export class StreamWriter implements StepsStream {
     private readonly claim: ClaimRef,
     marksJob: boolean,
     private readonly isOver: () => boolean,
+    private readonly measure: (values: number, droppedAttempts: number) => void,
   ) {
     this.#entries = new EntryQueue(node, journal, claim, marksJob, isOver);
   }
@@ -68,6 +69,7 @@ export class StreamWriter implements StepsStream {
       this.#count(attempt, 1);
     }
     for (const attempt of toDrop) this.#entries.note({ ...attempt, isDropped: true });
+    this.measure(0, toDrop.length);
     if (toDrop.length > 0 && (await this.flush())) throw new StreamUnconfirmed();
   }
 
@@ -96,6 +98,7 @@ export class StreamWriter implements StepsStream {
     this.#attempts.delete(source);
     this.#changed.delete(attempt);
     this.#count(attempt, -1);
+    this.measure(0, 1);
     if (this.#lastStretch === attempt) this.#lastStretch = undefined;
     this.#entries.note({ ...attempt, isDropped: true });
   }
@@ -151,6 +154,7 @@ export class StreamWriter implements StepsStream {
       this.#count({ count: 1, bytes }, 1);
       this.#changed.add(attempt);
       this.#entries.add(attempt.no, json);
+      this.measure(1, 0);
     } catch (error) {
       this.#faults.set(step, error as Error);
     }

@@ -20,6 +20,7 @@ import {
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { Operator } from '../../../lib/admin/operator/operator.js';
 import { featuresOf } from '../../../lib/jobs/rules/features.js';
 import type { JobQueue } from '../../../lib/store/queue/job-queue.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
@@ -39,7 +40,7 @@ const KINDS = [
   'compensation error', 'undo cause', 'cancel reason', 'early signal', 'awaited signal', 'signal in a transaction',
   'unclaimed signal', 'ctx.all', 'enqueueBatch', 'batch error', 'chunk', 'chunk result', 'chunk error',
   'transactional payload', 'transactional result', '@Recurring', 'schedule', 'schedule context', 'updated schedule',
-  'schedule in a transaction', 'trigger',
+  'schedule in a transaction', 'trigger', 'emitted', 'dropped value', 'emitted in a step', 'emitted in a transaction',
 ] as const;
 type Kind = (typeof KINDS)[number];
 
@@ -83,6 +84,7 @@ class Handlers {
     this.received.push(ctx.metadata, tenant.getStore());
     ctx.logger.log(mark('kept log'));
     ctx.progress({ text: mark('progress') });
+    ctx.emit(mark(ctx.failures === 0 ? 'dropped value' : 'emitted'));
     if (ctx.failures === 0)
       throw new Error(`${mark('error of a retry')} ${'x '.repeat(400)}${mark('end of a long error')}`);
     await ctx.enqueue(Echo, mark('child'));
@@ -113,7 +115,8 @@ class Handlers {
   async workflow(_: object, ctx: JobContext): Promise<void> {
     const retried = await ctx.step(
       'retried',
-      ({ attempt }) => {
+      ({ attempt, emit }) => {
+        emit({ text: mark('emitted in a step') });
         if (attempt === 1) throw new Error(mark('error of a step retry'));
         return { text: mark('step result') };
       },
@@ -157,7 +160,8 @@ class Handlers {
   }
 
   @Job(Transactional, { transactional: true })
-  transactional(payload: string): string {
+  transactional(payload: string, ctx: JobContext): string {
+    ctx.emit(mark('emitted in a transaction'));
     this.received.push(payload);
     return mark('transactional result');
   }
@@ -260,9 +264,9 @@ async function readEverything(app: INestApplicationContext): Promise<string> {
     await app.get(RecurringScheduler).list(),
     await app.get(RatchetStatistics).deadLetter(),
   ];
-  for await (const { id } of scheduler.findAll()) {
+  for await (const { id, endedAt } of scheduler.findAll()) {
     const details = [scheduler.get(id), scheduler.executions(id), scheduler.logs(id), scheduler.steps(id)];
-    read.push(await Promise.all(details));
+    read.push(await Promise.all(details), endedAt && (await app.get(Operator).job(id)).stream);
   }
   return JSON.stringify(read);
 }
@@ -310,8 +314,8 @@ async function runScene(options: Options): Promise<Record<'dumped' | 'read' | 'r
 }
 
 describeWithTransactions('a dump of the database', () => {
-  /** No method returns a signal that no job has waited for. */
-  const READABLE = KINDS.filter((kind) => kind !== 'unclaimed signal');
+  /** No method returns a signal that no job has waited for, or a value that was dropped. */
+  const READABLE = KINDS.filter((kind) => kind !== 'unclaimed signal' && kind !== 'dropped value');
 
   it('reveals no value of any kind with encryption, although the app reads every value', async () => {
     const { dumped, read, received } = await runScene({ encryption: { keys: { first: randomBytes(32) } } });

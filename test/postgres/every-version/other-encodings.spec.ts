@@ -4,6 +4,7 @@ import { type TestingModule } from '@nestjs/testing';
 import { defineJob, Job, JobContext, JobScheduler, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
+import { readAll, valuesAfter } from '../../behaviour/streams/support.js';
 import { Apps, typeOrm } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 
@@ -32,7 +33,8 @@ class Handlers {
 
   @Job(Steps)
   async steps(name: string, ctx: JobContext): Promise<string> {
-    const text = await ctx.step(decodeURIComponent(name), () => (ran.push(name), TEXT));
+    const text = await ctx.step(decodeURIComponent(name), () => (ran.push(name), ctx.emit(TEXT), TEXT));
+    ctx.emit({ [TEXT]: '\ud83d\0' });
     await ctx.sleep('for a replay', 50);
     return encodeURIComponent(text);
   }
@@ -81,6 +83,16 @@ describe.each([
 
   it('returns the exact result of a step in a replay', async () => {
     expect(await (await scheduler.enqueue(Steps, 'é')).result()).toBe(encodeURIComponent(TEXT));
+  });
+
+  it('keeps the exact values of a stream, also in a fork', async () => {
+    const job = await scheduler.enqueue(Steps, 'é');
+    await job.result();
+    for (const one of [job, await scheduler.fork(job.id, { from: 'for a replay' })]) {
+      const events = await readAll(scheduler, one);
+      expect(valuesAfter(events)).toEqual([TEXT, { [TEXT]: '\ud83d\0' }]);
+      expect(events[0]?.data).toMatchObject({ step: 'é' });
+    }
   });
 
   it('stores the result of a transactional handler', async () => {

@@ -104,11 +104,11 @@ export function describeInboxes({ it, expect }: Cases): void {
     expect(await unheld()).toMatchObject([{ ...which, businessKey: KEY, jobId: job.id, start: last.start }]);
     const [startedId, offered] = [uuidv7(), required((await unheld())[0], 'an inbox').backlog];
     expect(await steps.changeInbox({ ...which, newest: uuidv7(), startedId, offered })).toBe('missed');
-    expect(await steps.changeInbox({ ...which, startedId, offered })).toBeUndefined();
+    expect(await steps.changeInbox({ ...which, startedId, offered })).toBe(undefined);
     expect(await unheld()).toMatchObject([{ jobId: startedId, offered, backlog: offered }]);
     await steps.changeInbox({ ...which, jobId: startedId, offered });
     expect([await unheld(), await steps.isInUse(), await steps.countUnread(INBOX)]).toEqual([[], false, 2]);
-    expect(await steps.changeInbox({ ...which, startedId, offered })).toBeUndefined();
+    expect(await steps.changeInbox({ ...which, startedId, offered })).toBe(undefined);
     const next = await reader(scene);
     await take(scene, next, (await unreadBy(scene, next))[0]);
     await scene.node.settle(next, { outcome: 'succeeded' });
