@@ -502,7 +502,7 @@ export abstract class StepStore<Tx = unknown> {
    */
   abstract checkInboxes(which: InboxesToCheck): Promise<CheckedInboxes>;
   /** A change with `startedId` resolves to `missed` if its signal is not stored yet, or is locked. */
-  abstract changeInbox(change: InboxChange): Promise<'missed' | void>;
+  abstract changeInbox(change: InboxChange): Promise<'missed' | undefined>;
   abstract countUnread(inbox: string): Promise<number>;
 
   /**

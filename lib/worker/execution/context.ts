@@ -44,7 +44,6 @@ import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import { EarlyCalls } from '../steps/started-call.js';
 import type { FailedStep, StepsContext, StepScope } from '../steps/step.js';
 import {
-  type Branch,
   readBranches,
   readCancelReason,
   readCleanup,
@@ -150,8 +149,6 @@ export class ExecutionContext
   override readonly instance: string;
   /** Undefined until the job emits a value, unless an earlier execution has done so. */
   stream: StreamWriter | undefined;
-  /** The names of the signals that the handler has waited for. Only kept for a job that a signal has started. */
-  awaitedSignals: Set<string | undefined> | undefined;
   readonly #job: ClaimedJob;
   readonly #parts: ContextParts;
   readonly #progress: ExecutionProgress;
@@ -448,8 +445,7 @@ export class ExecutionContext
   }
 
   override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
-    const branchesOf = (label: string) =>
-      this.#noted(readSignalBranches(label, signal, options, this.#parts.route));
+    const branchesOf = (label: string) => readSignalBranches(label, signal, options, this.#parts.route);
     // A signal without a payload is stored as JSON null. Return undefined for that signal, because null tells the
     // handler that the wait timed out.
     const result: WaitResult<never> = ({ key, value }) =>
@@ -460,15 +456,10 @@ export class ExecutionContext
   }
 
   override waitForAny(name: string, waits: unknown, options?: unknown): Promise<never> {
-    const branchesOf = (label: string) => this.#noted(readBranches(label, waits, this.#parts.route));
+    const branchesOf = (label: string) => readBranches(label, waits, this.#parts.route);
     return this.#withSteps('waitForAny', (steps) =>
       steps.wait('waitForAny', name, options, branchesOf, (ended) => ended as never),
     );
-  }
-
-  #noted(branches: Branch[]): Branch[] {
-    for (const { signal } of branches) this.awaitedSignals?.add(signal);
-    return branches;
   }
 
   override timer(time: unknown): TimerWait {

@@ -172,7 +172,7 @@ export class HandlerCall {
       this.wasInvoked = true;
       // An undo replays the handler in any case.
       outcome.setStarted(!runner.steps?.isUndoing);
-      return runner.enclose(() => this.#run(payload));
+      return runner.enclose(() => this.#run(runner, payload));
     } catch (error) {
       // oxlint-disable-next-line typescript/prefer-promise-reject-errors -- whatever the handler threw
       return Promise.reject(error);
@@ -181,16 +181,15 @@ export class HandlerCall {
     }
   }
 
-  #run(payload: unknown): unknown {
+  #run(runner: Runner, payload: unknown): unknown {
     const { job, handler, context, steps } = this.parts;
     const startedBy = extrasOf(job.metadata)?.startedBy;
     if (!startedBy) return handler.invoke(payload, context);
-    const awaited = (context.awaitedSignals = new Set());
     let hasReturned = false;
     return Promise.try(() => handler.invoke(payload, context))
       .then((result) => ((hasReturned = true), result))
       .finally(() => {
-        if (awaited.has(startedBy.signal)) return undefined;
+        if (runner.steps?.awaitedSignals?.has(startedBy.signal)) return undefined;
         const isDone = hasReturned && context.snoozeMs === undefined;
         return noteUnawaited(steps.store, job, startedBy.identity, isDone, context.signal);
       });

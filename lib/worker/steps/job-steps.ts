@@ -66,6 +66,8 @@ interface Request extends CallKind {
 type AnswerOf<T> = (record: StepRecord) => T;
 
 export class JobSteps {
+  /** The names of the signals that the handler has waited for in this execution. */
+  awaitedSignals: Set<string> | undefined;
   /** True once the handler has called `ctx.step`, even if the result came from a record. */
   hasCalledStep = false;
   /** The number of the last result that the handler has received, or 0 before the first. */
@@ -322,6 +324,7 @@ export class JobSteps {
     return this.#call(method, givenName, options, 'wait', (given) => {
       const { name, label, record } = given;
       const asked = branchesOf(label);
+      for (const { signal } of asked) if (signal) (this.awaitedSignals ??= new Set()).add(signal);
       const branches = asked.map(storedBranch);
       const request = { ...given, branches };
       const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);

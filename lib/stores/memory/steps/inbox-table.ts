@@ -100,18 +100,19 @@ export class InboxTable {
     return { wakes: news.some(({ signal }) => awaited.has(signal)) ? holder : undefined };
   }
 
-  change(change: InboxChange): 'missed' | void {
+  change(change: InboxChange): 'missed' | undefined {
     if ('startedId' in change && !this.#byIdentity.has(change.newest)) return 'missed';
     if ('redrivenId' in change && change.forgotten)
       this.#unreadAgain(change.inbox, change.redrivenId, change.forgotten);
     const unread = this.#unread.get(change.inbox) ?? [];
     const newest = unread.findLast(({ identity }) => 'redrivenId' in change || identity === change.newest);
-    if (!newest) return;
+    if (!newest) return undefined;
     const { offered } = change;
     if ('redrivenId' in change) adopt(newest, change.redrivenId).offered = offered;
     else if ('startedId' in change) Object.assign(newest, { jobId: change.startedId, offered });
     else if (newest.jobId === change.jobId && newest.offered === offered)
       for (const signal of unread.slice(0, unread.indexOf(newest) + 1)) signal.state = 'aside';
+    return undefined;
   }
 
   countUnread(inbox: string): number {

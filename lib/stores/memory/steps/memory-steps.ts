@@ -200,7 +200,7 @@ export class MemorySteps extends StepStore {
     });
   }
 
-  override changeInbox(change: InboxChange): Promise<'missed' | void> {
+  override changeInbox(change: InboxChange): Promise<'missed' | undefined> {
     return this.session.run(() => this.#data.steps.inboxes.change(change));
   }
 

@@ -108,7 +108,7 @@ export async function checkInboxes(database: Database, which: InboxesToCheck): P
   return { streams, again: locked.length > 0 ? 'soon' : undefined, unheld: unheld.flat(), next };
 }
 
-export async function changeInbox(database: Database, change: InboxChange): Promise<'missed' | void> {
+export async function changeInbox(database: Database, change: InboxChange): Promise<'missed' | undefined> {
   const { inbox: active, offered } = change;
   if ('redrivenId' in change) {
     if (change.forgotten) await unreadAgain(database, active, { id: change.redrivenId, ...change.forgotten });
@@ -116,7 +116,7 @@ export async function changeInbox(database: Database, change: InboxChange): Prom
     const options = { projection: { _id: 1 }, sort: NEWEST_FIRST, hint: 'unread' };
     const newest = await inboxesOf(database).findOne({ unread: active }, options);
     if (newest) await inboxesOf(database).updateOne({ _id: newest._id, unread: active }, update);
-    return;
+    return undefined;
   }
   const { newest: _id } = change;
   if ('startedId' in change) {
@@ -126,7 +126,7 @@ export async function changeInbox(database: Database, change: InboxChange): Prom
     return stored && (!stored.active || stored.offered === offered) ? undefined : 'missed';
   }
   const newest = await inboxesOf(database).findOne({ _id, active }, { projection: OLDEST_FIRST });
-  if (!newest) return;
+  if (!newest) return undefined;
   const absent = { $exists: false };
   const unchanged = { _id, jobId: change.jobId ?? absent, offered: offered ?? absent };
   const filter = {
@@ -136,6 +136,7 @@ export async function changeInbox(database: Database, change: InboxChange): Prom
   await writeBriefly(database, [
     { updateMany: { filter, update: { $unset: { active: true, isNew: true } } } },
   ]);
+  return undefined;
 }
 
 /** Deletes the signals from before `before` that have been read, or that were set aside and have no live job. */

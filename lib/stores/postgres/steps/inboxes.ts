@@ -179,7 +179,10 @@ update ${schema}.inbox i set state = ${INBOX.known}, step = null
    and exists (select from (values ($1::uuid, $2::bigint)) g (id, seq) join ${schema}.job j on ${isHeld(schema)} for share of j)`,
 });
 
-export async function changeInbox(session: PostgresSession, change: InboxChange): Promise<'missed' | void> {
+export async function changeInbox(
+  session: PostgresSession,
+  change: InboxChange,
+): Promise<'missed' | undefined> {
   const { inbox, offered = null } = change;
   if ('redrivenId' in change && change.forgotten) {
     const { claimSeq, steps } = change.forgotten;
@@ -191,6 +194,7 @@ export async function changeInbox(session: PostgresSession, change: InboxChange)
     const found = await session.pinned('service', noteStart, [change.newest, change.startedId, offered]);
     if (found.length === 0) return 'missed';
   } else await session.pinned('service', setAside, [inbox, change.newest, change.jobId ?? null, offered]);
+  return undefined;
 }
 
 const selectUnread: MakeStatement = (schema) => ({
