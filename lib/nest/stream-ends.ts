@@ -4,12 +4,14 @@
  * Nest closes the HTTP server before that hook, and the server waits for every open `@Sse` response.
  * The server also waits for a request that awaits `result()`, so this file ends those waits too.
  */
-import type { Server } from 'node:http';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import { setImmediate } from 'node:timers/promises';
 import {
   type BeforeApplicationShutdown,
   Inject,
   Injectable,
+  type OnApplicationBootstrap,
   type OnApplicationShutdown,
 } from '@nestjs/common';
 import { HttpAdapterHost } from '@nestjs/core';
@@ -23,10 +25,13 @@ import type { ResolvedOptions } from './resolve-options.js';
 
 /** How often idle HTTP connections are closed after the waits have ended. */
 const CLOSE_IDLE_EVERY_MS = 100;
+const REQUESTS = 'http.server.request.start';
 
 @Injectable()
-export class StreamEnds implements BeforeApplicationShutdown, OnApplicationShutdown {
+export class StreamEnds implements OnApplicationBootstrap, BeforeApplicationShutdown, OnApplicationShutdown {
   readonly #serverClosed = new AbortController();
+  /** The open responses to clients that have asked for server-sent events. */
+  readonly #eventStreams = new Set<ServerResponse>();
 
   constructor(
     @Inject(RatchetRuntime) private readonly runtime: RatchetRuntime,
@@ -37,6 +42,10 @@ export class StreamEnds implements BeforeApplicationShutdown, OnApplicationShutd
     @Inject(AppBoot) private readonly boot: AppBoot,
     @Inject(Clock) private readonly clock: Clock,
   ) {}
+
+  onApplicationBootstrap(): void {
+    if (this.#server) subscribe(REQUESTS, this.#noteRequest);
+  }
 
   /**
    * Arranges for the waits for results to end after `drainTimeout`. Until then, another node may
@@ -57,7 +66,22 @@ export class StreamEnds implements BeforeApplicationShutdown, OnApplicationShutd
 
   onApplicationShutdown(): void {
     this.#serverClosed.abort();
+    unsubscribe(REQUESTS, this.#noteRequest);
   }
+
+  get #server(): Partial<Server> | undefined {
+    return this.http.httpAdapter?.getHttpServer() as Partial<Server> | undefined;
+  }
+
+  readonly #noteRequest = (message: unknown): void => {
+    const { request, response, server } = message as {
+      request: IncomingMessage;
+      response: ServerResponse;
+      server: Server;
+    };
+    if (!request.headers.accept?.includes('text/event-stream') || server !== this.#server) return;
+    this.#eventStreams.add(response.once('close', () => this.#eventStreams.delete(response)));
+  };
 
   async #endWaits(): Promise<void> {
     const { signal } = this.#serverClosed;
@@ -85,7 +109,9 @@ export class StreamEnds implements BeforeApplicationShutdown, OnApplicationShutd
    * the others alive for over a minute, and a browser that reconnects would keep them alive forever.
    */
   #closeIdleConnections(): void {
-    const server = this.http.httpAdapter?.getHttpServer() as Partial<Server> | undefined;
+    // A response never ends while its client does not read. A browser reconnects, and misses nothing.
+    for (const response of this.#eventStreams) if (response.writableNeedDrain) response.destroy();
+    const server = this.#server;
     if (!server?.listening) server?.closeIdleConnections?.();
   }
 }

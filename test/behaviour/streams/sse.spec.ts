@@ -57,7 +57,10 @@ describe.each([
     agent = new Agent({ keepAlive: true });
     const job = await scheduler.enqueueNamed('answer');
     async function open(headers = {}, id = job.id) {
-      const request = get(`${await web.getUrl()}/${id}`, { agent, headers });
+      const request = get(`${await web.getUrl()}/${id}`, {
+        agent,
+        headers: { accept: 'text/event-stream', ...headers },
+      });
       const [response] = (await once(request, 'response')) as [IncomingMessage];
       let text = '';
       response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk));
@@ -134,9 +137,9 @@ describe.each([
   describe('with a client that stops reading', () => {
     const values = Array.from({ length: 4_000 }, (_value, no) => `${no} `.padEnd(10_000, 'x'));
 
-    async function stall() {
+    async function stall(count = values.length) {
       const { scheduler, job, open, toEnd } = await serve((ctx) =>
-        values.forEach((value) => ctx.emit(value)),
+        values.slice(0, count).forEach((value) => ctx.emit(value)),
       );
       await job.result();
       const read = jest.spyOn(connectionOf(web).streams, 'read');
@@ -156,7 +159,8 @@ describe.each([
     });
 
     it('does not block app.close()', async () => {
-      await stall();
+      // These values fill the socket, but are too few for Nest to drop the client.
+      await stall(600);
       await web.close();
     });
   });
