@@ -205,6 +205,7 @@ export {
   type OpenBranch,
   type OpenWaitsState,
   type RecordPage,
+  type RecordsFingerprint,
   type SentSignal,
   type SourceSignals,
   type StepRecord,

@@ -1,10 +1,13 @@
 /** Changes the rows of a waiting job behind the back of the node that has cached them. */
 import { expect, it, jest } from '@jest/globals';
+import { defineJob, type JobContext } from 'nestjs-ratchet';
+import { measured, scrape, valuesOf } from '../../behaviour/metrics/scrape.js';
 import { Answered, bootFlow, hasLeft } from '../../behaviour/steps/support.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 
 const apps = new PostgresApps();
+const Flow = defineJob('flow');
 const PADDING = 'x'.repeat(5_000);
 
 /** Runs `statements` while the first result is cached. Returns what the job has seen of that result in the end. */
@@ -37,4 +40,22 @@ it('a cached result is not used when its row has another value with the same siz
 it("a cached result is not used when the commit of the step's transaction is missing", async () => {
   const update = `update ratchet.step set needs_commit = 1, wrote_rows = true where name = 'ask'`;
   expect(await resultAfter(update)).toMatchObject({ word: 'run 2' });
+});
+
+it('the metrics count the results that replays get from the cache and from the database', async () => {
+  const flow = async (_: never, ctx: JobContext) => {
+    await ctx.step('ask', () => PADDING);
+    for (const name of ['first', 'second', 'third']) await ctx.waitForSignal(name, Answered);
+  };
+  const { app, scheduler } = await apps.boot({ flow: [Flow, flow] }, {}, measured());
+  const job = await scheduler.enqueue(Flow);
+  for (const turn of [1, 2, 3]) {
+    await hasLeft(scheduler, job, turn);
+    await scheduler.signal(Answered, { by: 'user' });
+  }
+  await job.result();
+  expect(valuesOf(await scrape(app))).toMatchObject({
+    'steps_replayed_total{source="cache"}': 2,
+    'steps_replayed_total{source="database"}': 1,
+  });
 });
