@@ -275,6 +275,7 @@ export default {
         ...Object.fromEntries(Object.keys(rulesForTypeScript).map((name) => [name, 'off'])),
       },
     },
+    { files: ['sample/assistant/page/*.js'], env: { browser: true } },
     {
       // The samples and tests are left out, because this rule does not know that Nest needs the class of an injected parameter.
       files: ['{lib,page}/**/*.{ts,tsx}'],
