@@ -17,7 +17,8 @@ export const FENCING_RULES: Rules = {
     for (const [call, job] of facts.calls) {
       const execution = facts.executionOf(call);
       if (execution?.outcome !== 'crashed') continue;
-      const faults = facts.faults(call.fromMs, call.toMs, call.node);
+      // A claim's reply can arrive after a freeze, so the handler may start only when the freeze is over.
+      const faults = facts.faults(Math.min(call.fromMs, execution.endedMs), call.toMs, call.node);
       const backMs = Math.max(execution.endedMs, ...faults.map(({ toMs }) => toMs));
       const limitMs = backMs + AFTERMATH_MS + facts.workload.settings.graceMs / 2;
       if ((call.abort?.atMs ?? Infinity) > limitMs && call.works.some(({ toMs }) => toMs > limitMs))
