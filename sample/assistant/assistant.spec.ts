@@ -1,6 +1,6 @@
 import { once } from 'node:events';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
-import type { INestApplication } from '@nestjs/common';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { type INestApplication, Logger } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { JobScheduler, RatchetLimits } from 'nestjs-ratchet';
 import { createTestDatabase, type TestDatabase } from '../../test/support/database.js';
@@ -121,6 +121,21 @@ describe('the assistant sample', () => {
     ]);
     expect(mails()).toEqual(['ada']);
     expect(warnings()).toEqual([]);
+  });
+
+  it('does not repeat an approved tool that has failed, and says that its outcome is unknown', async () => {
+    script = callsTools(mailTo('ada'));
+    const id = await ask();
+    await untilAsked(id, 'tool-1-1');
+    // The tool's only effect is its log line.
+    const sendMail = jest.spyOn(Logger, 'log').mockImplementationOnce(() => {
+      throw new Error('The mail server has closed the connection.');
+    });
+    await approve(id, 'tool-1-1');
+    const lines = await transcript(id).finally(() => sendMail.mockRestore());
+
+    expect(lines.at(-3)).toMatch(/^It is unknown whether this call has worked/);
+    expect(mails()).toEqual([]);
   });
 
   it('tells the model about an unknown tool and about bad input, and asks for no approval', async () => {
