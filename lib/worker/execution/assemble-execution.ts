@@ -7,13 +7,7 @@ import { isAtMostOnce } from '../../jobs/rules/features.js';
 import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { ClaimedJob, ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
-import {
-  type ContextOwner,
-  ExecutionContext,
-  NodeRunContext,
-  runInJob,
-  TransactionalExecutionContext,
-} from './context.js';
+import { type ContextOwner, ExecutionContext, runInJob } from './context.js';
 import { Decision } from './decision.js';
 import type { ExecutionParts } from './executor-parts.js';
 import { HandlerCall, hasRecords, hasStepsMark } from './handler-call.js';
@@ -26,6 +20,7 @@ import { ExecutionLog, SettlementMaker } from './outcome.js';
 import { ExecutionProgress } from './progress.js';
 import { RetryDeadline } from './retry-deadline.js';
 import type { Runner, Stages } from './runner.js';
+import { NodeRunContext, TransactionalExecutionContext } from './special-contexts.js';
 import { TransactionalRunner } from './transactional-runner.js';
 
 /** The execution that the parts belong to. */

@@ -6,12 +6,8 @@
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
 import { ratchetError } from '../../errors/catalogue.js';
-import type { AppTransaction, TransactionContext } from '../../store/transactions/transactions.js';
-import type {
-  TransactionOption,
-  DeclaredTransaction,
-  EntityManager,
-} from '../../jobs/definition/transaction-types.js';
+import type { TransactionContext } from '../../store/transactions/transactions.js';
+import type { TransactionOption } from '../../jobs/definition/transaction-types.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
@@ -24,7 +20,6 @@ import {
   JobContext,
   type JobDefinition,
   type RecurringContext,
-  type TransactionalJobContext,
 } from '../../jobs/definition/job-definition.js';
 import type { CallRecorder } from '../../jobs/replayable-call.js';
 import { extrasOf, forkOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
@@ -663,53 +658,5 @@ export class ExecutionContext
   abort(reason: Error): void {
     this.#abortReason ??= reason;
     this.#controller?.abort(reason);
-  }
-}
-
-/** The context of an execution that runs in a transaction. */
-export class TransactionalExecutionContext extends ExecutionContext implements TransactionalJobContext {
-  transaction: DeclaredTransaction<unknown>;
-  declare manager: EntityManager;
-
-  /** Sets `ctx.transaction` and `ctx.manager`. Called after the transaction has started and before the handler runs. */
-  enter({ handle, manager }: Pick<AppTransaction, 'handle' | 'manager'>): void {
-    this.transaction = handle;
-    const refuse = (): never => {
-      throw ratchetError('NO_ENTITY_MANAGER', this.name);
-    };
-    if (manager) this.manager = manager;
-    else Object.defineProperty(this, 'manager', { get: refuse });
-  }
-
-  /** A transactional handler cannot have steps. */
-  override callRecorder(): undefined {
-    return undefined;
-  }
-
-  protected override parent(): ParentClaim {
-    return { ...super.parent(), transaction: this.transaction };
-  }
-}
-
-/**
- * The context for a run of a schedule with scope `node`. Such a run has no stored job, so methods that need a job fail,
- * and progress is not saved.
- */
-export class NodeRunContext extends ExecutionContext {
-  override emit(): void {
-    throw ratchetError('NODE_RUN_HAS_NO_JOB', 'emit', this.scheduleId, 'enqueue a job that emits the values');
-  }
-
-  override snooze(): void {
-    throw ratchetError('NODE_RUN_HAS_NO_JOB', 'snooze', this.scheduleId, 'return, and wait for the next run');
-  }
-
-  override cancel(): never {
-    throw ratchetError('NODE_RUN_HAS_NO_JOB', 'cancel', this.scheduleId, 'return, and wait for the next run');
-  }
-
-  override enqueue<Result>(): Promise<JobHandle<Result>> {
-    const fix = 'inject JobScheduler and enqueue with that';
-    return Promise.reject(ratchetError('NODE_RUN_HAS_NO_JOB', 'enqueue', this.scheduleId, fix));
   }
 }

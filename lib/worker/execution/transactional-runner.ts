@@ -20,7 +20,7 @@ import { type Clock, inOwnContext, realTime, sleep } from '../../support/timing/
 import type { HandlerEnd } from '../steps/replay.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
 import { NodeStopping } from '../basics/store-retries.js';
-import type { TransactionalExecutionContext } from './context.js';
+import type { TransactionalExecutionContext } from './special-contexts.js';
 import type { Decision } from './decision.js';
 import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';
