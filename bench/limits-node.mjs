@@ -12,6 +12,8 @@ const OneAtATime = defineLimit('bench.turn', { concurrency: 1 });
 export const JOBS = {
   plain: Noop,
   keyed: defineJob('bench.keyed', { concurrency: { limit: 1, key: ({ key }) => key } }),
+  rated: defineJob('bench.rated', { rateLimit: { max: 1e9, duration: '1m' } }),
+  costed: defineJob('bench.costed', { rateLimit: { max: 1e9, duration: '1m', cost: () => 1_000 } }),
   ping: defineJob('bench.ping', { limits: [OneAtATime] }),
   pong: defineJob('bench.pong', { limits: [OneAtATime] }),
 };

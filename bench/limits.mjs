@@ -1,5 +1,5 @@
 /**
- * `npm run bench:limits -- [--only keys,busy,turn] [--jobs N] [--keys N] [--waiting N] [--turns N] [--runs N] [--seconds N]`:
+ * `npm run bench:limits -- [--only keys,busy,turn,rates] [--jobs N] [--keys N] [--waiting N] [--turns N] [--runs N] [--seconds N]`:
  * what limits cost. A drain has 24 slots and no-op handlers, and is timed from its first handler to its last, for `--seconds` at most.
  * The comparison with graphile-worker, and the cost of a limit for other jobs, are scenarios of `npm run bench:peers`.
  */
@@ -23,6 +23,15 @@ const SCENARIOS = {
       drain({ ...KEYED, title: `beside a busy key with ${waiting} waiting`, busy: 1 + waiting });
     const without = await beside(0);
     compare('with them / without', await beside(size.waiting), without, 'about 1');
+  },
+  async rates() {
+    const counted = await drain({ title: 'a rate that counts starts', handlers: ['rated'] });
+    compare(
+      'with costs / without',
+      await drain({ title: 'a rate with a cost', handlers: ['costed'] }),
+      counted,
+      'at least 0.5',
+    );
   },
   async turn() {
     await handOver('on the same node', ['ping']);

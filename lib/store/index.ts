@@ -95,6 +95,7 @@ export type { JobRecords } from './jobs/job-records.js';
 export {
   type AdmissionAnswer,
   type AdmissionRequest,
+  type CorrectedCosts,
   type CostCorrection,
   type DeclaredLimit,
   type HeldPermit,

@@ -280,7 +280,7 @@ export class TestExecutions {
       // A handler can outlive the tester, which then has no budget to correct.
       correctCost: (correction) =>
         this.runExclusive(() => source.store.limits.correctCosts([correction])).then(
-          ([slotMs]) => slotMs,
+          ({ slotsMs }) => slotsMs[0],
           () => undefined,
         ),
     });

@@ -16,7 +16,7 @@ import { type BreakerChange, type BreakerReport } from '../../lib/store/limits/l
 import { realTime } from '../../lib/support/timing/clock.js';
 import { AccountHistory } from './account-history.js';
 import { StreamHistory } from './stream-history.js';
-import { type Action, type Fault, type JobPlan, type OrderEvent } from './workload/workload.js';
+import { type Action, type Ask, type Fault, type JobPlan, type OrderEvent } from './workload/workload.js';
 
 export interface Span {
   readonly fromMs: number;
@@ -288,6 +288,21 @@ export interface DraftHistory {
   readonly undone: (DraftResult & { readonly jobId: string })[];
 }
 
+/** The enqueue of a job with a cost. A call that a fault has left without an answer has no end. */
+export interface AskCall extends Span {
+  readonly ask: Ask;
+  end?: Pick<JobInfo, 'status' | 'error'>;
+}
+
+/** One call of the model by the job of the call with the index `no`. */
+export interface AskRun {
+  readonly no: number;
+  readonly node: string;
+  readonly fromMs: number;
+  /** The time of `ctx.reportCost`. */
+  report?: Span;
+}
+
 /** The enqueue of one message of an event `chat`. */
 export interface ChatMessage extends Span, Pick<Request, 'outcome'> {
   readonly key: string;
@@ -346,6 +361,11 @@ export class History {
     executions: [],
   };
   readonly chats = { messages: [] as ChatMessage[], works: [] as ChatWork[] };
+  readonly asks = {
+    calls: [] as AskCall[],
+    runs: [] as AskRun[],
+    slots: [] as (Span & { readonly node: string })[],
+  };
   readonly accounts = new AccountHistory();
   readonly streams = new StreamHistory();
   readonly orders: OrderCall[] = [];

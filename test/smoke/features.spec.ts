@@ -358,6 +358,19 @@ describe('on PostgreSQL, a limit', () => {
     expect(await held.result()).toBe(2);
   });
 
+  it('adds up costs, takes the actual cost from the handler, and shows the budget on the command line', async () => {
+    const Chat = defineJob<number>('chat', {
+      rateLimit: { max: 100, duration: '1h', cost: (tokens) => tokens },
+    });
+    const { scheduler } = await apps.boot({ chat: [Chat, (_, ctx) => ctx.reportCost(60)] });
+    await (await scheduler.enqueue(Chat, 90)).result();
+    await scheduler.enqueue(Chat, 50);
+    expect((await cli(apps.database.url, 'limits')).out).toMatch(/used cost[^]*cost 100\/1h +60 /i);
+    expect((await cli(apps.database.url, 'jobs --status waiting')).out).toContain(
+      'costs 50, and 60 of 100 are used',
+    );
+  });
+
   it('opens its breaker when a service fails', async () => {
     const Crm = defineLimit('crm', { breaker: { failures: 1, window: '1m', hold: '1h' } });
     const Sync = defineJob('sync', { limits: [Crm] });

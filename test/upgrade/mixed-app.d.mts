@@ -5,7 +5,10 @@ import { type AppDatabase } from './app-database.mjs';
 
 /** What the job `Caller` does on its node: an enqueue, a `perTenant` signal, or a signal that only today's code keeps apart. */
 export type Call =
-  | { readonly job: 'Echo' | 'Scoped' | 'Failing'; readonly options: Ratchet.EnqueueOptions<never> }
+  | {
+      readonly job: 'Echo' | 'Scoped' | 'Failing' | 'Priced';
+      readonly options: Ratchet.EnqueueOptions<never>;
+    }
   | { readonly signal: string; readonly key: string }
   | { readonly delivery: string; readonly key: string };
 
@@ -30,6 +33,7 @@ export function defineMixedApp(
     | 'Hourly'
     | 'Once'
     | 'Poster'
+    | 'Priced'
     | 'Waiter'
     | 'Recipient',
     Ratchet.JobDefinition<object>

@@ -35,6 +35,9 @@ export function defineMixedApp(ratchet, database, release) {
     Recipient: defineJob('mixed.recipient'),
     Once: defineJob('mixed.once', choice({ atMostOnce: true })),
     Poster: defineJob('mixed.poster'),
+    Priced: defineJob('mixed.priced', {
+      rateLimit: { max: 100, duration: '1h', ...choice({ cost: ({ tokens = 30 }) => tokens }) },
+    }),
   };
   const Approved = defineSignal('mixed.approved', perTenant);
   const Delivered = defineSignal('mixed.delivered', choice(perTenant));
@@ -55,6 +58,7 @@ export function defineMixedApp(ratchet, database, release) {
     Scoped: echo,
     Hourly: echo,
     Once: echo,
+    Priced: echo,
     async Poster(_payload, ctx) {
       const post = async ({ signal }) => {
         await note(ctx, 'post');

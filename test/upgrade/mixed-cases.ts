@@ -20,6 +20,8 @@ export function describeMixedNodes(store: string, openEmpty: () => Promise<AppDa
 function describeCases(folder: string, oldOptions: object, openEmpty: () => Promise<AppDatabase>): void {
   const apps = new Apps();
   const errors: unknown[] = [];
+  const warnings: unknown[] = [];
+  let limits: ratchet.RatchetLimits;
   let database: AppDatabase;
   let oldNode: ChildProcess;
   let mixed: ReturnType<typeof defineMixedApp>;
@@ -50,7 +52,11 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
     const imports = [
       ratchet.RatchetModule.forRoot({ ...mixed.options, ...database.ownConnection(), ...options }),
     ];
-    const logger = { log() {}, warn() {}, error: (message: unknown) => void errors.push(message) };
+    const logger = {
+      log() {},
+      warn: (message: unknown) => void warnings.push(message),
+      error: (message: unknown) => void errors.push(message),
+    };
     return apps.boot({ imports, providers: [mixed.Handlers] }, (builder) => builder.setLogger(logger));
   }
 
@@ -62,6 +68,7 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
     const app = await bootNew();
     scheduler = app.get(ratchet.JobScheduler);
     buckets = app.get(ratchet.RatchetBuckets);
+    limits = app.get(ratchet.RatchetLimits);
     await until(() => app.get(ratchet.RatchetEncryption).status()?.writes === 'encrypted');
   }, 120_000);
   afterAll(async () => {
@@ -126,6 +133,23 @@ function describeCases(folder: string, oldOptions: object, openEmpty: () => Prom
     );
     for (const { id } of others)
       expect(await scheduler.get(id)).toMatchObject({ lane: 'old', priority: 'high' });
+  });
+
+  it('leave a job with a cost to the new node, which also charges a job of the old node and warns about that node', async () => {
+    const left = await scheduler.enqueue(mixed.jobs.Priced, { tokens: 50 }, { lane: 'old' });
+    const call = { job: 'Priced', options: { lane: 'new' } } as const;
+    const { id = '' } = await (await scheduler.enqueue(mixed.jobs.Caller, call, { lane: 'old' })).result();
+    expect(await scheduler.handle(id).result()).toMatchObject({ release: 'new' });
+    await scheduler.move(left.id, { lane: 'new' });
+    expect(await left.result()).toMatchObject({ release: 'new' });
+    // Each node stores its own declaration from time to time, and that of the old node has no cost.
+    await bootNew({ nodeId: 'declares', lanes: {}, serveLanes: ['failures'] }).then(async (app) => {
+      await until(async () => (await limits.get('mixed.priced')).usedCost === 80);
+      await app.close();
+    });
+    expect(warnings).toContainEqual(
+      expect.stringMatching(/Node "old" has a handler for the job "mixed.priced"/),
+    );
   });
 
   it('merge their debounced calls into one job', async () => {

@@ -163,6 +163,13 @@ export interface CostCorrection extends Pick<CostCharge, 'limit' | 'rateKey' | '
   readonly slotMs?: number | undefined;
 }
 
+export interface CorrectedCosts {
+  /** The entry that each correction has changed. */
+  readonly slotsMs: readonly number[];
+  /** True if a cost was lowered under a rate that jobs wait for, so that the nodes must be woken. */
+  readonly mayStartJobs: boolean;
+}
+
 /** A permit that a job holds. `concurrency` is the value that the code of the job's node declares for the limit. */
 export type HeldPermit = Permit & Pick<LimitNumbers, 'concurrency'>;
 
@@ -293,10 +300,10 @@ export abstract class LimitStore {
   abstract hold(name: string, key: string, forMs: number): Promise<void>;
 
   /**
-   * Applies corrections of costs, and returns the `slotMs` of the entry that each has changed. After a negative amount, the next
-   * admission must check the jobs that wait for that rate again. Must not use the app's pool.
+   * Applies corrections of costs. After a negative amount, the next admission must check the jobs that wait for that rate again.
+   * Must not use the app's pool.
    */
-  abstract correctCosts(corrections: readonly CostCorrection[]): Promise<readonly number[]>;
+  abstract correctCosts(corrections: readonly CostCorrection[]): Promise<CorrectedCosts>;
 
   /** Returns the names of all declared limits. */
   abstract names(): Promise<readonly string[]>;

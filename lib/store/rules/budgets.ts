@@ -213,6 +213,11 @@ export function isStillWaiting(
   return isDue && now.getTime() < waiterEndMs({ checkAtMs });
 }
 
+/** True if a lower cost may let a job start. The waiter itself may have started, but the jobs behind it may still sleep. */
+export function hasSleepingJobs({ waiter }: Pick<BudgetWait, 'waiter'>, nowMs: number): boolean {
+  return waiter !== undefined && nowMs < waiterEndMs(waiter);
+}
+
 export function waiterEndMs({ checkAtMs }: Pick<Waiter, 'checkAtMs'>): number {
   return checkAtMs + WAITER_GRACE_MS;
 }

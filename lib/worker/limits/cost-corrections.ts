@@ -55,11 +55,10 @@ export class CostCorrections {
     while (this.#waiting.length > 0) {
       const sent = this.#waiting.splice(0);
       try {
-        const slots = await store.correctCosts(sent.map(({ correction }) => correction));
+        const { slotsMs, mayStartJobs } = await store.correctCosts(sent.map(({ correction }) => correction));
         this.#failures = 0;
-        for (const [index, { resolve }] of sent.entries()) resolve(slots[index]);
-        if (sent.some(({ correction }) => correction.amount < 0))
-          messages.newWork(LIMITS_LANE, rankOf('normal'));
+        for (const [index, { resolve }] of sent.entries()) resolve(slotsMs[index]);
+        if (mayStartJobs) messages.newWork(LIMITS_LANE, rankOf('normal'));
       } catch (error) {
         const unsaved = [...sent, ...this.#waiting];
         logger.warn('COSTS_NOT_SAVED', { count: unsaved.length, error });

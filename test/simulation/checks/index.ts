@@ -9,6 +9,7 @@ import { BREAKER_REPORT_RULES } from './breaker-reports.js';
 import { BREAKER_RULES } from './breakers.js';
 import { CALL_RULES } from './calls.js';
 import { CHAT_RULES } from './chats.js';
+import { COST_RULES } from './costs.js';
 import { DATA_RULES } from './data.js';
 import { DORMANCY_RULES } from './dormancy.js';
 import { DRAFT_RULES } from './drafts.js';
@@ -50,6 +51,7 @@ const RULES: Rules = {
   ...NODE_RULES,
   ...HUNG_HANDLER_RULES,
   ...LIMIT_RULES,
+  ...COST_RULES,
   ...BREAKER_REPORT_RULES,
   ...BREAKER_RULES,
   ...STEP_RULES,

@@ -5,6 +5,7 @@ import { firstAbortMsOf, type Disturbance, overlaps, type Span } from '../histor
 import { type NodePlan } from '../workload/workload.js';
 import { isExpiry } from './endings.js';
 import { chatSlotsOn } from './chats.js';
+import { askSlotsOn } from './costs.js';
 import { isHeldBack, type Stay } from './excuses.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 import { mayBeStopped } from './hung-handlers.js';
@@ -260,7 +261,12 @@ function hasFreeSlot(
   const accountSlots = facts.history.accounts.slots.filter(
     (slot) => slot.node === id && overlaps(slot, fromMs - marginMs, toMs + marginMs),
   ).length;
-  const sideSlots = digestSlots + draftSlots + accountSlots + chatSlotsOn(facts, id, fromMs, toMs);
+  const sideSlots =
+    digestSlots +
+    draftSlots +
+    accountSlots +
+    chatSlotsOn(facts, id, fromMs, toMs) +
+    askSlotsOn(facts, id, fromMs, toMs);
   return slotsIn() + sideSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
 }
 

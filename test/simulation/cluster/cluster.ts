@@ -17,6 +17,7 @@ import type { AppData } from '../../support/stores/store-entry.js';
 import { type Absence, type Disturbance, type History } from '../history.js';
 import { type Fault, isSideJob, type NodePlan, SHOPS, type Workload } from '../workload/workload.js';
 import { accountProvider } from './accounts.js';
+import { askProvider } from './asks.js';
 import { chatProvider } from './chats.js';
 import { digestProvider, endDeclaration } from './decorated-schedule.js';
 import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
@@ -357,6 +358,8 @@ export class Cluster {
       providers.push(draftProvider(this.world));
     if (handlers && process && this.workload.events.some(({ kind }) => kind === 'chat'))
       providers.push(chatProvider(this.history, process.node));
+    if (handlers && process && this.workload.events.some(({ kind }) => kind === 'asks'))
+      providers.push(askProvider(this.history, process.node));
     if (handlers && process && this.workload.settings.accounts)
       providers.push(accountProvider(this.workload.settings, this.world, process));
     class App {}

@@ -19,6 +19,7 @@ import {
   type Workload,
 } from '../workload/workload.js';
 import { AccountCalls } from './account-calls.js';
+import { sendAsks } from './asks.js';
 import { sendChat } from './chats.js';
 import { type Cluster } from './cluster.js';
 import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
@@ -67,6 +68,8 @@ export class Operator {
         return sendOrder(this.cluster.appOf(action.shop ?? SHOPS[0]).app, this.history, action);
       case 'draft':
         return sendDraft(() => this.cluster.appOf().app, this.history, action);
+      case 'asks':
+        return sendAsks(() => this.cluster.appOf().app, this.history, action);
       case 'chat':
         return sendChat(() => this.cluster.appOf().app, this.history, action);
       case 'account':

@@ -24,6 +24,7 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
     schedule: true,
     order: true,
     chat: true,
+    asks: true,
     draft: true,
     account: true,
     signal: true,

@@ -4,6 +4,7 @@
  */
 import { Random } from '../../support/random.js';
 import { addAccounts, hasAccounts } from './accounts.js';
+import { addAsks } from './asks.js';
 import { addChats } from './chats.js';
 import { addDecorator, hasDecorator } from './decorator.js';
 import { generateDefinitions } from './generate-definitions.js';
@@ -106,7 +107,7 @@ function generateWithoutStreams(seed: number): Workload {
   const workload = addChats(
     varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose),
   );
-  const decorated = hasDecorator(seed) ? addDecorator(workload, choose) : workload;
+  const decorated = addAsks(hasDecorator(seed) ? addDecorator(workload, choose) : workload);
   if (hasOrders(seed)) return addOrders(decorated, choose);
   if (hasDrafts(seed)) return addDrafts(decorated, choose);
   return hasAccounts(seed) ? addAccounts(decorated, choose) : decorated;

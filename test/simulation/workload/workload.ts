@@ -32,9 +32,17 @@ export const ACCOUNT = 'account';
 /** The name of the jobs of the events `chat`. Only the rules about interrupts see these jobs. */
 export const CHAT = 'chat';
 
+/** The names of the jobs of the events `asks`. Only the rules about costs see these jobs. */
+export const ASK_NAMES = ['ask.chat', 'ask.summary'] as const;
+/** Each key has the budget `plan`, and all keys share the budget `provider`. */
+export const BUDGETS = {
+  plan: { max: 100, duration: 3_000 },
+  provider: { max: 150, duration: 2_000 },
+} as const;
+
 /** True for the jobs that have rules of their own, and no plan. */
 export function isSideJob(name: string): boolean {
-  return [LEFTOVER, DIGEST, CHAT, DRAFT, ACCOUNT, ...ORDER_NAMES].includes(name);
+  return [LEFTOVER, DIGEST, CHAT, DRAFT, ACCOUNT, ...ORDER_NAMES, ...ASK_NAMES].includes(name);
 }
 
 export interface DecoratorPlan {
@@ -316,12 +324,34 @@ export interface ChatEvent {
   }[];
 }
 
+/** A job under both `BUDGETS`. */
+export interface Ask {
+  /** Counts from the answer to the previous call. */
+  readonly afterMs: number;
+  readonly name: (typeof ASK_NAMES)[number];
+  readonly key: string;
+  readonly cost: number;
+  /** The handler reports this cost after its work. */
+  readonly actual?: number;
+  /** With `fails`, the first execution throws. With `sleeps`, the job continues after a sleep. */
+  readonly habit?: 'fails' | 'sleeps';
+  /** True if the job is enqueued without its definition. */
+  readonly isByName?: boolean;
+}
+
+/** Enqueues jobs with costs, and waits until they have ended. */
+export interface AsksEvent {
+  readonly kind: 'asks';
+  readonly asks: readonly Ask[];
+}
+
 /** An event with `forMs` is taken back after that time. */
 export type Action =
   | EnqueueEvent
   | ScheduleEvent
   | OrderEvent
   | ChatEvent
+  | AsksEvent
   | DraftEvent
   | AccountEvent
   | { readonly kind: 'signal'; readonly label: string; readonly id: string }

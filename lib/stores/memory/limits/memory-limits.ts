@@ -11,6 +11,7 @@ import {
   type AdmissionRequest,
   type BreakerChange,
   type BreakerReport,
+  type CorrectedCosts,
   type CostCorrection,
   type DeclaredLimit,
   type HeldPermit,
@@ -23,6 +24,7 @@ import {
   type QueuedEntry,
 } from '../../../store/limits/limit-store.js';
 import { isFull, MAX_WAITING_READ, needsOneOf, quotaId } from '../../../store/rules/admission.js';
+import { hasSleepingJobs } from '../../../store/rules/budgets.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
 import {
   countedKeysOf,
@@ -143,15 +145,18 @@ export class MemoryLimits extends LimitStore {
     return this.session.run((now) => this.#table.hold(name, key, now.getTime() + forMs));
   }
 
-  override correctCosts(corrections: readonly CostCorrection[]): Promise<readonly number[]> {
+  override correctCosts(corrections: readonly CostCorrection[]): Promise<CorrectedCosts> {
     const { budgets, queues } = this.#table;
-    return this.session.run((now) =>
-      corrections.map((correction) => {
-        const id = quotaId('cost', correction.limit, correction.rateKey);
-        if (correction.amount < 0) for (const stream of queues.streams.values()) stream.openGate(id);
-        return budgets.add(correction, now.getTime());
-      }),
-    );
+    return this.session.run((now) => {
+      const awaited = corrections.filter(
+        ({ limit, rateKey, amount }) =>
+          amount < 0 && hasSleepingJobs(budgets.get(limit, rateKey), now.getTime()),
+      );
+      for (const { limit, rateKey } of awaited)
+        for (const stream of queues.streams.values()) stream.openGate(quotaId('cost', limit, rateKey));
+      const slotsMs = corrections.map((correction) => budgets.add(correction, now.getTime()));
+      return { slotsMs, mayStartJobs: awaited.length > 0 };
+    });
   }
 
   override reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]> {

@@ -2,9 +2,10 @@
  * Writes what the rates with a cost need besides the charges of an admission, which `reservations.ts` writes: the waiters of budgets,
  * and the corrections that handlers report. The rules are in `store/rules/budgets.ts`.
  */
-import type { CostCorrection } from '../../../store/limits/limit-store.js';
+import type { CorrectedCosts, CostCorrection } from '../../../store/limits/limit-store.js';
 import {
   type Budget,
+  hasSleepingJobs,
   keepCostsUntilMs,
   slotOf,
   waiterEndMs,
@@ -40,7 +41,7 @@ export async function saveWaiters(
 export async function correctCosts(
   database: Database,
   corrections: readonly CostCorrection[],
-): Promise<number[]> {
+): Promise<CorrectedCosts> {
   const nowMs = database.now.getTime();
   const left = Map.groupBy(corrections, idOf);
   const sleeping = new Set<string>();
@@ -52,7 +53,7 @@ export async function correctCosts(
       const { limit, rateKey: key, windowMs } = ofKey[0] as CostCorrection;
       const before: LimitKeyDocument = stored.get(_id) ?? { _id, limit, key, keepUntilMs: 0 };
       const { waiter, queues = [] } = before.wait ?? {};
-      const wakes = waiter && nowMs < waiterEndMs(waiter) && ofKey.some(({ amount }) => amount < 0);
+      const wakes = hasSleepingJobs({ waiter }, nowMs) && ofKey.some(({ amount }) => amount < 0);
       for (const queue of wakes ? queues : []) sleeping.add(queue);
       const costs = ofKey.reduce((entries, one) => withCost(entries, one, nowMs), before.costs ?? []);
       // A late refund must not bring back the document of a tenant that was removed.
@@ -65,5 +66,6 @@ export async function correctCosts(
   }
   // A refresh lists a queue as ready again.
   await markStale(database, new Map([...sleeping].map((id) => [id, undefined])));
-  return corrections.map(({ slotMs, windowMs }) => slotMs ?? slotOf(windowMs, nowMs));
+  const slotsMs = corrections.map(({ slotMs, windowMs }) => slotMs ?? slotOf(windowMs, nowMs));
+  return { slotsMs, mayStartJobs: sleeping.size > 0 };
 }

@@ -10,6 +10,7 @@ import {
   type AdmissionRequest,
   type BreakerChange,
   type BreakerReport,
+  type CorrectedCosts,
   type CostCorrection,
   type DeclaredLimit,
   type HeldPermit,
@@ -173,7 +174,7 @@ export class MongoLimits extends LimitStore {
     });
   }
 
-  override correctCosts(corrections: readonly CostCorrection[]): Promise<readonly number[]> {
+  override correctCosts(corrections: readonly CostCorrection[]): Promise<CorrectedCosts> {
     return this.database.request('record', () => correctCosts(this.database, corrections));
   }
 

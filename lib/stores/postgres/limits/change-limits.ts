@@ -14,6 +14,7 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type {
   BreakerChange,
   BreakerReport,
+  CorrectedCosts,
   CostCorrection,
   DeclaredLimit,
   LimitChange,
@@ -234,20 +235,20 @@ export async function holdLimit(
 }
 
 const applyCorrections: MakeStatement = (schema) => ({
-  text: `select ${schema}.correct_costs($1::float8, $2::jsonb)::text as slots`,
+  text: `select ${schema}.correct_costs($1::float8, $2::jsonb)::text as reply`,
 });
 
 export async function correctCosts(
   session: PostgresSession,
   corrections: readonly CostCorrection[],
-): Promise<number[]> {
-  if (corrections.length === 0) return [];
+): Promise<CorrectedCosts> {
+  if (corrections.length === 0) return { slotsMs: [], mayStartJobs: false };
   const stored = corrections.map(({ limit, rateKey, ...change }) => ({
     turn: permitText(limit, rateKey),
     ...change,
   }));
   const [row] = await session.byWorker(applyCorrections, [session.offsetMs, jsonText(stored)]);
-  return JSON.parse(row?.['slots'] as string) as number[];
+  return JSON.parse(row?.['reply'] as string) as CorrectedCosts;
 }
 
 /** `$1` is the clock offset, and `$2` is the reports as a JSON array. */

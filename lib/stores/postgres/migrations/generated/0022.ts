@@ -2085,7 +2085,7 @@ begin
   insert into line_change (line, name)
   select distinct l.id, l.name from limit_waiter w cross join lateral (select l.id, l.name from line l where l.id = any (w.lines) offset 0) l
    where w.turn = any (lowered) and w.check_at + interval '5 seconds' > clock;
-  return jsonb_path_query_array(slotted, '$[*].slotMs');
+  return jsonb_build_object('slotsMs', jsonb_path_query_array(slotted, '$[*].slotMs'), 'mayStartJobs', found);
 end
 $ratchet$;
 

@@ -1,4 +1,4 @@
--- Applies the corrections of costs that handlers have reported, and returns the slot of each. "corrections" is a JSON array of
+-- Applies the corrections of costs that handlers have reported, and returns CorrectedCosts. "corrections" is a JSON array of
 -- {turn, amount, windowMs, slotMs}. A lower cost wakes the key queues that wait for its budget.
 --
 -- The function takes no lock of admissions. An admission that overlaps with it counts as having come first.
@@ -27,6 +27,6 @@ begin
   insert into line_change (line, name)
   select distinct l.id, l.name from limit_waiter w cross join lateral (select l.id, l.name from line l where l.id = any (w.lines) offset 0) l
    where w.turn = any (lowered) and w.check_at + interval '5 seconds' > clock;
-  return jsonb_path_query_array(slotted, '$[*].slotMs');
+  return jsonb_build_object('slotsMs', jsonb_path_query_array(slotted, '$[*].slotMs'), 'mayStartJobs', found);
 end
 $ratchet$;

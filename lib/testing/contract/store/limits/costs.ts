@@ -129,11 +129,15 @@ export function describeCosts({ it, expect }: Cases): void {
     const [, second] = await costed.insert([80, 80], 'a');
     const { limit, rateKey, windowMs, slotMs } = chargeOf(await costed.limited.admitOne());
     const target = { limit, rateKey, windowMs };
-    await scene.limits.correctCosts([{ ...target, slotMs, amount: -60 }]);
+    expect(await scene.limits.correctCosts([{ ...target, slotMs, amount: -60 }])).toEqual({
+      slotsMs: [slotMs],
+      mayStartJobs: true,
+    });
     expect(await costed.limited.admitIds()).toEqual([second]);
     scene.travel(30 * MINUTE_MS);
-    const [later] = await scene.limits.correctCosts([{ ...target, amount: 25 }]);
-    await scene.limits.correctCosts([{ ...target, slotMs: later, amount: -5 }]);
+    const { slotsMs } = await scene.limits.correctCosts([{ ...target, amount: 25 }]);
+    const refund = { ...target, slotMs: slotsMs[0], amount: -5 };
+    expect((await scene.limits.correctCosts([refund])).mayStartJobs).toBe(false);
     expect(await costed.usedCost('a')).toBe(120);
     scene.travel(31 * MINUTE_MS);
     // The first cost has expired, so its refund must not come out of the later cost.
