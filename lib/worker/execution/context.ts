@@ -59,7 +59,6 @@ import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 import type { ExecutionProgress } from './progress.js';
 import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/rules/instance-route.js';
-import { readReportedCost, reportedLimits } from '../../jobs/rules/costs.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
 
 /**
@@ -383,33 +382,16 @@ export class ExecutionContext
         const holding = this.callRecorder()?.makeOnce({ identity, run, answerOf: () => undefined }) ?? run();
         return holding.catch((error: unknown) => this.#log.warn('HOLD_NOT_SAVED', { call, error }));
       },
-      reportCost: (actual) => this.#reportCost(actual, name),
+      reportCost: (actual) => this.costs().report(actual, name, this.currentStep()),
     };
   }
 
   override reportCost(actual: unknown): Promise<void> {
-    return this.#reportCost(actual, undefined);
+    return this.costs().report(actual, undefined, this.currentStep());
   }
 
-  #reportCost(actual: unknown, named: string | undefined): Promise<void> {
-    const { permits = [], charges = [] } = this.#job;
-    const estimates = permits.filter(({ limit }) => charges.some((charge) => charge.limit === limit));
-    const limits = reportedLimits(this.name, estimates, named);
-    const cost = readReportedCost(this.name, actual);
-    const costs = (this.#costs ??= new CostReports(charges, this.#parts.correctCost));
-    const { steps } = this.#owner;
-    const step = this.currentStep();
-    if (cost === undefined) return Promise.resolve();
-    if (steps && !step) steps.reportCost((answerCount) => costs.report(limits, answerCount, cost));
-    else costs.report(limits, step ?? 0, cost);
-    return costs.saving ?? Promise.resolve();
-  }
-
-  /** Resolves when the store has the execution's actual cost, which is 0 if the handler was not called. Never rejects. */
-  saveCosts(wasCalled: boolean): Promise<void> | undefined {
-    const { charges } = this.#job;
-    if (charges && !wasCalled) (this.#costs ??= new CostReports(charges, this.#parts.correctCost)).refund();
-    return this.#costs?.saving;
+  costs(): CostReports {
+    return (this.#costs ??= new CostReports(this.#job, this.#owner, this.#parts.correctCost));
   }
 
   override enqueue<In, Out, Result>(

@@ -5,9 +5,11 @@
  * Each report belongs to a source: an attempt of a step, or the handler's code between two results of its steps. The last report of each
  * source counts, and their sum replaces the charge. At most one correction for each rate is under way, so a handler may report often.
  */
-import { roundCost } from '../../jobs/rules/costs.js';
+import { readReportedCost, reportedLimits, roundCost } from '../../jobs/rules/costs.js';
 import type { CostCorrection } from '../../store/limits/limit-store.js';
-import type { CostCharge } from '../../store/queue/exchange.js';
+import type { ClaimedJob, CostCharge } from '../../store/queue/exchange.js';
+import type { JobSteps } from '../steps/job-steps.js';
+import type { StepScope } from '../steps/step.js';
 
 /** Resolves to the slot of the changed entry, or to undefined if that is unknown. Never rejects. */
 export type CorrectCost = (correction: CostCorrection) => Promise<number | undefined>;
@@ -15,23 +17,46 @@ export type CorrectCost = (correction: CostCorrection) => Promise<number | undef
 export class CostReports {
   readonly #accounts: ReadonlyMap<string, Account>;
 
-  constructor(charges: readonly CostCharge[], correct: CorrectCost) {
-    this.#accounts = new Map(charges.map((charge) => [charge.limit, new Account(charge, correct)]));
+  constructor(
+    private readonly job: Pick<ClaimedJob, 'name' | 'permits' | 'charges'>,
+    private readonly execution: { readonly steps: JobSteps | undefined },
+    correct: CorrectCost,
+  ) {
+    this.#accounts = new Map(job.charges?.map((charge) => [charge.limit, new Account(charge, correct)]));
   }
 
-  /** Resolves when the store has all reports so far. Undefined if it already has them. Never rejects. */
-  get saving(): Promise<void> | undefined {
+  /**
+   * @param named - The limit of `ctx.limit(name).reportCost`.
+   * @param step - The attempt in which the calling code runs.
+   * @throws `INVALID_COST`
+   */
+  report(actual: unknown, named: string | undefined, step: StepScope | undefined): Promise<void> {
+    const { name, permits = [] } = this.job;
+    const estimates = permits.filter(({ limit }) => this.#accounts.has(limit));
+    const limits = reportedLimits(name, estimates, named);
+    const cost = readReportedCost(name, actual);
+    if (cost === undefined) return Promise.resolve();
+    const apply = (source: unknown): void => {
+      for (const limit of limits) this.#accounts.get(limit)?.report(source, cost);
+    };
+    const { steps } = this.execution;
+    if (steps && !step) steps.reportCost(apply);
+    else apply(step ?? 0);
+    return this.#saving() ?? Promise.resolve();
+  }
+
+  /**
+   * Resolves when the store has the execution's actual cost, which is 0 if the handler was not called. Returns undefined if there is
+   * nothing to wait for. Never rejects.
+   */
+  end(wasCalled: boolean): Promise<void> | undefined {
+    if (!wasCalled) for (const account of this.#accounts.values()) account.report(0, 0);
+    return this.#saving();
+  }
+
+  #saving(): Promise<void> | undefined {
     const saving = [...this.#accounts.values()].flatMap((account) => account.saving ?? []);
     return saving.length > 0 ? Promise.all(saving).then(() => undefined) : undefined;
-  }
-
-  report(limits: Iterable<string>, source: unknown, cost: number): void {
-    for (const limit of limits) this.#accounts.get(limit)?.report(source, cost);
-  }
-
-  /** Takes back the charges of a job whose handler was never called. */
-  refund(): void {
-    this.report(this.#accounts.keys(), undefined, 0);
   }
 }
 

@@ -108,7 +108,7 @@ export class Execution implements Stages, ContextOwner {
     hooks?.close();
     const deferred = context.cleanUp();
     // A higher cost must be stored before the outcome lets the next job start. The cleanups may report a cost too.
-    const saveCosts = (): Promise<void> | undefined => context.saveCosts(call.wasInvoked);
+    const saveCosts = (): Promise<void> | undefined => context.costs().end(call.wasInvoked);
     const cleaning = this.job.charges ? (deferred?.then(saveCosts) ?? saveCosts()) : deferred;
     const reading = once
       ? once.lift(decision.isOpen && context.snoozeMs !== undefined && !!handler && 'result' in handler)

@@ -95,7 +95,7 @@ describe('a rate with a cost', () => {
       key: 'a',
       cost: { needed: 70, used: 70, max: 100 },
     });
-    expect((await scheduler.explain(waiting.id))?.sentence).toMatch(/costs 70.*70 of 100/);
+    expect((await scheduler.explain(waiting.id)).sentence).toMatch(/costs 70.*70 of 100/);
     expect((await limits.get(Chat)).usedCost).toBeUndefined();
     await limits.set(Chat, { rateLimit: { max: 140, duration: '1h' } }, { key: 'a' });
     await waiting.result();
@@ -115,7 +115,7 @@ describe('a rate with a cost', () => {
     const { app, scheduler } = await apps.boot({ chat: [Chat, reports] }, { context });
     await (await scheduler.forTenant('a').enqueue(Chat, { tokens: 90, actual: 100 })).result();
     const waiting = await scheduler.forTenant('a').enqueue(Chat, { tokens: 100 });
-    await waitsForBudget(scheduler.forAllTenants() as JobScheduler, waiting);
+    await waitsForBudget(scheduler.forAllTenants(), waiting);
     await (await scheduler.forTenant('b').enqueue(Chat, { tokens: 50 })).result();
     expect(await app.get(RatchetLimits).get(Plan, { tenant: 'a' })).toMatchObject({
       usedCost: 100,
@@ -164,10 +164,9 @@ describe('cheap jobs do not starve an expensive job', () => {
     const big = { [name]: [Big, ledger.handler] } as const;
     const { scheduler } = await apps.boot({ cheap: [Cheap, ledger.handler], ...(lane === 'default' && big) });
     if (lane !== 'default') await apps.boot(big);
-    let isFlooding = true;
+    const flooding = new AbortController();
     const flood = (async () => {
-      // oxlint-disable-next-line no-unmodified-loop-condition -- the test ends the flood
-      for (let no = 0; isFlooding; no += 1) {
+      for (let no = 0; !flooding.signal.aborted; no += 1) {
         await scheduler.enqueue(Cheap, { tokens: 10, key: `k${no}` });
         await sleep(50);
       }
@@ -175,7 +174,7 @@ describe('cheap jobs do not starve an expensive job', () => {
     await until(() => ledger.starts.length >= 5);
     const handle = await scheduler.enqueue(Big, { tokens: 95 });
     const before = ledger.starts.length;
-    await handle.result().finally(() => (isFlooding = false));
+    await handle.result().finally(() => flooding.abort());
     await flood;
     expect(ledger.costs.indexOf(95) - before).toBeLessThan(isVirtualTime() ? 1 : 10);
     expect(ledger.mostWithin(398)).toBeLessThanOrEqual(100);
