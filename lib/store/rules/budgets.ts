@@ -28,7 +28,11 @@ export const UNCONFIRMED_MS = 5_000;
  */
 export const CONFIRMATION_MS = 20;
 const SLOTS_PER_WINDOW = 200;
-/** A job that does not fit is checked again after a tenth of its waiting time, within these bounds, or when it will fit. */
+/**
+ * A job that does not fit is checked again when it will fit, and also after a tenth of its waiting time, within these bounds. That
+ * check finds a waiter that was canceled. A waiter that holds back no other queue sleeps as long as possible, so that thousands of
+ * keys can wait. Its first sleep is short, because a lower cost may have been reported while the waiter was being saved.
+ */
 const MIN_SLEEP_MS = 1_000;
 const MAX_SLEEP_MS = 30_000;
 /** A waiter keeps its share for this long after it should have been checked again. */
@@ -168,10 +172,13 @@ function narrowestFirst(one: Budget, other: Budget): number {
 
 function nextCheckMs(
   { budget, cost, ahead }: { budget: Budget; cost: number; ahead: Waiter | undefined },
-  { sinceMs }: Spender,
+  { jobId, queue, sinceMs }: Spender,
   nowMs: number,
 ): number {
-  const sleepMs = Math.min(MAX_SLEEP_MS, Math.max(MIN_SLEEP_MS, Math.round((nowMs - sinceMs) / 10)));
+  const isAlone = !ahead && budget.queues.every((one) => one === queue);
+  const usualMs = Math.min(MAX_SLEEP_MS, Math.max(MIN_SLEEP_MS, Math.round((nowMs - sinceMs) / 10)));
+  const isNewWaiter = !ahead && budget.waiter?.jobId !== jobId;
+  const sleepMs = isNewWaiter ? MIN_SLEEP_MS : isAlone ? MAX_SLEEP_MS : usualMs;
   const afterWaiterMs = ahead && (ahead.checkAtMs > nowMs ? ahead.checkAtMs : nowMs + BEHIND_WAITER_MS);
   const fitsAtMs = whenCostFits(budget, cost + (ahead?.cost ?? 0), nowMs);
   return Math.min(nowMs + sleepMs, afterWaiterMs ?? Infinity, fitsAtMs ?? Infinity);

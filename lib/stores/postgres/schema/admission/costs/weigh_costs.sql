@@ -86,7 +86,9 @@ begin
     continue when is_rival or taken[no] > 0;
     if check_ats[no] is null then
       check_ats[no] := least(
-        a.clock + least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds'),
+        a.clock + case when not is_ahead and waiter.job_id is distinct from job.id then interval '1 second'
+                       when not is_ahead and waiter.lines <@ array[job.line] then interval '30 seconds'
+                       else least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds') end,
         case when is_ahead and waiter.check_at > a.clock then waiter.check_at when is_ahead then a.clock + interval '100 milliseconds' end,
         cost_fits_at(turns[no], job.mosts[lacking] - job.costs[lacking] - case when is_ahead then waiter.cost else 0 end, job.spans_ms[lacking], a.clock));
       spent := spent || jsonb_build_object(turns[no], true);
