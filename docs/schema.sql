@@ -2665,7 +2665,7 @@ begin
 end
 $ratchet$;
 
--- Applies the corrections of costs that handlers have reported, and returns the slot of each. "corrections" is a JSON array of
+-- Applies the corrections of costs that handlers have reported, and returns CorrectedCosts. "corrections" is a JSON array of
 -- {turn, amount, windowMs, slotMs}. A lower cost wakes the key queues that wait for its budget.
 --
 -- The function takes no lock of admissions. An admission that overlaps with it counts as having come first.
@@ -2694,7 +2694,7 @@ begin
   insert into line_change (line, name)
   select distinct l.id, l.name from limit_waiter w cross join lateral (select l.id, l.name from line l where l.id = any (w.lines) offset 0) l
    where w.turn = any (lowered) and w.check_at + interval '5 seconds' > clock;
-  return jsonb_path_query_array(slotted, '$[*].slotMs');
+  return jsonb_build_object('slotsMs', jsonb_path_query_array(slotted, '$[*].slotMs'), 'mayStartJobs', found);
 end
 $ratchet$;
 
@@ -5130,7 +5130,9 @@ begin
     continue when is_rival or taken[no] > 0;
     if check_ats[no] is null then
       check_ats[no] := least(
-        a.clock + least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds'),
+        a.clock + case when not is_ahead and waiter.job_id is distinct from job.id then interval '1 second'
+                       when not is_ahead and waiter.lines <@ array[job.line] then interval '30 seconds'
+                       else least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds') end,
         case when is_ahead and waiter.check_at > a.clock then waiter.check_at when is_ahead then a.clock + interval '100 milliseconds' end,
         cost_fits_at(turns[no], job.mosts[lacking] - job.costs[lacking] - case when is_ahead then waiter.cost else 0 end, job.spans_ms[lacking], a.clock));
       spent := spent || jsonb_build_object(turns[no], true);

@@ -1,6 +1,6 @@
-/** Checks rates with a cost, with the events `asks`. Both of `BUDGETS` apply to each of those jobs. */
+/** Checks rates with a cost, with the events `asks`. Both budgets apply to each of those jobs. */
 import { type AskCall, type AskRun, overlaps } from '../history.js';
-import { BUDGETS } from '../workload/workload.js';
+import { budgetsOf, PLAN_MAX } from '../workload/workload.js';
 import { type Facts, problem, REACTION_MS, type Rules } from './facts.js';
 
 export const COST_RULES: Rules = {
@@ -10,7 +10,9 @@ export const COST_RULES: Rules = {
     const timely = runs.filter(({ fromMs, node }) => facts.faults(fromMs - 5_000, fromMs, node).length === 0);
     for (const run of timely) {
       const { key, cost } = calls[run.no]!.ask;
-      for (const [name, { max, duration }] of cost > 0 ? Object.entries(BUDGETS) : []) {
+      for (const [name, { max, duration }] of cost > 0
+        ? Object.entries(budgetsOf(facts.workload.settings))
+        : []) {
         const others = timely.filter(
           (other) => other !== run && (name === 'provider' || calls[other.no]!.ask.key === key),
         );
@@ -65,7 +67,7 @@ export const COST_RULES: Rules = {
       for (const [laterNo, later] of calls.entries()) {
         const isLater = later.ask.key === ask.key && later.fromMs > firstSinceMs + REACTION_MS;
         const hasOvertaken = isLater && startMsOf(laterNo) < startMs - REACTION_MS;
-        if (hasOvertaken && later.ask.cost > 0 && later.ask.cost + ask.cost > BUDGETS.plan.max)
+        if (hasOvertaken && later.ask.cost > 0 && later.ask.cost + ask.cost > PLAN_MAX)
           yield problem(`Ask ${laterNo} overtook ask ${no}, which waited for a cost of ${ask.cost}.`);
       }
     }
@@ -82,7 +84,7 @@ export function askSlotsOn({ history, workload }: Facts, node: string, fromMs: n
 }
 
 function isTooExpensive({ ask }: AskCall): boolean {
-  return ask.cost > BUDGETS.plan.max;
+  return ask.cost > PLAN_MAX;
 }
 
 /** Returns the least that `earlier` must have counted when `run` was claimed. */

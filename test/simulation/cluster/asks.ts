@@ -3,7 +3,7 @@ import { type INestApplicationContext, type Provider } from '@nestjs/common';
 import { defineJob, defineLimit, Job, type JobContext, JobScheduler } from '../../../lib/index.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { type AskCall, type AskRun, type History } from '../history.js';
-import { type Ask, ASK_NAMES, type AsksEvent, BUDGETS } from '../workload/workload.js';
+import { type Ask, ASK_NAMES, type AsksEvent, budgetsOf, type Settings } from '../workload/workload.js';
 import { FAULTS } from './service.js';
 
 const WORK_MS = 50;
@@ -11,18 +11,23 @@ const SLEEP_MS = 1_500;
 const MAX_POLLS = 1_800;
 
 type Payload = Ask & { readonly no: number };
-const cost = (ask: Payload): number => ask.cost;
-const limits = [
-  defineLimit<Payload>('provider', { rateLimit: { ...BUDGETS.provider, cost } }),
-  defineLimit<Payload>('plan', {
-    perTenant: false,
-    rateLimit: { ...BUDGETS.plan, cost, key: ({ key }) => key },
-  }),
-];
-const policy = { limits, maxRetries: 3, backoff: { type: 'fixed', delay: 200, jitter: 0 } } as const;
-const [Chat, Summary] = [defineJob<Payload>(ASK_NAMES[0], policy), defineJob<Payload>(ASK_NAMES[1], policy)];
 
-export function askProvider(history: History, node: string): Provider {
+function defineAsks(settings: Settings) {
+  const { plan, provider } = budgetsOf(settings);
+  const cost = (ask: Payload): number => ask.cost;
+  const limits = [
+    defineLimit<Payload>('provider', { rateLimit: { ...provider, cost } }),
+    defineLimit<Payload>('plan', { perTenant: false, rateLimit: { ...plan, cost, key: ({ key }) => key } }),
+  ];
+  const policy = { limits, maxRetries: 3, backoff: { type: 'fixed', delay: 200, jitter: 0 } } as const;
+  return {
+    Chat: defineJob<Payload>(ASK_NAMES[0], policy),
+    Summary: defineJob<Payload>(ASK_NAMES[1], policy),
+  };
+}
+
+export function askProvider(settings: Settings, history: History, node: string): Provider {
+  const { Chat, Summary } = defineAsks(settings);
   async function run({ no, actual, habit }: Payload, ctx: JobContext): Promise<void> {
     const slot = { ...history.begin(), node };
     history.asks.slots.push(slot);
@@ -58,9 +63,11 @@ export function askProvider(history: History, node: string): Provider {
 
 export async function sendAsks(
   appOf: () => INestApplicationContext,
+  settings: Settings,
   history: History,
   { asks }: AsksEvent,
 ): Promise<void> {
+  const { Chat, Summary } = defineAsks(settings);
   const attempt = async <T>(call: (scheduler: JobScheduler) => Promise<T>): Promise<T | undefined> => {
     try {
       return await call(appOf().get(JobScheduler));

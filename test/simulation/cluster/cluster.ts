@@ -359,7 +359,7 @@ export class Cluster {
     if (handlers && process && this.workload.events.some(({ kind }) => kind === 'chat'))
       providers.push(chatProvider(this.history, process.node));
     if (handlers && process && this.workload.events.some(({ kind }) => kind === 'asks'))
-      providers.push(askProvider(this.history, process.node));
+      providers.push(askProvider(this.workload.settings, this.history, process.node));
     if (handlers && process && this.workload.settings.accounts)
       providers.push(accountProvider(this.workload.settings, this.world, process));
     class App {}

@@ -69,7 +69,7 @@ export class Operator {
       case 'draft':
         return sendDraft(() => this.cluster.appOf().app, this.history, action);
       case 'asks':
-        return sendAsks(() => this.cluster.appOf().app, this.history, action);
+        return sendAsks(() => this.cluster.appOf().app, this.workload.settings, this.history, action);
       case 'chat':
         return sendChat(() => this.cluster.appOf().app, this.history, action);
       case 'account':

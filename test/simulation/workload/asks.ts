@@ -1,6 +1,6 @@
 /** Adds bursts of jobs with costs, in which many cheap jobs compete with a few expensive ones. */
 import { Random } from '../../support/random.js';
-import { type Ask, ASK_NAMES, BUDGETS, type Event, type Workload } from './workload.js';
+import { type Ask, ASK_NAMES, type Event, PLAN_MAX, type Workload } from './workload.js';
 
 const FIRST_COST_SEED = 300_000;
 
@@ -11,9 +11,7 @@ export function addAsks(workload: Workload): Workload {
   const keys = ['a', 'b', 'c'].slice(0, choose.integer(1, 3));
   const ask = (): Ask => {
     const isExpensive = choose.chance(0.2);
-    const cost = choose.one(
-      isExpensive ? [70, 95, BUDGETS.plan.max, BUDGETS.plan.max + 1] : [0, 0.5, 10, 10, 25],
-    );
+    const cost = choose.one(isExpensive ? [70, 95, PLAN_MAX, PLAN_MAX + 1] : [0, 0.5, 10, 10, 25]);
     return {
       afterMs: choose.one([0, 0, 100, 400, 1_500]),
       name: ASK_NAMES[Number(choose.chance(isExpensive ? 0.8 : 0.1))]!,
@@ -30,5 +28,10 @@ export function addAsks(workload: Workload): Workload {
     asks: Array.from({ length: choose.integer(5, 25) }, ask),
   });
   const bursts = Array.from({ length: choose.integer(1, 3) }, burst);
-  return { ...workload, events: [...workload.events, ...bursts].sort((one, other) => one.atMs - other.atMs) };
+  const events = [...workload.events, ...bursts].sort((one, other) => one.atMs - other.atMs);
+  return {
+    ...workload,
+    settings: { ...workload.settings, budgetWindowMs: choose.one([1_500, 3_000]) },
+    events,
+  };
 }

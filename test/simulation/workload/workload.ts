@@ -34,11 +34,16 @@ export const CHAT = 'chat';
 
 /** The names of the jobs of the events `asks`. Only the rules about costs see these jobs. */
 export const ASK_NAMES = ['ask.chat', 'ask.summary'] as const;
+/** The `max` of the budget that each key has. */
+export const PLAN_MAX = 100;
+
 /** Each key has the budget `plan`, and all keys share the budget `provider`. */
-export const BUDGETS = {
-  plan: { max: 100, duration: 3_000 },
-  provider: { max: 150, duration: 2_000 },
-} as const;
+export function budgetsOf({ budgetWindowMs = 3_000 }: Settings) {
+  return {
+    plan: { max: PLAN_MAX, duration: budgetWindowMs },
+    provider: { max: 150, duration: Math.round((budgetWindowMs * 2) / 3) },
+  };
+}
 
 /** True for the jobs that have rules of their own, and no plan. */
 export function isSideJob(name: string): boolean {
@@ -84,6 +89,8 @@ export interface Settings {
   readonly accounts?: readonly AccountPlan[];
   /** The option `idempotencyExpiry` of the shops. Only a workload with this field has shops. */
   readonly orderPeriodMs?: number;
+  /** The window of the longer budget of the events `asks`. */
+  readonly budgetWindowMs?: number;
   /** Each node starts without handlers, and then registers them one by one with `RatchetHandlers`. */
   readonly registersLate?: boolean;
   /** The definitions have wrong lanes and numbers, which the module option `overrides` corrects. */
@@ -324,7 +331,7 @@ export interface ChatEvent {
   }[];
 }
 
-/** A job under both `BUDGETS`. */
+/** A job under both budgets of `budgetsOf`. */
 export interface Ask {
   /** Counts from the answer to the previous call. */
   readonly afterMs: number;

@@ -129,7 +129,7 @@ export const SECTIONS: Sections = {
     },
     limit_key: {
       about:
-        'The state of one key of a limit: its recent starts, its hold, its circuit breaker and its own numbers. The empty key has the state that all keys share. An id that starts with `#override` holds numbers that a transaction of the app has set, until they are applied.',
+        'The state of one key of a limit: its recent starts or costs, the first job that waits for its budget, its hold, its circuit breaker and its own numbers. The empty key has the state that all keys share. An id that starts with `#override` holds numbers that a transaction of the app has set, until they are applied.',
       parts: {
         keepUntilMs: 'Finds the documents that are no longer needed.',
         changed: 'Finds the keys that have their own numbers.',
