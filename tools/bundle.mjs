@@ -72,6 +72,16 @@ function shareMigrations({ onResolve, onLoad }) {
   });
 }
 
+/** Does the same for the dashboard's page. */
+function sharePage({ onResolve, onLoad }) {
+  onResolve({ filter: /^\.\/built-page\.js$/ }, () => ({ path: join(LIB, 'dashboard/built-page.cjs') }));
+  onLoad({ filter: /[\\/]built-page\.cjs$/ }, async () => {
+    const page = await import(pathToFileURL(join(LIB, 'dashboard/built-page.js')).href);
+    const lines = Object.entries(page).map(([name, text]) => `exports.${name} = ${JSON.stringify(text)};\n`);
+    return { contents: lines.join(''), loader: 'copy' };
+  });
+}
+
 async function bundle(options) {
   const { outputFiles, warnings } = await build({
     absWorkingDir: ROOT,
@@ -90,6 +100,7 @@ async function bundle(options) {
     plugins: [
       { name: 'compiled', setup: ({ onLoad }) => onLoad({ filter: /\.ts$/ }, loadCompiled) },
       { name: 'migrations', setup: shareMigrations },
+      { name: 'page', setup: sharePage },
     ],
     write: false,
     ...options,
