@@ -1,7 +1,7 @@
 /**
  * Implements `StreamStore` for MongoDB. An entry is a document of its own, so that emitting does not write the job, and never
- * conflicts with a handler's transaction. So the claim is checked just before the insert. If a node loses its claim in between,
- * the entry's id still keeps that node from writing after the next execution has begun to write.
+ * conflicts with a handler's transaction. One command checks the claims and inserts the entries, so a node that freezes cannot
+ * write later. If a claim ends during that command, the entry's id keeps it from following an entry of the next execution.
  */
 import type { Unserved } from '../../../store/steps/step-store.js';
 import type {
@@ -12,7 +12,7 @@ import type {
   StreamRange,
   StreamStore,
 } from '../../../store/streams/stream-store.js';
-import { duplicatesOf, findByIds, ONE_BATCH, readAll, tolerate } from '../commands.js';
+import { findByIds, ONE_BATCH, ownValue, readAll, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import { CODE } from '../faults.js';
 import { addExtras } from '../jobs/add-extras.js';
@@ -60,24 +60,41 @@ async function append(database: Database, appends: readonly StreamAppend[]): Pro
     database,
     appends.filter(({ marksJob }) => marksJob),
   );
-  const held = await readHeld(database, appends, {});
-  const toWrite = appends.filter(({ id }) => held.has(id) && !unmarked.has(id));
-  const documents = toWrite.map(({ id, entry }) => entryDocument(id, entry));
-  const lost = appends.map(({ id }) => id).filter((id) => !held.has(id));
-  const skipped = [...unmarked].filter((id) => held.has(id));
-  if (documents.length === 0) return { lost, skipped };
-  const duplicates = await duplicatesOf(entriesOf(database).insertMany(documents, { ordered: false }));
-  if (duplicates.size === 0) return { lost, skipped };
-  await database.awaitMajority();
-  const taken = documents.filter((_, index) => duplicates.has(index));
-  const stored = await findByIds(
-    entriesOf(database),
-    taken.map(({ _id }) => _id),
-    { projection: { writer: 1 } },
+  const held = unmarked.size > 0 ? await readHeld(database, appends, {}) : undefined;
+  const skipped = [...unmarked].filter((id) => held?.has(id));
+  const written = await insertFenced(
+    database,
+    appends.filter(({ id }) => !unmarked.has(id)),
   );
-  const writers = new Map(stored.map(({ _id, writer }) => [_id, writer]));
-  const ofOthers = taken.filter(({ _id, writer }) => writers.get(_id) !== writer);
-  return { lost: [...lost, ...ofOthers.map(({ _id }) => positionOf(_id).jobId)], skipped };
+  return {
+    lost: appends.map(({ id }) => id).filter((id) => !written.has(id) && !skipped.includes(id)),
+    skipped,
+  };
+}
+
+/** Returns the ids of the jobs whose entry is stored. `$merge` does not say what it has inserted, so a read follows. */
+async function insertFenced(database: Database, appends: readonly StreamAppend[]): Promise<Set<string>> {
+  if (appends.length === 0) return new Set();
+  const ids = appends.map(({ id }) => id);
+  const documents = appends.map(({ id, entry }) => entryDocument(id, entry));
+  const claimSeqs = appends.map(({ claimSeq }) => Number(claimSeq));
+  const pipeline = [
+    {
+      $match: {
+        _id: { $in: ids },
+        status: 'running',
+        $expr: { $eq: ['$claimSeq', ownValue(ids, claimSeqs)] },
+      },
+    },
+    { $replaceWith: ownValue(ids, documents) },
+    { $merge: { into: entriesOf(database).collectionName, whenMatched: 'keepExisting' } },
+  ];
+  await database.jobs.aggregate(pipeline, { hint: '_id_' }).toArray();
+  const writers = new Map(documents.map(({ _id, writer }) => [_id, writer]));
+  const stored = await findByIds(entriesOf(database), [...writers.keys()], { projection: { writer: 1 } });
+  return new Set(
+    stored.filter(({ _id, writer }) => writers.get(_id) === writer).map(({ _id }) => positionOf(_id).jobId),
+  );
 }
 
 /** Returns the ids of the jobs that could not be marked, for example because a transaction holds them. */
