@@ -348,6 +348,7 @@ function enqueueProviders(): Provider[] {
           }),
           streams: new JobStreams({
             store: store.streams,
+            jobs: store.jobs,
             results: rest.results,
             clock,
             events: rest.events,

@@ -16,7 +16,7 @@ import type { EndedJob } from '../../store/jobs/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';
 import { calledChildOf, currentStep } from '../../store/rules/shown-steps.js';
 import { defined } from '../../support/collections/defined.js';
-import { Waiters, isolated } from '../../support/timing/clock.js';
+import { type InContext, Waiters } from '../../support/timing/clock.js';
 import type { Awaiter } from './awaited-jobs.js';
 
 /** The current state of a watched job. */
@@ -99,6 +99,7 @@ export class Watcher implements Awaiter {
 
   constructor(
     private readonly observer: Observer<JobUpdate>,
+    private readonly inCallersContext: InContext,
     private readonly mayStillAppear: () => boolean,
     private readonly succeedsByVanishing: (jobName: string) => boolean,
   ) {}
@@ -128,7 +129,7 @@ export class Watcher implements Awaiter {
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
     if (job.unreadable) return this.fail(job.unreadable);
     this.#emit(job, true);
-    isolated(() => this.observer.complete());
+    this.inCallersContext(() => this.observer.complete());
   }
 
   /**
@@ -146,11 +147,11 @@ export class Watcher implements Awaiter {
    * as server-sent events then reconnects to another process.
    */
   abandon(): void {
-    isolated(() => this.observer.complete());
+    this.inCallersContext(() => this.observer.complete());
   }
 
   fail(reason: unknown): void {
-    isolated(() => this.observer.error(reason));
+    this.inCallersContext(() => this.observer.error(reason));
   }
 
   #emit(
@@ -192,7 +193,7 @@ export class Watcher implements Awaiter {
     const { result: copy, ...state } = JSON.parse(text) as JobState;
     const data =
       copy === undefined && !resultGaps ? state : withResult(state, { id, name, result: copy, resultGaps });
-    isolated(() => this.observer.next({ data }));
+    this.inCallersContext(() => this.observer.next({ data }));
   }
 }
 

@@ -35,7 +35,7 @@ import { FaultLog } from '../../store/faults/fault-log.js';
 import type { EndedAnswer } from '../../store/jobs/job-control.js';
 import type { WatchedAnswer } from '../../store/jobs/watched-jobs.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
+import { Alarm, callersContext, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 import { successorIn } from '../../jobs/values/continuation.js';
 import { currentJob } from '../../jobs/current-job.js';
@@ -216,7 +216,7 @@ export class ResultWaiter {
   /**
    * Returns the Observable for `JobScheduler.watch()`.
    *
-   * @param succeedsByVanishing - Is asked when a live job disappears without a discard. By default, the handler's definition decides.
+   * @param succeedsByVanishing - Called when a live job disappears without a discard. By default, the handler's definition decides.
    * @throws `INVALID_RESULT_OPTION`
    */
   watch(
@@ -226,10 +226,12 @@ export class ResultWaiter {
     succeedsByVanishing = (name: string) => this.#parts.handlers?.find(name)?.definition.history === 'drop',
   ): JobWatch {
     const settings = watchSettings(options);
+    const inCallersContext = callersContext();
     return new JobUpdates((subscriber) => {
       const untilMs = this.#pacing.monotonicMs() + (settings.appearWithin ?? APPEAR_WITHIN_MS);
       const watcher = new Watcher(
         subscriber,
+        inCallersContext,
         () => this.#pacing.monotonicMs() < untilMs,
         succeedsByVanishing,
       );

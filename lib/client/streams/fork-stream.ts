@@ -1,12 +1,33 @@
 /** Builds the stream with which a fork starts, for `forkJob`. The fork gets the values of its copied steps, and the handler's values between them. */
 import { attemptsIn, EntryDraft, runsIn, type StreamAttempt } from '../../store/streams/entries.js';
 import { originalChanged } from '../../store/steps/copied-steps.js';
-import type { StepRecord } from '../../store/steps/step-store.js';
+import { noteRecord } from '../../store/rules/workflows.js';
+import { type ForkSource, RUNNING, type StepRecord } from '../../store/steps/step-store.js';
 import type { StreamEntry } from '../../store/streams/stream-entry.js';
 import type { StreamStore } from '../../store/streams/stream-store.js';
 import { encodeStreamValue } from '../../jobs/values/stream-value.js';
 
 const PAGE = { entries: 5_000, bytes: 4_000_000 };
+
+/**
+ * Adds a note for each step that has emitted values but has no record, as a step gets when it runs for a second. A user who has
+ * seen the step's values can then fork from that step.
+ */
+export async function withEmittingSteps(
+  store: Pick<StreamStore, 'outlines'>,
+  jobId: string,
+  source: ForkSource | undefined,
+): Promise<ForkSource | undefined> {
+  if (!source) return undefined;
+  const [outline] = await store.outlines([jobId], 'app');
+  const names = new Set(source.records.map(({ name }) => name));
+  const notes = [...attemptsIn(outline?.changes ?? []).values()].flatMap(({ step, isDropped }) =>
+    step === undefined || isDropped || names.has(step) || names.has(RUNNING + step)
+      ? []
+      : noteRecord(RUNNING + step),
+  );
+  return { ...source, records: [...source.records, ...notes] };
+}
 
 /**
  * @param copied - The records that the fork copies. They must have been read before this call, so that their values are complete.
@@ -62,5 +83,7 @@ function attemptsOfFork(
       !isDropped && (step === undefined ? answerNos.has(after) && after < lastAnswerNo : names.has(step))
     );
   });
-  return new Map(kept.map((attempt, index) => [attempt.no, { ...attempt, no: index + 1 }]));
+  return new Map(
+    kept.map((attempt, index) => [attempt.no, { ...attempt, no: index + 1, besideNo: undefined }]),
+  );
 }

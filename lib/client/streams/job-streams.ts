@@ -7,10 +7,11 @@ import type { Subscriber } from 'rxjs';
 import { isRatchetError, ratchetError } from '../../errors/catalogue.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { StreamStore } from '../../store/streams/stream-store.js';
 import { accept, type ReadFields, readInput, type RulesFor } from '../../support/input/reader.js';
 import { abortReason, isAborted } from '../../support/input/values.js';
-import { type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
+import { callersContext, type Clock, type InContext, inOwnContext } from '../../support/timing/clock.js';
 import { type JobScope, refusalOf, type ResultWaiter, WATCH_RULES } from '../results/result-waiter.js';
 import { SsePace } from './sse-pace.js';
 import { EVENT_ID } from './stream-cursor.js';
@@ -20,14 +21,15 @@ import { StreamReader } from './stream-reader.js';
 
 export interface JobStreamsParts {
   readonly store: Pick<StreamStore, 'outlines' | 'read'>;
-  readonly results: Pick<ResultWaiter, 'watch' | 'status' | 'reportSubscriber'>;
+  readonly jobs: Pick<JobRecords, 'ended'>;
+  readonly results: Pick<ResultWaiter, 'watch' | 'reportSubscriber'>;
   /** The clock for the callers' timeouts. */
   readonly clock: Clock;
   readonly events: EngineEvents;
 }
 
 /** A page can hold so many short tokens that Nest 12 would drop the client as too slow, if they came at once. */
-const EVENTS_PER_TURN = 200;
+const EVENTS_PER_TICK = 200;
 
 const isEventId = (value: unknown): value is string | null =>
   value === null || value === '' || (typeof value === 'string' && EVENT_ID.test(value));
@@ -50,6 +52,8 @@ type OpenReader = readonly [reader: StreamReader, close: () => void];
 
 export class JobStreams {
   readonly #polls: StreamPolls;
+  /** The jobs whose existence the readers have asked about in this tick. */
+  #lookup: { readonly ids: Set<string>; readonly absentIds: Promise<Set<string>> } | undefined;
 
   constructor(private readonly parts: JobStreamsParts) {
     this.#polls = new StreamPolls(parts.store, parts.events);
@@ -63,9 +67,10 @@ export class JobStreams {
       }),
     );
     const open = (): OpenReader => inOwnContext(() => this.#open(jobId, settings, scope));
+    const inCallersContext = callersContext();
     const observable = new GuardedObservable<StreamEvent>((subscriber) => {
       const [reader, close] = open();
-      void inOwnContext(() => push(reader, subscriber));
+      void inOwnContext(() => push(reader, subscriber, inCallersContext));
       return close;
     }, this.parts.results.reportSubscriber);
     return Object.assign(observable, { [Symbol.asyncIterator]: () => iterate(open) });
@@ -83,7 +88,7 @@ export class JobStreams {
         jobId,
         polls: this.#polls,
         watch: (onVanished) => results.watch(jobId, { appearWithin }, scope, () => (onVanished(), true)),
-        exists: async () => (await results.status(jobId)) !== undefined,
+        exists: () => this.#exists(jobId),
       },
       lastEventId ?? undefined,
     );
@@ -104,6 +109,19 @@ export class JobStreams {
     };
     return [reader, close];
   }
+
+  /** One poll can make many readers ask, so they share this query too. */
+  async #exists(jobId: string): Promise<boolean> {
+    const lookUp = async (ids: Set<string>): Promise<Set<string>> => {
+      await setImmediate();
+      this.#lookup = undefined;
+      return new Set((await this.parts.jobs.ended([...ids], true)).absent);
+    };
+    const ids = this.#lookup?.ids ?? new Set<string>();
+    const { absentIds } = (this.#lookup ??= { ids, absentIds: inOwnContext(() => lookUp(ids)) });
+    ids.add(jobId);
+    return !(await absentIds).has(jobId);
+  }
 }
 
 async function* iterate(open: () => OpenReader): AsyncGenerator<StreamEvent> {
@@ -121,19 +139,23 @@ async function* iterate(open: () => OpenReader): AsyncGenerator<StreamEvent> {
 }
 
 /** At a shutdown the Observable completes without an error, so that a browser reconnects to another process. Never rejects. */
-async function push(reader: StreamReader, subscriber: Subscriber<StreamEvent>): Promise<void> {
+async function push(
+  reader: StreamReader,
+  subscriber: Subscriber<StreamEvent>,
+  inCallersContext: InContext,
+): Promise<void> {
   const pace = new SsePace();
   try {
     for await (const events of reader.pages()) {
-      for (let from = 0; from < events.length; from += EVENTS_PER_TURN) {
+      for (let from = 0; from < events.length; from += EVENTS_PER_TICK) {
         if (from > 0) await reader.waitFor(setImmediate());
-        const group = events.slice(from, from + EVENTS_PER_TURN);
-        const taking = isolated(() => pace.deliver(group, (event) => subscriber.next(event)));
+        const group = events.slice(from, from + EVENTS_PER_TICK);
+        const taking = inCallersContext(() => pace.deliver(group, (event) => subscriber.next(event)));
         if (taking) await reader.waitFor(taking);
       }
     }
   } catch (error) {
-    if (!isRatchetError(error, 'STREAM_ABANDONED')) return subscriber.error(error);
+    if (!isRatchetError(error, 'STREAM_ABANDONED')) return inCallersContext(() => subscriber.error(error));
   }
-  subscriber.complete();
+  inCallersContext(() => subscriber.complete());
 }

@@ -63,7 +63,7 @@ export class StreamReader {
     this.#abandon();
   }
 
-  /** Yields the events in groups. The store is asked for the next group only when the caller is. */
+  /** Yields the events in groups. The next group is read only when the caller asks for it. */
   async *pages(): AsyncGenerator<readonly StreamEvent[]> {
     const { jobId, polls } = this.parts;
     const cursor = this.#cursor;
@@ -75,13 +75,13 @@ export class StreamReader {
     let count: number | undefined;
     for (;;) {
       const job: JobState = this.#job;
-      const checks: boolean = (mustCheck || (job.ended && !isBehind)) && cursor.entryNo > 0;
-      const from: number = cursor.entryNo + (checks ? 0 : 1);
+      const isCheck: boolean = (mustCheck || (job.ended && !isBehind)) && cursor.entryNo > 0;
+      const from: number = cursor.entryNo + (isCheck ? 0 : 1);
       const request: PageRequest = {
         jobId,
         from,
-        count: count && count + Number(checks),
-        waits: !checks && !job.ended,
+        count: count && count + Number(isCheck),
+        waits: !isCheck && !job.ended,
         previousWriter: cursor.writer,
       };
       const page = await this.#ask<Page>((reply) => polls.page(request, reply));
@@ -91,7 +91,7 @@ export class StreamReader {
       isBehind = reaches === 'part';
       mustCheck = cursor.entryNo > 0 && !cursor.hasWriterOf(entries[0]);
       if (mustCheck) {
-        if (checks) yield* this.#startOver();
+        if (isCheck) yield* this.#startOver();
         continue;
       }
       const unreadable = entries.find((entry) => entry.unreadable)?.unreadable;

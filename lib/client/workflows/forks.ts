@@ -32,7 +32,7 @@ import { type SavedJob, savedJob } from '../enqueue/recorded-jobs.js';
 import { transactionRule } from '../enqueue/transaction-option.js';
 import { readJobId } from '../job-arguments.js';
 import type { JobReaders, JobSchedulerParts } from '../job-scheduler-parts.js';
-import { streamOfFork } from '../streams/fork-stream.js';
+import { streamOfFork, withEmittingSteps } from '../streams/fork-stream.js';
 import type { CallersJobs } from '../tenants/callers-jobs.js';
 import { submitFork, withKey } from './fork-keys.js';
 import { callNotes, companionsOf, itemRecords, noShiftOf, roundNotes } from './fork-notes.js';
@@ -75,7 +75,9 @@ export async function forkJob(
   });
   const readers = caller.readers();
   const build = async (): Promise<NewJob> => {
-    const original = await readOriginal(readers, steps.store, originalId, from);
+    const forkSource = async (id: string) =>
+      withEmittingSteps(steps.streams, id, await steps.store.forkSource(id));
+    const original = await readOriginal(readers, { forkSource }, originalId, from);
     return withKey(parts.maker, await newFork(parts, call, original), key);
   };
   const run = (keep?: KeepNote<SavedJob>): Promise<JobHandle<never>> =>

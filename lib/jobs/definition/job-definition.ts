@@ -414,7 +414,7 @@ export abstract class JobContext<out P = unknown> {
    *
    * @see docs/streams.md
    */
-  abstract emit(value: unknown): void;
+  abstract readonly emit: (value: unknown) => void;
   /**
    * Runs the job again after a delay or at a date, without using a retry. Return from the handler after this call. If
    * you call `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as

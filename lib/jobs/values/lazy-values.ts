@@ -343,6 +343,12 @@ function unstartedWorkIn(value: object, place: Place): string | undefined {
   // Functions deeper in a result are a part of other data, such as the configuration in a response of axios.
   if (place === 'root' && isArray(value) && isUncalled(value[0]) && value.every(isUncalled))
     return 'an array of functions, which Ratchet does not call. Call them, as in items.map((item) => send(item)).';
+  // These match the streams of `openai` and `@anthropic-ai/sdk`, and the result of `streamText` in `ai`.
+  if (
+    hasMethod(value, 'consumeStream') ||
+    (hasMethod(value, 'toReadableStream') && Symbol.asyncIterator in value)
+  )
+    return "the stream of a model. Read the stream to its end, and return the model's answer.";
   const isUnreadWebStream = hasMethod(value, 'pipeTo') && !(value as ReadableStream).locked;
   if (isUnreadWebStream || (isNodeStream(value) && isUnread(value)))
     return 'a stream that nothing reads. Read the stream before you return, for example with await pipeline(source, destination).';

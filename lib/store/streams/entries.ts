@@ -22,6 +22,11 @@ export interface StreamAttempt {
   /** The number of values and their size as JSON. Both can be too low for an attempt that was interrupted. */
   readonly count: number;
   readonly bytes: number;
+  /**
+   * Set if the handler's own code has emitted between ticks while a step was pending. It is the number of the latest record
+   * at the last such value.
+   */
+  readonly besideNo?: number | undefined;
   /** True if the handler's own code has gone on to a wait, so that these values are complete. */
   readonly isSealed?: true | undefined;
   readonly isDropped?: true | undefined;

@@ -8,7 +8,7 @@ import type { StreamEntry } from './stream-entry.js';
 
 export interface StreamAppend extends ClaimRef {
   readonly entry: StreamEntry;
-  /** If true, the job's extras get `hasStream`, at the latest together with the entry. */
+  /** If true, the job's extras get `hasStream`, at the latest together with the entry, and even if its number is taken. */
   readonly marksJob: boolean;
 }
 

@@ -228,3 +228,14 @@ export function inOwnContext<T>(work: () => T): T {
 export function isolated<T>(work: () => T): T {
   return new AsyncResource('Ratchet').runInAsyncScope(work);
 }
+
+export type InContext = <T>(work: () => T) => T;
+
+/**
+ * Returns a function that runs work in a copy of the present async context. Shared loops call subscribers through it. Otherwise
+ * a subscriber would run without its tenant, and could read the jobs of all tenants.
+ */
+export function callersContext(): InContext {
+  const restore = AsyncLocalStorage.snapshot();
+  return (work) => restore(() => isolated(work));
+}

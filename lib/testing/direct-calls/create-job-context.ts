@@ -316,9 +316,7 @@ class DirectContext extends JobContext implements TestJobContext {
     this.recorded.progress.push(JSON.parse(encodeProgress(value ?? null).text));
   }
 
-  override emit(value: unknown): void {
-    this.#steps.emit(value);
-  }
+  override readonly emit = (value: unknown): void => this.#steps.emit(value);
 
   override snooze(delay: Duration | Date): void {
     const ms = readSnoozeMs(this.name, delay, wallClockMs());

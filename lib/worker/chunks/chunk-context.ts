@@ -160,8 +160,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'progress');
   }
 
-  override emit(): never {
-    throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'emit');
+  override get emit(): () => never {
+    return () => {
+      throw ratchetError('NEEDS_CHUNK_ITEM', this.name, 'emit');
+    };
   }
 
   override snooze(): never {

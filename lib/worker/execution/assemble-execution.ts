@@ -6,7 +6,7 @@ import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { isAtMostOnce } from '../../jobs/rules/features.js';
 import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { ClaimedJob, ProgressReport, Settlement } from '../../store/queue/exchange.js';
-import type { InContext } from '../steps/surrounding-transactions.js';
+import type { InContext } from '../../support/timing/clock.js';
 import { type ContextOwner, ExecutionContext, runInJob } from './context.js';
 import { Decision } from './decision.js';
 import type { ExecutionParts } from './executor-parts.js';

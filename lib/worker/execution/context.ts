@@ -158,6 +158,7 @@ export class ExecutionContext
   #controller: AbortController | undefined;
   #abortReason: Error | undefined;
   #logger: JobLogger | undefined;
+  #emit: ((value: unknown) => void) | undefined;
   #snoozeMs: number | undefined;
   #cleanups: Cleanups | undefined;
   #earlyCalls: EarlyCalls | undefined;
@@ -303,7 +304,12 @@ export class ExecutionContext
     else this.#progress.set(encoded);
   }
 
-  override emit(value: unknown): void {
+  /** The function is bound, because apps pass it to an event emitter. */
+  override get emit(): (value: unknown) => void {
+    return (this.#emit ??= (value) => this.emitHere(value));
+  }
+
+  protected emitHere(value: unknown): void {
     const scope = jobStorage.getStore();
     if (scope?.job === this) return this.emitIn(scope.step as StepScope | undefined, value);
     // A callback of a shared connection runs outside the job's async context.
@@ -327,7 +333,7 @@ export class ExecutionContext
     }
     const stream = (this.stream ??= this.#owner.createStream());
     if (step) stream.emitInStep(step.name, value);
-    else stream.emitInHandler(steps?.answerNo ?? 0, steps?.isRepeating ?? false, value);
+    else stream.emitInHandler(steps, value);
   }
 
   override snooze(delay: Duration | Date): void {

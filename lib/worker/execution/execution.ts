@@ -217,12 +217,12 @@ export class Execution implements Stages, ContextOwner {
   createStream(): StreamWriter {
     const { node, job, handler } = this;
     if (handler.definition.history === 'drop') node.logs.deleteAfterSuccess(job.name, 'stream');
-    const marksJob = !handler.transactional && !extrasOf(job.metadata)?.hasStream;
+    const isNeeded = !handler.transactional && !extrasOf(job.metadata)?.hasStream;
     return new StreamWriter(
       node.streams,
       node.steps.journal,
       job,
-      marksJob,
+      { isNeeded, mustWait: () => this.#parts.progress.isHeld },
       () => !this.#parts.decision.isOpen,
       (values, dropped) => node.events.meter?.streamed?.(job, values, dropped),
     );

@@ -11,8 +11,7 @@ import { describeError, errorHeadline, errorText, propertyOf } from '../../error
 import type { JobContext } from '../../jobs/definition/job-definition.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/definition/job-hooks.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import { isolated } from '../../support/timing/clock.js';
-import type { InContext } from '../steps/surrounding-transactions.js';
+import { isolated, type InContext } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
 
 export class ExecutionHooks {

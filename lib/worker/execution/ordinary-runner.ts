@@ -15,7 +15,7 @@ import { continuationOf } from '../steps/continuation.js';
 import { JobSteps } from '../steps/job-steps.js';
 import type { Journal } from '../steps/journal.js';
 import { endOfUnreadable, type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
-import type { InContext } from '../steps/surrounding-transactions.js';
+import type { InContext } from '../../support/timing/clock.js';
 import { AbandonedSteps } from './abandoned-steps.js';
 import type { ExecutionContext } from './context.js';
 import type { Decision } from './decision.js';

@@ -35,6 +35,11 @@ export class ExecutionProgress {
     return this.#stopped;
   }
 
+  /** True while the job's row must not be changed from outside. See `hold`. */
+  get isHeld(): boolean {
+    return this.#holdCount > 0;
+  }
+
   set(value: CleanJson): void {
     if (this.#stopped) return;
     this.#last = value;

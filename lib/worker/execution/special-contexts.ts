@@ -37,7 +37,7 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
  * and progress is not saved.
  */
 export class NodeRunContext extends ExecutionContext {
-  override emit(): void {
+  protected override emitHere(): void {
     throw ratchetError('NODE_RUN_HAS_NO_JOB', 'emit', this.scheduleId, 'enqueue a job that emits the values');
   }
 

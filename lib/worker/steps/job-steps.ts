@@ -148,6 +148,11 @@ export class JobSteps {
     return this.#replay.isRepeating;
   }
 
+  /** While a call of the handler is pending, this is the number of the job's latest record. */
+  get pendingAtNo(): number | undefined {
+    return this.#replay.calls.pending.size > 0 ? this.#replay.records.lastNo : undefined;
+  }
+
   get hasOnlyEndedBatches(): boolean {
     return this.#replay.records.hasOnlyEndedBatches;
   }

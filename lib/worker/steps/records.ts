@@ -122,6 +122,11 @@ export class Records {
     return this.#stoppedAtCall;
   }
 
+  /** The highest number that a record has got, even if that record is not saved yet. */
+  get lastNo(): number {
+    return this.#lastNo;
+  }
+
   /** The number of the latest record that a call of the handler has created. */
   get lastHandlerNo(): number {
     return Math.max(0, ...[...this.#all.values()].map((record) => (isInternal(record) ? 0 : record.no)));

@@ -68,6 +68,8 @@ export class StepTransactions {
     const { undo, forget = [], advances } = attempt.write;
     const releaseProgress = context.holdProgress();
     try {
+      // A write of the stream that is under way may still mark the job.
+      if (context.stream) await context.stream.flush();
       if (undo || this.replay.records.size === 0) await this.replay.write({ records: [], undo });
       const record = await this.#runWithFreeRetries({ ...attempt, write: { advances }, strictWrite: {} });
       const write = { records: [], forget, advances };

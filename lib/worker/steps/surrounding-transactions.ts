@@ -13,7 +13,7 @@ import type { ClaimRef } from '../../store/queue/exchange.js';
 import { type StepStore, STOPPED } from '../../store/steps/step-store.js';
 import { isReadOnlyFault } from '../../store/faults/store-fault.js';
 import type { Transactions } from '../../store/transactions/transactions.js';
-import { realTime, within } from '../../support/timing/clock.js';
+import { type InContext, realTime, within } from '../../support/timing/clock.js';
 
 /**
  * The methods that steps need from `Intake`, which is the client's class for inserting jobs, also inside transactions
@@ -34,8 +34,6 @@ export interface EnteredStep {
    */
   hasWritten(): Promise<boolean>;
 }
-
-export type InContext = <T>(work: () => T) => T;
 
 /**
  * When an execution stops, `failCommit` sends a statement that makes the open transaction of the app fail. If the connection

@@ -11,7 +11,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { slowBranchAdvice } from '../../errors/step-errors.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
-import { realTime, within } from '../../support/timing/clock.js';
+import { realTime, within, type InContext } from '../../support/timing/clock.js';
 import type { AttemptParts, Attempts } from './attempts.js';
 import type { BatchSteps } from './batch-steps.js';
 import type { RecordLoader } from './record-loader.js';
@@ -19,7 +19,6 @@ import { attemptNoteOf, type UndoCause, undoOf } from './records.js';
 import { Halt, type HandlerEnd, type Replay, type ReplayEnd, type Write } from './replay.js';
 import type { Compensate, Step } from './step.js';
 import { decodeStepValue } from './step-value.js';
-import type { InContext } from './surrounding-transactions.js';
 
 /**
  * Before the compensations run, the replayed handler is given at most this long to end. This limit does not apply if

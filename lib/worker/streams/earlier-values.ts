@@ -8,7 +8,7 @@
 import type { StreamAttempt } from '../../store/streams/entries.js';
 import { needsRun, type Records } from '../steps/records.js';
 
-type JobRecords = Pick<Records, 'get' | 'keptAnswerNos' | 'isUndoing'>;
+type JobRecords = Pick<Records, 'get' | 'keptAnswerNos' | 'lastHandlerNo' | 'isUndoing'>;
 
 export class EarlierValues {
   readonly kept: StreamAttempt[] = [];
@@ -21,20 +21,22 @@ export class EarlierValues {
   #unrepeatedCount = 0;
 
   /** @param records - Undefined if the job has no steps, so that its handler starts over. */
-  constructor(attempts: Iterable<StreamAttempt>, records: JobRecords | undefined) {
+  constructor(all: Iterable<StreamAttempt>, records: JobRecords | undefined) {
+    const attempts = [...all].filter(({ isDropped }) => !isDropped);
+    const firstCut = firstCutStretch(attempts, records);
     const answerNos = records?.keptAnswerNos() ?? [];
     const lastAnswerNo = answerNos.reduce((last, no) => Math.max(last, no), 0);
     this.#answerNos = new Set([0, ...answerNos]);
-    const counts = ({ step, after = 0, isSealed }: StreamAttempt): boolean => {
+    const isKept = ({ step, after = 0, isSealed }: StreamAttempt): boolean => {
       if (!records) return false;
       // An undo does not repeat the job, so a canceled answer keeps the text that it has so far.
       if (records.isUndoing) return true;
-      if (step === undefined) return this.#answerNos.has(after) && (isSealed ?? after < lastAnswerNo);
+      if (step === undefined)
+        return this.#answerNos.has(after) && after < firstCut && (isSealed ?? after < lastAnswerNo);
       const record = records.get(step);
       return record !== undefined && !needsRun(record);
     };
-    for (const attempt of attempts)
-      if (!attempt.isDropped) (counts(attempt) ? this.kept : this.toDrop).push(attempt);
+    for (const attempt of attempts) (isKept(attempt) ? this.kept : this.toDrop).push(attempt);
     for (const { after, count } of this.kept) {
       if (after === undefined) continue;
       this.#lastStretch = Math.max(this.#lastStretch, after);
@@ -64,4 +66,18 @@ export class EarlierValues {
     this.#unrepeatedCount -= 1;
     return true;
   }
+}
+
+/**
+ * Code that emits beside a step, such as a loop over a model's tokens, spreads its values over several stretches. If the handler
+ * has not gone on to a further call, that code was interrupted, and starts over. Returns the first of its stretches, or `Infinity`.
+ */
+function firstCutStretch(attempts: readonly StreamAttempt[], records: JobRecords | undefined): number {
+  const beside = attempts.filter(({ besideNo, isSealed }) => besideNo !== undefined && !isSealed);
+  const last = beside.at(-1);
+  if (!records || last?.after === undefined || (last.besideNo ?? 0) < records.lastHandlerNo) return Infinity;
+  const stretches = new Set(beside.map(({ after }) => after));
+  let first = last.after;
+  while (stretches.has(first - 1)) first -= 1;
+  return first;
 }

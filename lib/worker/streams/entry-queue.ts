@@ -4,6 +4,7 @@
  */
 import type { ClaimRef } from '../../store/queue/claim-ref.js';
 import { EntryDraft, type StreamAttempt } from '../../store/streams/entries.js';
+import type { StreamEntry } from '../../store/streams/stream-entry.js';
 import { chance } from '../../support/randomness.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import { type Journal, LOST } from '../steps/journal.js';
@@ -15,6 +16,8 @@ const WRITE_AFTER_MS = 20;
  * above the limit of one stream, so that one job's burst always fits.
  */
 const MAX_BUFFERED = { inOutage: 32_000_000, always: 200_000_000 };
+/** An execution may always buffer this much, so that a job which floods the node does not stop the others. */
+const OWN_SHARE = 1_000_000;
 const OUTAGE_AFTER_MS = 1_000;
 
 type Written = undefined | typeof LOST;
@@ -37,6 +40,13 @@ export class NodeStreams {
   }
 }
 
+/** Says when an execution notes in its job that the job has a stream. */
+export interface Marking {
+  readonly isNeeded: boolean;
+  /** Returns true while a step's transaction has a snapshot, which a change of the job would make fail. */
+  readonly mustWait: () => boolean;
+}
+
 interface Pending {
   readonly draft: EntryDraft;
   /** Set once a caller of `flush` waits for this entry. */
@@ -53,20 +63,23 @@ export class EntryQueue {
   #sentAtMs: number | undefined;
   /** Set once a write has failed. Later values would follow a gap, so they are not written either. */
   #failure: Promise<Written> | undefined;
+  #bufferedLength = 0;
+  #needsMark: boolean;
 
-  /** @param marksJob - True if the first write must note in the job that it has a stream. */
   constructor(
     private readonly node: NodeStreams,
     private readonly journal: Pick<Journal, 'append'>,
     private readonly claim: ClaimRef,
-    private marksJob: boolean,
+    private readonly marking: Marking,
     private readonly isOver: () => boolean,
-  ) {}
+  ) {
+    this.#needsMark = marking.isNeeded;
+  }
 
   /** True if the node cannot hold further values of this job. */
   get isFull(): boolean {
     const { bufferedLength } = this.node;
-    if (bufferedLength <= MAX_BUFFERED.inOutage) return false;
+    if (bufferedLength <= MAX_BUFFERED.inOutage || this.#bufferedLength <= OWN_SHARE) return false;
     const waitedMs = realTime.monotonicMs() - (this.#sentAtMs ?? Infinity);
     return bufferedLength > MAX_BUFFERED.always || waitedMs > OUTAGE_AFTER_MS;
   }
@@ -80,11 +93,13 @@ export class EntryQueue {
     const draft = this.#openDraft();
     const { length } = draft;
     draft.add(attempt, json);
-    this.node.bufferedLength += draft.length - length;
+    this.#count(draft.length - length);
   }
 
   /** Resolves when all that was added so far is stored. Rejects if the database rejects a write. */
   flush(): Promise<Written> {
+    const owesMark = this.#needsMark && this.lastNo > 0 && !this.marking.mustWait();
+    if (owesMark && !this.#failure) this.#openDraft();
     const last = this.#pending.at(-1);
     if (!last) return this.#failure ?? Promise.resolve(undefined);
     last.written ??= Promise.withResolvers();
@@ -96,9 +111,7 @@ export class EntryQueue {
     const [first] = this.#pending;
     if (!first || this.#sentAtMs !== undefined) return;
     if (this.isOver()) return this.#fail(Promise.resolve(LOST));
-    const { id, claimSeq } = this.claim;
-    const entry = first.draft.toEntry(this.lastNo + 1, this.#writer);
-    const writing = this.journal.append({ id, claimSeq, entry, marksJob: this.marksJob }, this.isOver);
+    const writing = this.#append(first.draft.toEntry(this.lastNo + 1, this.#writer));
     this.#sentAtMs = realTime.monotonicMs();
     writing.then(
       (answer) => (answer === LOST ? this.#fail(writing) : this.#sent(first)),
@@ -106,12 +119,27 @@ export class EntryQueue {
     );
   }
 
+  async #append(
+    entry: StreamEntry,
+    marksJob = this.#needsMark && !this.marking.mustWait(),
+  ): Promise<Written> {
+    const { id, claimSeq } = this.claim;
+    const answer = await this.journal.append({ id, claimSeq, entry, marksJob }, this.isOver);
+    if (marksJob) this.#needsMark = false;
+    // An earlier execution may have died before its mark, and has then used this number. The mark lets the next execution find its stream.
+    return answer === LOST && this.#needsMark ? this.#append(entry, true) : answer;
+  }
+
+  #count(length: number): void {
+    this.#bufferedLength += length;
+    this.node.bufferedLength += length;
+  }
+
   #sent({ draft, written }: Pending): void {
     this.#sentAtMs = undefined;
-    this.marksJob = false;
     this.#pending.shift();
     this.lastNo += 1;
-    this.node.bufferedLength -= draft.length;
+    this.#count(-draft.length);
     written?.resolve(undefined);
     const [next] = this.#pending;
     if (next?.written ?? next?.draft.isFull) this.send();
@@ -121,7 +149,7 @@ export class EntryQueue {
   #fail(failure: Promise<Written>): void {
     this.#failure = failure;
     for (const { draft, written } of this.#pending.splice(0)) {
-      this.node.bufferedLength -= draft.length;
+      this.#count(-draft.length);
       written?.resolve(failure);
     }
   }

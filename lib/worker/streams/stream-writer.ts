@@ -8,15 +8,20 @@ import { encodeStreamValue, STREAM_LIMITS } from '../../jobs/values/stream-value
 import { StoreError } from '../../store/faults/store-fault.js';
 import type { ClaimRef } from '../../store/queue/claim-ref.js';
 import { attemptsIn, type StreamAttempt } from '../../store/streams/entries.js';
+import { afterMicrotasks } from '../steps/answers.js';
+import type { JobSteps } from '../steps/job-steps.js';
 import { type Journal, LOST } from '../steps/journal.js';
 import type { Records } from '../steps/records.js';
 import type { StepsStream } from '../steps/step.js';
 import { EarlierValues } from './earlier-values.js';
-import { EntryQueue, type NodeStreams } from './entry-queue.js';
+import { EntryQueue, type Marking, type NodeStreams } from './entry-queue.js';
 
 type Attempt = { -readonly [Key in keyof StreamAttempt]: StreamAttempt[Key] };
 /** The name of a step, or for the handler's own code, the number of the result before that code. */
 type Source = string | number;
+
+/** How far the handler's own code has come. `JobSteps` has these members. */
+export type HandlerPosition = Pick<JobSteps, 'answerNo' | 'isRepeating' | 'pendingAtNo'>;
 
 /** Says that the execution has lost its claim, or does not know which of its values are stored. */
 export class StreamUnconfirmed extends Error {}
@@ -34,20 +39,21 @@ export class StreamWriter implements StepsStream {
   #lastAttemptNo = 0;
   #firstOwnNo = 1;
   #lastStretch: Attempt | undefined;
+  /** True in a tick that began with a result, or without a pending call. A replay emits the values of such a tick in the same stretch. */
+  #isOwnTick = false;
 
   /**
-   * @param marksJob - True if the first write must note in the job that it has a stream.
    * @param isOver - Returns true once the execution has an outcome or has lost its claim.
    */
   constructor(
     node: NodeStreams,
     private readonly journal: Pick<Journal, 'append' | 'outline'>,
     private readonly claim: ClaimRef,
-    marksJob: boolean,
+    marking: Marking,
     private readonly isOver: () => boolean,
     private readonly measure: (values: number, droppedAttempts: number) => void,
   ) {
-    this.#entries = new EntryQueue(node, journal, claim, marksJob, isOver);
+    this.#entries = new EntryQueue(node, journal, claim, marking, isOver);
   }
 
   /**
@@ -77,12 +83,18 @@ export class StreamWriter implements StepsStream {
     this.#emit(step, step, value);
   }
 
-  /** @param isRepeating - True if the handler runs code that an earlier execution has run. */
-  emitInHandler(answerNo: number, isRepeating: boolean, value: unknown): void {
+  /** @param steps - Undefined until the handler calls its first step. */
+  emitInHandler(steps: HandlerPosition | undefined, value: unknown): void {
+    const { answerNo = 0, isRepeating = false, pendingAtNo } = steps ?? {};
+    if (pendingAtNo === undefined) this.#noteOwnTick();
     if (!this.#earlier?.takeRepeat(answerNo, isRepeating)) this.#emit(undefined, answerNo, value);
+    const stretch = this.#lastStretch;
+    if (stretch?.after !== answerNo || this.#isOwnTick || stretch.besideNo === pendingAtNo) return;
+    stretch.besideNo = pendingAtNo;
+    this.#entries.note({ ...stretch });
   }
 
-  /** Fails the handler's own code, as a value would that cannot be stored. */
+  /** Makes the handler fail with this error. */
   fail(error: Error): void {
     this.#faults.getOrInsert(undefined, error);
   }
@@ -105,6 +117,7 @@ export class StreamWriter implements StepsStream {
 
   /** An ORM that repeats a transaction makes the handler receive the same result twice, and run the code after it again. */
   answered(answerNo: number): void {
+    this.#noteOwnTick();
     if ((this.#attempts.get(answerNo)?.no ?? 0) >= this.#firstOwnNo) this.drop(answerNo);
   }
 
@@ -158,6 +171,12 @@ export class StreamWriter implements StepsStream {
     } catch (error) {
       this.#faults.set(step, error as Error);
     }
+  }
+
+  #noteOwnTick(): void {
+    if (this.#isOwnTick) return;
+    this.#isOwnTick = true;
+    afterMicrotasks(() => (this.#isOwnTick = false));
   }
 
   #requireRoom(bytes: number): void {

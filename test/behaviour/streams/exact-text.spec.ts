@@ -1,7 +1,15 @@
 /** Tests that a reader ends up with each value once, whatever runs again. */
 import { AsyncResource } from 'node:async_hooks';
+import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
-import { type ChunkItem, defineJob, Job, JobScheduler, UnrecoverableError } from 'nestjs-ratchet';
+import {
+  type ChunkItem,
+  defineJob,
+  Job,
+  type JobContext,
+  JobScheduler,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { describeWithTransactions } from '../../support/test-store.js';
@@ -62,6 +70,20 @@ describe('a handler that runs again', () => {
       'whole',
       '<succeeded>',
     ]);
+  });
+
+  it('drops the values that it has emitted before and after a parallel step ended', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      const gate = deferred();
+      const title = ctx.step('title', () => gate.promise);
+      await setImmediate();
+      ctx.emit(`first ${ctx.execution}`);
+      gate.resolve();
+      await title;
+      ctx.emit(`second ${ctx.execution}`);
+      if (ctx.execution === 1) throw new Error('broken');
+    });
+    expect(valuesAfter(await readAll(scheduler, await start()))).toEqual(['first 2', 'second 2']);
   });
 
   it('drops only the values of the failed job of a chunk', async () => {
@@ -265,6 +287,24 @@ describe('a replay', () => {
 });
 
 describe('a fork', () => {
+  it('can start from a step that was canceled just after its first value', async () => {
+    let isOriginal = true;
+    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+      ctx.step('draft', async ({ signal }) => {
+        const { emit } = ctx;
+        emit(isOriginal ? 'half' : 'whole');
+        if (isOriginal) await aborted(signal);
+      }),
+    );
+    const original = await start();
+    await follow(scheduler, original).sees('half');
+    await scheduler.cancel(original.id);
+    isOriginal = false;
+    expect(
+      valuesAfter(await readAll(scheduler, await scheduler.fork(original.id, { from: 'draft' }))),
+    ).toEqual(['whole']);
+  });
+
   it('starts with the values of its copied steps, also after the original is deleted', async () => {
     let answers = 0;
     const { start, scheduler } = await bootFlow(apps, async (ctx) => {
@@ -333,7 +373,7 @@ describeWithTransactions('values in a transaction', () => {
     expect(done).toEqual(['row']);
   });
 
-  it("are exact in a step with a snapshot, which the job's first value can make run again", async () => {
+  it('are exact in a step with a snapshot, and that step runs once', async () => {
     const data = await apps.testStore.appData();
     const gate = deferred();
     const { start, scheduler } = await bootFlow(
@@ -341,6 +381,7 @@ describeWithTransactions('values in a transaction', () => {
       (ctx) =>
         ctx.step('write', () => (ctx.emit('once'), gate.promise), {
           transactional: { isolation: 'REPEATABLE READ' },
+          atMostOnce: true,
         }),
       { options: { handlerTransactions: data.handlerTransactions } },
     );
@@ -350,6 +391,22 @@ describeWithTransactions('values in a transaction', () => {
     gate.resolve();
     expect(valuesAfter(await live.all)).toEqual(['once']);
     expect(await scheduler.steps(job.id)).toMatchObject([{ state: 'succeeded', failures: 0 }]);
+  });
+
+  it('of a step with a snapshot are dropped if its node stops before the job is marked', async () => {
+    const { handlerTransactions } = await apps.testStore.appData();
+    const run = async (ctx: JobContext) => {
+      ctx.emit(ctx.execution === 1 ? 'half' : 'whole');
+      if (ctx.execution === 1) await aborted(ctx.signal);
+    };
+    const handler = (ctx: JobContext) =>
+      ctx.step('write', () => run(ctx), { transactional: { isolation: 'REPEATABLE READ' } });
+    const old = await bootFlow(apps, handler, { options: { handlerTransactions, drainTimeout: 0 } });
+    const job = await old.start();
+    await follow(old.scheduler, job).sees('half');
+    await old.app.close();
+    const { scheduler } = await bootFlow(apps, handler, { options: { handlerTransactions } });
+    expect(valuesAfter(await readAll(scheduler, job))).toEqual(['whole']);
   });
 
   it("are emitted anew and in order if the app's transaction around a step is rolled back", async () => {

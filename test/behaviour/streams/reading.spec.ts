@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobContext, type StreamEvent } from 'nestjs-ratchet';
+import { concatMap, lastValueFrom, type Observable } from 'rxjs';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { testKey } from '../../support/encryption-key.js';
 import { deferred } from '../../support/engine-node.js';
@@ -156,6 +157,12 @@ describe('a reader', () => {
     const stream = scheduler.forTenant('other').stream(job.id, { appearWithin: 0 });
     const first = stream[Symbol.asyncIterator]().next();
     await expect(first).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
+    // The operators of a tenant's Observable stay in that tenant's context.
+    const other = await scheduler.forTenant('other').enqueue(Answer);
+    for (const method of ['stream', 'watch'] as const) {
+      const events: Observable<unknown> = storage.run({ tenant: 'acme' }, () => scheduler[method](job.id));
+      expect(await lastValueFrom(events.pipe(concatMap(() => scheduler.get(other.id))))).toBeUndefined();
+    }
   });
 });
 
@@ -278,6 +285,28 @@ describe('an outage', () => {
     expect(await scheduler.steps(job.id)).not.toContainEqual(expect.objectContaining({ state: 'succeeded' }));
     isDown = false;
     expect(shown(await readAll(scheduler, job))).toEqual([1, 2, '<succeeded>']);
+  });
+
+  it('lets a job with few values go on, although another job has filled the buffers', async () => {
+    const { app, start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
+      const isFlood = did(ctx.jobId) === done[0];
+      ctx.emit('first');
+      await sleep(1_500);
+      if (isFlood && ctx.execution === 1)
+        emitAll(
+          ctx,
+          numbers(60).map(() => 'x'.repeat(900_000)),
+        );
+      await sleep(100);
+      ctx.emit('last');
+      if (!isFlood) append.mockRestore();
+    });
+    const append = jest.spyOn(connectionOf(app).streams, 'append').mockImplementation(outage);
+    await start();
+    await until(() => done.length > 0);
+    const small = await start();
+    await small.result();
+    expect(await scheduler.executions(small.id)).toHaveLength(1);
   });
 
   it('ends an attempt without using a retry, if its values would fill the memory', async () => {

@@ -69,6 +69,7 @@ const CALLS: Record<string, readonly [Target, ...Call[]]> = {
   get: ['failed', (s, id) => s.get(id)],
   handle: ['failed', (s, id) => s.handle(id).result(), (s, id) => s.handle(Dropped, id).result()],
   watch: ['pending', (s, id) => firstValueFrom(s.watch(id, { appearWithin: 0 }))],
+  stream: ['failed', (s, id) => firstValueFrom(s.stream(id, { appearWithin: 0 }))],
   batch: [
     'batch',
     (s, id) => s.batch(id).result(),

@@ -1,5 +1,6 @@
 import { PassThrough, Readable, Writable } from 'node:stream';
 import { afterEach, describe, expect, it } from '@jest/globals';
+import { Stream } from 'openai/streaming';
 import { type CallHandler, Injectable, type Provider, Scope } from '@nestjs/common';
 import { APP_INTERCEPTOR } from '@nestjs/core';
 import { Cron } from '@nestjs/schedule';
@@ -116,6 +117,7 @@ describe.each<[string, RatchetSettings, Scope]>([
       ['an array of functions', () => [1, 2].map((item) => () => item)],
       ['a stream that nothing reads', () => Readable.from(['row'])],
       ['a stream that nothing reads', () => new ReadableStream()],
+      ['the stream of a model', () => Stream.fromReadableStream(new ReadableStream(), new AbortController())],
       ['an Observable that emitted another', () => of(1).pipe(map((one) => of(one)))],
     ];
     for (const [what, handler] of cases) {
