@@ -49,6 +49,18 @@ export interface JobPermits {
   readonly delayMs?: number;
   /** The last execution that has ended with a wait, if the job has a cost and had failed or crashed before. See `isResumedJob`. */
   readonly waitedIn?: number;
+  /** Set by each wait of a job with a cost. */
+  readonly carried?: CarriedCosts;
+}
+
+/** What an execution that ends with a wait passes on to the next one. */
+export interface CarriedCosts {
+  /** The number of the execution that has waited. */
+  readonly execution: number;
+  /** True if the job will continue with the retry of a step, and so must pay its estimate again. See `isResumedJob`. */
+  readonly isForRetry: boolean;
+  /** The charges that no report has replaced yet. */
+  readonly estimates: readonly { readonly limit: string; readonly slotMs: number; readonly cost: number }[];
 }
 
 /**

@@ -10,7 +10,7 @@ import type { NewJob } from '../jobs/new-job.js';
 import type { JobAttributes } from '../../jobs/definition/job-attributes.js';
 import type { ExecutionOutcome } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
-import type { JobPermits, Permit } from '../../jobs/rules/permits.js';
+import type { CarriedCosts, JobPermits, Permit } from '../../jobs/rules/permits.js';
 import type { BucketRef } from '../nodes/membership.js';
 
 /** A handler of a node. It can run jobs called `name` whose version is at most `version`. */
@@ -68,6 +68,8 @@ export interface Settlement {
    * In every other case, a `failed` job that has compensations stays live so that they can run.
    */
   readonly steps?: 'waits' | 'canceled' | 'final';
+  /** Set together with `steps: 'waits'` for a job with a cost. The store keeps the value, and returns it with each later claim. */
+  readonly carried?: CarriedCosts | undefined;
   /**
    * Set together with `steps: 'canceled'` if the handler called `ctx.cancel`, or if the job is superseded. No compensation
    * has run yet, so a job that has compensations stays live, as after a cancel from outside. `error` holds the reason.
@@ -290,6 +292,8 @@ export interface ClaimedJob extends JobAttributes {
   readonly permits?: readonly Permit[] | undefined;
   /** One entry for each of the job's rates that the admission's request has declared with a cost. */
   readonly charges?: readonly CostCharge[] | undefined;
+  /** The value of `Settlement.carried` at the job's last wait. */
+  readonly carried?: CarriedCosts | undefined;
   /** True if the job is the trial of an open circuit breaker. */
   readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;

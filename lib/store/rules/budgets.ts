@@ -286,7 +286,7 @@ export function keepCostsUntilMs(windowMs: number, nowMs: number): number {
 
 /**
  * True if the job's next execution continues earlier work: the job was suspended (for example by a sleep), or has started to
- * run its compensations. Such an execution goes first and costs nothing. But a job with a cost pays again for a retry.
+ * run its compensations. Such an execution goes first and costs nothing. But a job with a cost pays again for a retry, also of a step.
  * The SQL function `is_resumed` has the same rule.
  */
 export function isResumedJob(
@@ -294,7 +294,7 @@ export function isResumedJob(
   job: Pick<JobState, 'undo' | 'limits' | 'failures' | 'crashes' | 'executions'>,
 ): boolean {
   if (job.undo === 'begun') return true;
-  if (!hasWaited) return false;
+  if (!hasWaited || job.limits?.carried?.isForRetry) return false;
   return !isRetriedWithCost(job) || job.limits?.waitedIn === job.executions;
 }
 

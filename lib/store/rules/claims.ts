@@ -113,6 +113,7 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     lastError: state.error,
     outageMs: state.outageSince && now.getTime() - state.outageSince.getTime(),
     permits: state.limits?.turns.map((permit) => ({ ...permit })),
+    ...(state.limits?.carried && { carried: structuredClone(state.limits.carried) }),
     limitKey: job.limitKey,
     ...(state.pausedAt && state.limits && { wasPaused: true }),
   };

@@ -45,8 +45,12 @@ export function afterOutcome(
   if (steps === 'waits') {
     const scheduledAt = job.woken ? now : (firstTimer ?? NEVER_DUE);
     const state = { ...released(job), scheduledAt, waits: true, woken: false, outageSince: undefined };
-    const marked = isRetriedWithCost(job) &&
-      job.limits && { limits: { ...job.limits, waitedIn: job.executions } };
+    const { carried } = settlement;
+    const marks = {
+      ...(isRetriedWithCost(job) && { waitedIn: job.executions }),
+      ...(carried && { carried }),
+    };
+    const marked = job.limits && { limits: { ...job.limits, ...marks } };
     return { state: { ...state, ...marked }, execution: executionOf(job, 'waited', now) };
   }
   if (steps === 'canceled') return afterCancel(job, settlement, now);

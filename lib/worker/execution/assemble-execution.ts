@@ -85,7 +85,8 @@ export function assembleExecution(
     (job.maxRetries ?? definition.maxRetries) === undefined
       ? RetryDeadline.of(job, node, log, () => owner.steps?.isUndoing === true)
       : undefined;
-  const outcome = new SettlementMaker(node, job, definition, log, hooks, breakers, retryDeadline);
+  const costs = job.charges && context.costs();
+  const outcome = new SettlementMaker(node, job, definition, log, hooks, breakers, retryDeadline, costs);
 
   const decision = new Decision({
     handler,

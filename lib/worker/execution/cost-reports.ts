@@ -4,25 +4,56 @@
  *
  * Each report belongs to a source: an attempt of a step, or the handler's code between two results of its steps. The last report of each
  * source counts, and their sum replaces the charge. At most one correction for each rate is under way, so a handler may report often.
+ *
+ * An estimate that no report has replaced is carried over a wait. A report after the wait is charged in full, because that use is new,
+ * and the estimate is then taken out of its old slot.
  */
 import { readReportedCost, reportedLimits, roundCost } from '../../jobs/rules/costs.js';
+import type { CarriedCosts } from '../../jobs/rules/permits.js';
 import type { CostCorrection } from '../../store/limits/limit-store.js';
 import type { ClaimedJob, CostCharge } from '../../store/queue/exchange.js';
 import type { JobSteps } from '../steps/job-steps.js';
-import type { StepScope } from '../steps/step.js';
+import type { StepCosts, StepScope } from '../steps/step.js';
 
 /** Resolves to the slot of the changed entry, or to undefined if that is unknown. Never rejects. */
 export type CorrectCost = (correction: CostCorrection) => Promise<number | undefined>;
 
-export class CostReports {
+export class CostReports implements StepCosts {
   readonly #accounts: ReadonlyMap<string, Account>;
+  #carried: CarriedCosts | undefined;
 
   constructor(
-    private readonly job: Pick<ClaimedJob, 'name' | 'permits' | 'charges'>,
+    private readonly job: Pick<ClaimedJob, 'name' | 'permits' | 'charges' | 'carried' | 'executions'>,
     private readonly execution: { readonly steps: JobSteps | undefined },
     correct: CorrectCost,
   ) {
-    this.#accounts = new Map(job.charges?.map((charge) => [charge.limit, new Account(charge, correct)]));
+    // An execution in between may have taken the estimates back already, and a retry pays for itself.
+    const { estimates = [] } =
+      (job.carried?.execution === job.executions - 1 && this.isFree && job.carried) || {};
+    this.#accounts = new Map(
+      job.charges?.map((charge) => {
+        const carried = estimates.find(({ limit }) => limit === charge.limit);
+        return [charge.limit, new Account(charge, carried, correct)];
+      }),
+    );
+  }
+
+  get isFree(): boolean {
+    return this.job.charges?.some(({ limit, cost }) => cost < this.#estimateOf(limit)) === true;
+  }
+
+  payForRetry(): Promise<void> | undefined {
+    for (const [limit, account] of this.#accounts) account.addEstimate(this.#estimateOf(limit));
+    return this.#saving();
+  }
+
+  /** Returns what the job's next execution must know after a wait. Later reports no longer replace the estimates. */
+  carry(isForRetry: boolean): CarriedCosts {
+    return (this.#carried ??= {
+      execution: this.job.executions,
+      isForRetry,
+      estimates: [...this.#accounts.values()].flatMap((account) => account.keepEstimate() ?? []),
+    });
   }
 
   /**
@@ -50,8 +81,12 @@ export class CostReports {
    * nothing to wait for. Never rejects.
    */
   end(wasCalled: boolean): Promise<void> | undefined {
-    if (!wasCalled) for (const account of this.#accounts.values()) account.report(0, 0);
+    if (!wasCalled) for (const account of this.#accounts.values()) account.refundCharge();
     return this.#saving();
+  }
+
+  #estimateOf(name: string): number {
+    return this.job.permits?.find(({ limit }) => limit === name)?.cost ?? 0;
   }
 
   #saving(): Promise<void> | undefined {
@@ -60,31 +95,76 @@ export class CostReports {
   }
 }
 
+type Estimate = CarriedCosts['estimates'][number];
+
 class Account {
   saving: Promise<void> | undefined;
   readonly #reports = new Map<unknown, number>();
   /** The parts of the cost that the store has, oldest first. A part without a slot cannot be taken back. */
   readonly #parts: { readonly slotMs: number | undefined; cost: number }[];
   #saved: number;
-  #actual = 0;
+  #actual: number;
+  /** The estimates in `#actual` that a report may replace. The first report of each source replaces one of them. */
+  #estimates: number[];
+  /** True until a report has replaced the claim's charge, or that charge has become final. */
+  #isChargeOpen = true;
+  /** The estimate of an earlier execution that a report has replaced, until its refund is sent. */
+  #replaced: Estimate | undefined;
 
   constructor(
     private readonly charge: CostCharge,
+    private carried: Estimate | undefined,
     private readonly correct: CorrectCost,
   ) {
     this.#parts = [{ slotMs: charge.slotMs, cost: charge.cost }];
-    this.#saved = charge.cost;
+    this.#saved = this.#actual = charge.cost;
+    this.#estimates = [charge.cost];
   }
 
   report(source: unknown, cost: number): void {
-    this.#actual = Math.max(0, roundCost(this.#actual - (this.#reports.get(source) ?? 0) + cost));
+    const before = this.#reports.get(source) ?? this.#estimates.pop() ?? 0;
     this.#reports.set(source, cost);
-    if (this.#actual !== this.#saved) this.saving ??= this.#save();
+    this.#replaced ??= this.carried;
+    this.carried = undefined;
+    this.#isChargeOpen = false;
+    this.#add(cost - before);
+  }
+
+  /** The failed attempt may have used the earlier estimate, so that estimate stays. */
+  addEstimate(cost: number): void {
+    this.keepEstimate();
+    this.#estimates.push(cost);
+    this.#add(cost);
+  }
+
+  /** Keeps later reports from replacing the estimate of the claim or of an earlier execution, and returns that estimate. */
+  keepEstimate(): Estimate | undefined {
+    if (!this.#isChargeOpen) return undefined;
+    const { limit, slotMs, cost } = this.charge;
+    const estimate = cost > 0 ? { limit, slotMs, cost } : this.carried;
+    this.carried = undefined;
+    this.#isChargeOpen = false;
+    this.#estimates = [];
+    return estimate;
+  }
+
+  refundCharge(): void {
+    this.keepEstimate();
+    this.#add(-this.#actual);
+  }
+
+  #add(amount: number): void {
+    this.#actual = Math.max(0, roundCost(this.#actual + amount));
+    if (this.#hasChanges) this.saving ??= this.#save();
+  }
+
+  get #hasChanges(): boolean {
+    return this.#actual !== this.#saved || this.#replaced !== undefined;
   }
 
   async #save(): Promise<void> {
     const { limit, rateKey, windowMs } = this.charge;
-    while (this.#actual !== this.#saved) {
+    while (this.#hasChanges) {
       const amount = roundCost(this.#actual - this.#saved);
       this.#saved = this.#actual;
       if (amount > 0) {
@@ -92,6 +172,10 @@ class Account {
         continue;
       }
       const refunds = this.#takeBack(-amount).filter(({ slotMs }) => slotMs !== undefined);
+      // The old estimate is only freed once the store has confirmed the cost that replaces it.
+      if (this.#replaced && this.#parts.every(({ slotMs }) => slotMs !== undefined))
+        refunds.push({ slotMs: this.#replaced.slotMs, amount: -this.#replaced.cost });
+      this.#replaced = undefined;
       await Promise.all(refunds.map((refund) => this.correct({ limit, rateKey, windowMs, ...refund })));
     }
     this.saving = undefined;

@@ -59,6 +59,7 @@ import { StreamUnconfirmed } from '../streams/stream-writer.js';
 import { troubleIn } from '../steps/trouble.js';
 import type { HeldWorkflows } from './held-workflows.js';
 import { MarkUnconfirmed } from './once-guard.js';
+import type { CostReports } from './cost-reports.js';
 import type { Streaks } from './streaks.js';
 import { PinsNotStored } from '../../store/jobs/payload-decoder.js';
 
@@ -144,9 +145,9 @@ export class SettlementMaker implements StepsOutcome {
   #isCapped = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
-  /** Set while an open breaker holds a retry that is due. The times are monotonic. */
+  /** Set while an open breaker or a budget holds a retry that is due. The times are monotonic. */
   #heldRetry: { readonly untilMs: number; askAtMs: number } | undefined;
-  /** How often this execution has retried a step although a breaker was open. */
+  /** How often this execution has retried a step although that retry was held. */
   #forcedRetries = 0;
   /** The policy's answers for `ctx.isLastAttempt`, by the counts and the name of the step. */
   #forecasts: Map<string, number | undefined> | undefined;
@@ -164,6 +165,7 @@ export class SettlementMaker implements StepsOutcome {
     private readonly breakers?: BreakerWatch,
     /** Set for a scheduled job with default retries. */
     private readonly deadline?: Deadline,
+    readonly costs: CostReports | undefined = undefined,
   ) {}
 
   get maxRetries(): number {
@@ -313,7 +315,7 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   /**
-   * An open breaker holds the retry, so that the job is suspended when its parallel steps end. But those steps may be
+   * An open breaker or a rate with a cost holds the retry, so that the job is suspended when its parallel steps end. But those steps may be
    * waiting for the retry's result, and would then never end. So the retry is only held for a time, which doubles.
    */
   async mayRetryInPlace(): Promise<boolean> {
@@ -323,7 +325,7 @@ export class SettlementMaker implements StepsOutcome {
     const held = (this.#heldRetry ??= { untilMs: nowMs + patienceMs, askAtMs: nowMs });
     if (nowMs < held.askAtMs) return false;
     held.askAtMs = nowMs + BREAKER_POLL_MS;
-    if (await breakers?.isOpen()) {
+    if (this.costs || (await breakers?.isOpen())) {
       if (nowMs < held.untilMs) return false;
       this.#forcedRetries += 1;
     }
@@ -352,7 +354,11 @@ export class SettlementMaker implements StepsOutcome {
   left(end: Exclude<Extract<ReplayEnd, { left: string }>, { left: 'lost' | 'outage' }>): Settlement {
     switch (end.left) {
       case 'waiting':
-        return { ...this.snoozed(0), steps: 'waits' };
+        return {
+          ...this.snoozed(0),
+          steps: 'waits',
+          ...(this.costs && { carried: this.costs.carry(end.isForRetry) }),
+        };
       case 'released':
         return this.releasedFor(end.why);
       case 'held':

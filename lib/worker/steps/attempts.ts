@@ -22,7 +22,15 @@ import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import { RunningNotes } from './running-notes.js';
-import type { FailedStep, Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
+import type {
+  FailedStep,
+  Step,
+  StepCosts,
+  StepsContext,
+  StepScope,
+  StepsHooks,
+  StepsOutcome,
+} from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import {
   type AnswerRecord,
@@ -163,12 +171,16 @@ export class Attempts {
    */
   async run(step: Step, kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
-    for (;;) {
+    for (let isRetry = false; ; isRetry = true) {
       const record = replay.records.get(step.name);
       if (record && !needsRun(record)) return record;
       const wait = record && replay.records.get(retryOf(step.name, record.tries));
       if (wait?.state === 'open') await this.waits().ended(wait.name);
-      const ended = await replay.busy(() => this.#attempt(step, kind), kind);
+      const isUnpaid = wait ? this.#costs && this.waits().needsPermit(wait.name) : isRetry;
+      const ended = await replay.busy(
+        () => this.#attempt(step, kind, isUnpaid ? this.#costs : undefined),
+        kind,
+      );
       if (!ended) continue;
       if (ended.state === 'succeeded') this.parts.outcome.stepSucceeded(step.name, record !== undefined);
       if (ended.state !== 'open') this.onEnded(ended);
@@ -176,8 +188,18 @@ export class Attempts {
     }
   }
 
-  /** Runs one attempt. Returns the step's final record, or undefined if the step will be retried. */
-  async #attempt(step: Step, kind: WorkKind): Promise<StepRecord | undefined> {
+  /** An undo costs nothing. */
+  get #costs(): StepCosts | undefined {
+    const { costs } = this.parts.outcome;
+    return costs && !this.replay.records.isUndoing ? costs : undefined;
+  }
+
+  /**
+   * Runs one attempt. Returns the step's final record, or undefined if the step will be retried.
+   *
+   * @param unpaid - Set for a retry that the job's claim has not paid for.
+   */
+  async #attempt(step: Step, kind: WorkKind, unpaid?: StepCosts): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { job, node } = this.parts;
     const { name, transactional, surroundingTransaction } = step;
@@ -194,6 +216,7 @@ export class Attempts {
     // Check the name before the step runs. If the database rejected the record afterwards, the step would repeat its
     // effect in every execution.
     if (!known && !isAscii(name)) await node.store.requireStorable(job.name, name);
+    if (unpaid) await unpaid.payForRetry();
     const entered =
       surroundingTransaction !== undefined && !transactional ? await this.#enter(step) : undefined;
     if (entered) record = { ...record, needsCommit: true };
@@ -535,10 +558,11 @@ export class Attempts {
     const note: AttemptNote = { ...(next.isOutage && outage), earlier };
     const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;
     // Under a circuit breaker, a retry needs a new permit. Otherwise it would call the service while the breaker is open.
+    // So does a retry under a rate with a cost, which must wait for its budget.
     // So does a retry under any limit while an abandoned function is running, because that function keeps the present permit.
     const needsPermit =
       next.isBreakerOpen ||
-      (outcome.hasBreaker && step.surroundingTransaction === undefined) ||
+      ((outcome.hasBreaker || this.#costs !== undefined) && step.surroundingTransaction === undefined) ||
       (hasRealLimit(job.permits) && [...node.abandoned.values()].includes(job.id));
     const leaves =
       needsPermit ||

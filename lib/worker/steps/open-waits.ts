@@ -55,7 +55,7 @@ const MAX_ENDINGS = 100;
 
 export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
   readonly node: Pick<NodeSteps, 'journal' | 'onWait' | 'onPerTenant'>;
-  readonly outcome: Pick<StepsOutcome, 'hasBreaker' | 'mayRetryInPlace'>;
+  readonly outcome: Pick<StepsOutcome, 'hasBreaker' | 'costs' | 'mayRetryInPlace'>;
 }
 
 interface ReadAhead {
@@ -77,6 +77,8 @@ export class OpenWaits {
   readonly #poll = new Alarm(realTime);
   #isChecking = false;
   #needsCheck = false;
+  /** True if the retry of a step was the first wait to come at the last check. */
+  #isRetryNext = false;
   #readAhead: ReadAhead | undefined;
   #signalsAhead = MIN_SIGNALS_AHEAD;
 
@@ -146,10 +148,14 @@ export class OpenWaits {
 
   /**
    * Suspends the job at this wait even if its time has already come. While other work of the handler is in progress, the
-   * wait can still end if the job's breakers allow it.
+   * wait can still end if `mayRetryInPlace` allows it.
    */
   requirePermit(name: string): void {
     this.#needPermit.add(name);
+  }
+
+  needsPermit(name: string): boolean {
+    return this.#needPermit.has(name);
   }
 
   advance(): void {
@@ -238,6 +244,7 @@ export class OpenWaits {
     for (const { step, came } of outcome.hasBreaker ? state.branches : [])
       if (!came && step.startsWith(RETRY_WAIT)) this.requirePermit(step);
     const { records } = replay;
+    if (outcome.costs && !records.isUndoing) this.#noteRetries(state.branches, outcome.costs.isFree);
     const noOf = ({ step }: OpenBranch): number => records.get(step)?.no ?? 0;
     const open = state.branches
       .filter((branch) => records.get(branch.step)?.state === 'open' && (mayRetry || !isHeld(branch)))
@@ -247,6 +254,14 @@ export class OpenWaits {
     );
     const wanted = new Set(branches.map(({ source }) => source));
     return { branches, sources: new Map([...state.sources].filter(([source]) => wanted.has(source))) };
+  }
+
+  /** The retry of a step costs the job's estimate, so it needs an execution that has paid. */
+  #noteRetries(branches: readonly OpenBranch[], isFree: boolean): void {
+    const retries = branches.filter(({ step }) => step.startsWith(RETRY_WAIT));
+    if (isFree) for (const { step } of retries) this.requirePermit(step);
+    const firstMs = branches.reduce((ms, { dueInMs = Infinity }) => Math.min(ms, dueInMs), Infinity);
+    this.#isRetryNext = retries.some(({ came, dueInMs }) => came !== undefined || dueInMs === firstMs);
   }
 
   /**
@@ -280,7 +295,7 @@ export class OpenWaits {
 
   #leave(): void {
     this.onLeave();
-    this.replay.end({ left: 'waiting' });
+    this.replay.end({ left: 'waiting', isForRetry: this.#isRetryNext });
   }
 
   /**

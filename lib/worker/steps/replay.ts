@@ -37,7 +37,7 @@ export type HandlerEnd = { readonly result: unknown } | { readonly error: unknow
 export type ReplayEnd =
   | HandlerEnd
   /** The job is suspended for a sleep, a signal or a long retry delay. It continues later in a new execution. */
-  | { readonly left: 'waiting' }
+  | { readonly left: 'waiting'; readonly isForRetry: boolean }
   /**
    * The claim is lost, or the node does not know which step results were written. The job is released, and the next
    * execution reads the results from the store.

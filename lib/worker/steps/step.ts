@@ -112,15 +112,25 @@ export interface StepsLog extends JobWarnings {
   debug(line: string): void;
 }
 
+/** What the retries of steps need from the job's rates with a cost. */
+export interface StepCosts {
+  /** True if the execution has not paid the job's estimate, because it continues after a wait. */
+  readonly isFree: boolean;
+  /** Charges the estimate for a retry that cannot wait for the budget. Never rejects. */
+  payForRetry(): Promise<void> | undefined;
+}
+
 /** Applies the job's rules for errors and retries to its steps. */
 export interface StepsOutcome {
   /** True if a limit of the job has a circuit breaker. */
   readonly hasBreaker: boolean;
+  /** Set if a rate of the job has a cost. */
+  readonly costs: StepCosts | undefined;
   /** Returns the verdict if this trouble lets the step run again without using a retry. */
   excuse(trouble: Trouble, step: FailedStep): Verdict | undefined;
   /** Returns how long to postpone the job if its code does not fit its recorded steps, or undefined if it must fail. */
   holdDelayMs(): number | undefined;
-  /** Resolves to true if the job's breakers let a step be retried now, without a new permit. */
+  /** Resolves to true if the job's breakers and budgets let a step be retried now, without a new permit. */
   mayRetryInPlace(): Promise<boolean>;
   /** Returns the string to store for an error. */
   errorOf(error: unknown): string;

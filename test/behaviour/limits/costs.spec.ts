@@ -353,6 +353,91 @@ describe('a workflow with a cost', () => {
     expect(await app.get(RatchetLimits).get(Flow)).toMatchObject({ usedCost: 30 });
   });
 
+  it('waits for the budget before it retries a step, and pays its estimate again', async () => {
+    const Flow = defineJob<Ask>('flow', { rateLimit: HOURLY, backoff: { type: 'none' } });
+    const mayFail = deferred();
+    const flow = ({ key }: Ask, ctx: JobContext): Promise<void> =>
+      ctx.step('model', async ({ attempt }) => {
+        if (key !== 'fails' || attempt > 1) return;
+        await mayFail.promise;
+        await ctx.reportCost(0);
+        await until(async () => (await app.get(RatchetLimits).get(Flow)).usedCost === 80);
+        throw new Error('overloaded');
+      });
+    const { app, scheduler } = await apps.boot({ flow: [Flow, flow] });
+    const limits = app.get(RatchetLimits);
+    const [job, other] = await scheduler.enqueueMany(Flow, [
+      { payload: { tokens: 90, key: 'fails' } },
+      ...asks(80),
+    ]);
+    mayFail.resolve();
+    await other!.result();
+    expect(await waitsForBudget(scheduler, job!)).toMatchObject({ cost: { needed: 90 } });
+    await limits.set(Flow, { rateLimit: { max: 170, duration: '1h' } });
+    await job!.result();
+    expect(await limits.get(Flow)).toMatchObject({ usedCost: 170 });
+  });
+
+  it('pays for the retry of a step after a wait, but not for a later wait or for the retry of a compensation', async () => {
+    const Flow = defineJob<Ask>('flow', { rateLimit: HOURLY, backoff: { type: 'none' }, maxRetries: 1 });
+    const failOnce = ({ attempt }: { attempt: number }): void => {
+      if (attempt === 1) throw new Error('overloaded');
+    };
+    const flow = async (_: Ask, ctx: JobContext): Promise<void> => {
+      await ctx.sleep('before', 1_200);
+      await ctx.step('model', failOnce, { compensate: (_result, step) => failOnce(step) });
+      await ctx.sleep('after', 1_200);
+      await ctx.step('last', () => Promise.reject(new Error('broken')), { maxRetries: 0 });
+    };
+    const { app, scheduler } = await apps.boot({ flow: [Flow, flow] });
+    await expect((await scheduler.enqueue(Flow, { tokens: 10 })).result()).rejects.toThrow('broken');
+    expect(await app.get(RatchetLimits).get(Flow)).toMatchObject({ usedCost: 20 });
+  });
+
+  it('pays for the retry of a step that a parallel step waits for', async () => {
+    const Flow = defineJob<Ask>('flow', { rateLimit: HOURLY, backoff: { type: 'none' } });
+    const flow = async (_: Ask, ctx: JobContext): Promise<void> => {
+      const model = ctx.step('model', ({ attempt }) => {
+        if (attempt === 1) throw new Error('overloaded');
+        hasRetried.resolve();
+        return ctx.reportCost(7);
+      });
+      await Promise.all([model, ctx.step('watch', () => hasRetried.promise)]);
+    };
+    const hasRetried = deferred();
+    const { app, scheduler } = await apps.boot({ flow: [Flow, flow] });
+    await (await scheduler.enqueue(Flow, { tokens: 10 })).result();
+    expect(await app.get(RatchetLimits).get(Flow)).toMatchObject({ usedCost: 17 });
+  }, 20_000);
+
+  it('replaces its estimate by the first report after its waits, and only once', async () => {
+    const Flow = defineJob<Ask>('flow', { rateLimit: { ...HOURLY, max: 500 } });
+    const flow = async ({ actual }: Ask, ctx: JobContext): Promise<void> => {
+      if (actual === undefined) return;
+      await ctx.sleep('first', 300);
+      await ctx.sleep('second', 300);
+      await ctx.step('model', () => ctx.reportCost(actual));
+      await ctx.sleep('third', 300);
+      await ctx.reportCost(5);
+    };
+    const { app, scheduler } = await apps.boot({ flow: [Flow, flow] });
+    await allEnded(
+      await scheduler.enqueueMany(Flow, [{ payload: { tokens: 100, actual: 30 } }, ...asks(200)]),
+    );
+    expect(await app.get(RatchetLimits).get(Flow)).toMatchObject({ usedCost: 235 });
+  });
+
+  it('counts a report in full if its estimate has expired during the wait', async () => {
+    const Flow = defineJob<Ask>('flow', { rateLimit: { max: 100, duration: 1_000, cost } });
+    const flow = async (_: Ask, ctx: JobContext): Promise<unknown> => {
+      await ctx.sleep('nap', 1_200);
+      await ctx.reportCost(30);
+      return (await app.get(RatchetLimits).get(Flow)).usedCost;
+    };
+    const { app, scheduler } = await apps.boot({ flow: [Flow, flow] });
+    expect(await (await scheduler.enqueue(Flow, { tokens: 100 })).result()).toBe(30);
+  });
+
   it('pays for each child of ctx.call and ctx.all, sees a child that is too expensive fail, and pays for a fork', async () => {
     const Model = defineJob<Ask>('model', { rateLimit: HOURLY });
     const Agent = defineJob<Ask, string>('agent', { rateLimit: HOURLY });

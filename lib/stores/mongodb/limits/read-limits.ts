@@ -236,7 +236,7 @@ async function readDueJobs(database: Database): Promise<{ groups: DueJobs[]; isC
     { $match: { queue: 'limited', scheduledAt: { $lte: now } } },
     { $limit: MAX_COUNTED_JOBS },
     { $set: { stored: '$limits' } },
-    { $unset: ['limits.turns.cost', 'limits.waitedIn'] },
+    { $unset: ['limits.turns.cost', 'limits.waitedIn', 'limits.carried'] },
     { $group: { _id: kind, count: { $sum: 1 }, oldest } },
     { $replaceWith: { $mergeObjects: ['$_id', '$oldest', { count: '$count' }] } },
   ];

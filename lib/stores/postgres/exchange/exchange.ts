@@ -335,6 +335,8 @@ export function exchangeParameters(
     outages: () => sparseArray(sent, ({ outage }) => outage),
     turns: () =>
       `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${limits.turns.length > 0 ? `${permitFields(limits, limits)},` : ''}"costs":${costsText(limits) ?? 'null'},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
+    carried: () =>
+      `{${sent.flatMap(({ id, carried }) => (carried ? `"${id}":${JSON.stringify(carried)}` : [])).join()}}`,
     successors: () =>
       `{${sent.flatMap(({ id, successor: next }) => (next ? `"${id}":${insertRow(next.job, 0, `,"chain_id":"${next.chainId}"`)}` : [])).join()}}`,
     only: () => request.only,

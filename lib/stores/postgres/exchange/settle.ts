@@ -216,8 +216,11 @@ function waitingAndUndoneJobs(schema: string, now: string): string {
                              else coalesce((select min(w.until) from ${schema}.step_wait w where w.job_id = j.id), ${NEVER_DUE}) end,
          progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts,
          metadata = case when j.failures + j.crashes > 0 and ${hasCosts('j')}
-                         then ${withExtra('l.metadata', 'waitedIn', 'j.executions + l.counts')} else l.metadata end
-    from locked l where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
+                         then ${withExtra('c.metadata', 'waitedIn', 'j.executions + l.counts')} else c.metadata end
+    from locked l cross join lateral (
+           select case when @carried::jsonb -> l.id::text is null then l.metadata
+                       else ${withExtra('l.metadata', 'carried', '@carried::jsonb -> l.id::text')} end as metadata offset 0) c
+   where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
   returning j.id, l.seq, j.executions, l.begun_at
 ),
 undone as not materialized (select * from ended where kind in (${STEPS_KIND.canceled}, ${CANCELED_BY_HANDLER})),

@@ -22,10 +22,11 @@ export const ORDER_FIELDS = [
   'progressOrder',
   'resultOrder',
   'resultGaps',
-  // These are not orders, but must not leave the store either. See `withRunOptions`, `costsText` and `JobPermits.waitedIn`.
+  // These are not orders, but must not leave the store either. See `withRunOptions`, `costsText` and `JobPermits`.
   'runOptions',
   'costs',
   'waitedIn',
+  'carried',
 ] as const;
 
 export type OrderField = (typeof ORDER_FIELDS)[number];

@@ -156,6 +156,8 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
         (extrasOf(metadata) as { costs?: StoredCosts } | undefined)?.costs,
       ),
   };
+  const { carried } = ((permits && extrasOf(metadata)) || {}) as Pick<ClaimedJob, 'carried'>;
+  if (carried) Object.assign(job, { carried });
   if (rare) fillRare(job, rare, nowUs);
   return restoreOrders(job);
 }

@@ -827,8 +827,9 @@ $ratchet$;
 
 create or replace function $schema$.is_resumed(j $schema$.job) returns boolean language sql stable as $ratchet$
   select j.undo is not distinct from 2
-      or (j.waits is not null and (j.failures + j.crashes = 0 or E'#feature\trate-cost' <> all (j.turns)
-                                   or j.metadata #>> '{ratchet:extras,waitedIn}' is not distinct from j.executions::text))
+      or (j.waits is not null and (j.turns is null or E'#feature\trate-cost' <> all (j.turns)
+          or (j.metadata #>> '{ratchet:extras,carried,isForRetry}' is distinct from 'true'
+              and (j.failures + j.crashes = 0 or j.metadata #>> '{ratchet:extras,waitedIn}' is not distinct from j.executions::text))))
 $ratchet$;
 
 create or replace function $schema$.check_node_features() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
