@@ -38,6 +38,7 @@ export {
 export type {
   ClaimedJob,
   ClaimRef,
+  CostCharge,
   ExchangeAnswer,
   ExchangeRequest,
   ForeignRequest,
