@@ -55,6 +55,8 @@ import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobMaker } from '../enqueue/job-maker.js';
 import { isPassed } from '../enqueue/transaction-option.js';
+import { permitsOf } from '../../jobs/rules/permits.js';
+import { decodeTemplate } from '../../jobs/values/stored-payload.js';
 import { keptContext } from './kept-context.js';
 import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
 import { patchedSpec } from './schedule-patch.js';
@@ -430,6 +432,12 @@ export class ScheduleControl {
     // A stored context is not cut without the definition, whose key functions may need any field.
     const hooks = !definition && derivedTags ? undefined : maker.context;
     const context = await keptContext(label, definition, template.payload, whole, hooks);
+    // An invalid cost would otherwise fail each run, long after this call.
+    if (!derivedTags && definition?.limits?.some(({ rateLimit }) => rateLimit?.cost))
+      permitsOf(definition, await decodeTemplate(definition, template.payload), undefined, {
+        tenant,
+        context,
+      });
     const tags =
       definition && !derivedTags
         ? await maker.tagsOf(definition, template.payload, template.tags, { tenant, context })

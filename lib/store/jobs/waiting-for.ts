@@ -135,7 +135,7 @@ function longestDelayOf(facts: WaitingFacts): WaitingForLimit | undefined {
 }
 
 /** Says until when a budget lacks room for the job and for the waiter ahead of the job. Returns undefined if it has room. */
-function lackOf({ budget, cost = 0 }: PermitFacts, { job, now, ahead }: WaitingFacts) {
+function lackOf({ budget, cost: estimate }: PermitFacts, { job, now, ahead }: WaitingFacts) {
   if (!budget || job.isResumed) return undefined;
   const { max, used, durationMs } = budget;
   const nowMs = now.getTime();
@@ -143,9 +143,10 @@ function lackOf({ budget, cost = 0 }: PermitFacts, { job, now, ahead }: WaitingF
   const isQueuedBehind = ahead.includes(budget.waiter?.jobId ?? '');
   const waiter = isQueuedBehind ? budget.waiter : waiterAhead(budget, rank, nowMs, 0);
   // A job that needs nothing of the budget only waits for the jobs before it in its queue.
-  const own = cost > max ? 0 : cost;
-  const sum = own === 0 && !isQueuedBehind ? 0 : roundCost(own + (waiter?.cost ?? 0));
-  if (sum === 0) return undefined;
+  const cost = estimate ?? 0;
+  const needsNothing = estimate === undefined || cost > max;
+  if (needsNothing && !isQueuedBehind) return undefined;
+  const sum = roundCost((needsNothing ? 0 : cost) + (waiter?.cost ?? 0));
   const untilMs =
     waiter && sum > max
       ? (whenCostFits(budget, waiter.cost, nowMs) ?? nowMs) + durationMs

@@ -38,6 +38,8 @@ export interface DeclaredLimit extends LimitNumbers {
   readonly jobs: readonly {
     readonly name: string;
     readonly shared: { readonly key: boolean; readonly rateKey: boolean };
+    /** The `expiresIn` of the job's definition, if the rate has a cost. */
+    readonly expiresInMs?: number;
   }[];
   /**
    * The jobs that wait in the ordered queues of this limit, each with its name. A store may use these rules to queue the
@@ -452,7 +454,9 @@ export function declaredLimits(
       };
       if (!areSameLimit(first.limit, limit))
         throw ratchetError('DUPLICATE_LIMIT', limit.name, first.owner, owner);
-      first.jobs.push({ name: definition.name, shared: sharedKeysOf(definition, limit) });
+      const { name, expiresInMs } = definition;
+      const expiry = limit.rateLimit?.cost && expiresInMs !== undefined && { expiresInMs };
+      first.jobs.push({ name, shared: sharedKeysOf(definition, limit), ...expiry });
       const queue = queueRuleOf(definition);
       if (queue?.limit === limit.name) first.queues.push({ job: definition.name, ...queue });
       found.set(limit.name, first);

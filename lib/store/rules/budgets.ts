@@ -8,11 +8,15 @@
  *    any node, so cheap jobs cannot starve it. A job that is older or more urgent goes first, and can replace the waiter.
  * 3. A job with several budgets waits for them one after another, the narrowest first. So a tenant that has used up its own budget
  *    keeps nothing of a budget that all tenants share.
- * 4. A waiter must be renewed by its own admissions, so a job that no node can run soon blocks nobody.
+ * 4. A waiter must be renewed by its own admissions, so a job that no node can run soon blocks nobody. A pause or a hold that stops
+ *    the waiter, but not the whole budget, ends its share at once.
+ * 5. A job that has expired needs nothing, so that a node can fail it. A job with an estimate of 0 waits like any other, because it may
+ *    report a cost.
  */
 import { claimOrder, type PriorityRank } from '../../jobs/definition/priority.js';
 import { roundCost } from '../../jobs/rules/costs.js';
-import { hasCost, type Permit } from '../../jobs/rules/permits.js';
+import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
+import { hasCost, holdKeyOf, type Permit } from '../../jobs/rules/permits.js';
 import type { CostCorrection } from '../limits/limit-store.js';
 import type { ClaimedJob, CostCharge } from '../queue/exchange.js';
 import type { JobState } from './job-state.js';
@@ -80,9 +84,11 @@ export interface Budget extends Pick<Permit, 'limit' | 'rateKey'>, BudgetWait {
   readonly used: number;
 }
 
-/** A job that competes for budgets. A job that continues after a wait has costs of 0. */
+/** A job that competes for budgets. */
 export interface Spender extends Omit<Waiter, 'cost' | 'checkAtMs'> {
-  readonly needs: readonly { readonly budget: Budget; readonly cost: number }[];
+  /** A need without a cost is free, and never waits. */
+  readonly needs: readonly { readonly budget: Budget; readonly cost: number | undefined }[];
+  readonly expiresAtMs?: number | undefined;
 }
 
 export interface Weighing {
@@ -104,10 +110,10 @@ export function weighCosts(jobs: readonly Spender[], nowMs: number, boostMs: num
   const [started, overdueQueues] = [new Set<string>(), new Set<string>()];
   const full = new Set<string>();
   for (const job of jobs) {
-    if (job.needs.some(({ budget, cost }) => cost > budget.max)) continue;
+    if (job.needs.some(({ budget, cost = 0 }) => cost > budget.max)) continue;
     const needs = job.needs
-      .filter(({ cost }) => cost > 0)
-      .map(({ budget: stored, cost }) => {
+      .filter(({ cost }) => cost !== undefined)
+      .map(({ budget: stored, cost = 0 }) => {
         const budget = changed.get(stored.id) ?? stored;
         const ahead = waiterAhead(budget, job, nowMs, boostMs);
         return { budget, cost, ahead: ahead && !started.has(ahead.jobId) ? ahead : undefined };
@@ -133,7 +139,7 @@ export function weighCosts(jobs: readonly Spender[], nowMs: number, boostMs: num
     spent.set(id, checkAtMs);
     if (lacking.ahead && lacking.ahead.checkAtMs <= nowMs) overdueQueues.add(lacking.ahead.queue);
     for (const { budget, cost, ahead } of needs.slice(0, lackingAt + 1)) {
-      const { needs: _, ...facts } = job;
+      const { needs: _, expiresAtMs: __, ...facts } = job;
       const waiter = ahead || (budget.id === id && !isFirst) ? budget.waiter : { ...facts, cost, checkAtMs };
       const isListed = budget.id !== id || budget.queues.includes(job.queue);
       const others = budget.queues.slice(1 - MAX_SLEEPING_QUEUES);
@@ -172,7 +178,7 @@ function narrowestFirst(one: Budget, other: Budget): number {
 
 function nextCheckMs(
   { budget, cost, ahead }: { budget: Budget; cost: number; ahead: Waiter | undefined },
-  { jobId, queue, sinceMs }: Spender,
+  { jobId, queue, sinceMs, expiresAtMs = Infinity }: Spender,
   nowMs: number,
 ): number {
   const isAlone = !ahead && budget.queues.every((one) => one === queue);
@@ -181,7 +187,7 @@ function nextCheckMs(
   const sleepMs = isNewWaiter ? MIN_SLEEP_MS : isAlone ? MAX_SLEEP_MS : usualMs;
   const afterWaiterMs = ahead && (ahead.checkAtMs > nowMs ? ahead.checkAtMs : nowMs + BEHIND_WAITER_MS);
   const fitsAtMs = whenCostFits(budget, cost + (ahead?.cost ?? 0), nowMs);
-  return Math.min(nowMs + sleepMs, afterWaiterMs ?? Infinity, fitsAtMs ?? Infinity);
+  return Math.min(nowMs + sleepMs, afterWaiterMs ?? Infinity, fitsAtMs ?? Infinity, expiresAtMs + 1);
 }
 
 /** Returns when the budget will have room for the cost, or undefined if it has room now. Above `max`, the budget must be empty. */
@@ -220,6 +226,21 @@ export function isStillWaiting(
   return isDue && now.getTime() < waiterEndMs({ checkAtMs });
 }
 
+/**
+ * Lists the limits and keys whose pause or hold stops a waiter with these permits, but not every job of the budget. The empty key stands
+ * for the whole limit.
+ */
+export function ownStopsOf(
+  permits: readonly Permit[] | undefined,
+  budget: Pick<Permit, 'limit' | 'rateKey'>,
+): Pick<Permit, 'limit' | 'key'>[] {
+  return (permits ?? [])
+    .flatMap((permit) => ['', holdKeyOf(permit)].map((key) => ({ limit: permit.limit, key })))
+    .filter(({ limit, key }) =>
+      limit === budget.limit ? key !== '' && key !== budget.rateKey : limit !== FEATURE_LIMIT,
+    );
+}
+
 /** True if a lower cost may let a job start. The waiter itself may have started, but the jobs behind it may still sleep. */
 export function hasSleepingJobs({ waiter }: Pick<BudgetWait, 'waiter'>, nowMs: number): boolean {
   return waiter !== undefined && nowMs < waiterEndMs(waiter);
@@ -231,8 +252,8 @@ export function waiterEndMs({ checkAtMs }: Pick<Waiter, 'checkAtMs'>): number {
 
 /** Returns what a claim of the job at `nowMs` charges. */
 export function chargesOf({ needs }: Pick<Spender, 'needs'>, nowMs: number): CostCharge[] {
-  const mustFail = needs.some(({ budget, cost }) => cost > budget.max);
-  return needs.map(({ budget: { limit, rateKey, windowMs, max }, cost }) => ({
+  const mustFail = needs.some(({ budget, cost = 0 }) => cost > budget.max);
+  return needs.map(({ budget: { limit, rateKey, windowMs, max }, cost = 0 }) => ({
     limit,
     rateKey,
     cost: mustFail ? 0 : cost,

@@ -4,6 +4,7 @@
  */
 import { FAIR_ROUND_EVERY, type Permit } from '../../jobs/rules/permits.js';
 import type { PriorityRank } from '../../jobs/definition/priority.js';
+import { extrasOf } from '../../jobs/values/job-extras.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../limits/limit-store.js';
 import type { Admissions, Quota } from './admission.js';
 import type { Spender } from './budgets.js';
@@ -33,6 +34,20 @@ export const RESERVE_MS = 1_000;
  * permits to other buckets, or has found a budget that lacks room. The repeat skips the queues that need those permits.
  */
 export const MAX_ROUNDS = 5;
+
+export interface ExpiryFacts {
+  readonly name: string;
+  /** Set once the job has stored a record. */
+  readonly versionMark?: number | undefined;
+  readonly metadata?: string | undefined;
+  readonly scheduledAt: Date;
+  readonly firstDueAt?: Date | undefined;
+}
+
+/** True if the search must know when a job with these quotas expires. A job that is refused is checked again within a second. */
+export function needsExpiry(quotas: readonly Quota[]): boolean {
+  return quotas.some(({ budget }) => budget?.waiter);
+}
 
 export abstract class LimitSearch {
   /** The earliest time at which another search might find more jobs. */
@@ -87,14 +102,30 @@ export abstract class LimitSearch {
       readonly permits: readonly Permit[] | undefined;
       readonly isResumed: boolean;
     },
+    expiry: ExpiryFacts | undefined,
   ): Spender {
     const { permits, isResumed, ...facts } = job;
-    const costOf = (name: string): number =>
-      isResumed ? 0 : (permits?.find(({ limit }) => limit === name)?.cost ?? 0);
+    const expiresAtMs = expiry && this.#expiresAtMs(expiry);
+    const isFree = isResumed || (expiresAtMs ?? Infinity) + 1 <= this.view.now.getTime();
+    const costOf = (name: string): number | undefined =>
+      isFree ? undefined : permits?.find(({ limit }) => limit === name)?.cost;
     return {
       ...facts,
+      expiresAtMs,
       needs: quotas.flatMap(({ budget }) => (budget ? { budget, cost: costOf(budget.limit) } : [])),
     };
+  }
+
+  /** Must not be earlier than the time at which a node fails the job (`expiryOf`). A job with steps does not expire. */
+  #expiresAtMs({ name, versionMark, metadata, scheduledAt, firstDueAt = scheduledAt }: ExpiryFacts): number {
+    if (versionMark) return Infinity;
+    const own = metadata?.includes('expiresInMs') ? extrasOf(JSON.parse(metadata))?.expiresInMs : undefined;
+    const declared = this.asked.limits.find(
+      ({ hasCost, jobs }) => hasCost && jobs.some((job) => job.name === name),
+    );
+    return (
+      firstDueAt.getTime() + (own ?? declared?.jobs.find((job) => job.name === name)?.expiresInMs ?? Infinity)
+    );
   }
 
   /**

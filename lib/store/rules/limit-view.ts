@@ -43,7 +43,7 @@ export abstract class LimitView {
   abstract key(limit: string, key: string): StoredKey;
   /** Returns the job starts that count against the permit's rate, earliest first. */
   protected abstract startsOf(permit: Permit): readonly Start[];
-  /** Returns what is stored for the permit's budget. The waiter is left out unless `isStillWaiting` is true for it. */
+  /** Returns what is stored for the permit's budget. The waiter is left out unless `isStillWaiting` is true for it, and if one of its `ownStopsOf` is in force. */
   protected abstract costsOf(permit: Permit): BudgetWait & { readonly entries: readonly CostEntry[] };
   /** Lists the jobs that hold the permit. `keptUntil` is set for a handler that keeps running after its claim. */
   protected abstract seatsOf(permit: Permit): readonly { jobId: string; keptUntil?: Date | undefined }[];
@@ -98,6 +98,11 @@ export abstract class LimitView {
   longestWindowMs(rate: LimitNumbers['rateLimit'], declared: DeclaredLimit): number {
     const rates = [rate, this.numbersOf(declared).rateLimit, declared.rateLimit];
     return Math.max(...rates.map((one) => one?.durationMs ?? 0));
+  }
+
+  /** True if the key is on hold, or if the key is empty and its limit is paused. */
+  protected isKeyStopped(limit: string, key: string, heldUntilMs = 0): boolean {
+    return heldUntilMs > this.now.getTime() || (key === '' && this.byName.get(limit)?.pausedAt !== undefined);
   }
 
   /** Returns undefined unless the permit's rate has a cost. */

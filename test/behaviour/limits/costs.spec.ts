@@ -195,6 +195,67 @@ describe('cheap jobs do not starve an expensive job', () => {
   });
 });
 
+describe('the first job that waits for a budget', () => {
+  const Model = defineLimit<Ask>('model', { rateLimit: HOURLY });
+  const Cheap = defineJob<Ask>('cheap', { limits: [Model] });
+
+  it.each([
+    ['its enqueue', 'big', undefined, 1_500],
+    ['its definition', 'big', 1_500, undefined],
+    ['its enqueue, in the queue of the other jobs', 'cheap', undefined, 1_500],
+  ])('fails and frees its share when it expires by the option of %s', async (_, name, ofJob, expiresIn) => {
+    const Big = name === 'cheap' ? Cheap : defineJob<Ask>(name, { limits: [Model], expiresIn: ofJob });
+    const { app, scheduler } = await apps.boot({ cheap: [Cheap, () => 0], [name]: [Big, () => 0] });
+    await (await scheduler.enqueue(Cheap, { tokens: 50 })).result();
+    const big = await scheduler.enqueue(Big, { tokens: 90 }, { expiresIn });
+    const cheap = await scheduler.enqueue(Cheap, { tokens: 5 });
+    expect(await tookMs(cheap.result({ timeout: 10_000 }))).toBeLessThan(isVirtualTime() ? 1_700 : 10_000);
+    await expect(big.result()).rejects.toThrow('JOB_EXPIRED');
+    expect(await app.get(RatchetLimits).get(Model)).toMatchObject({ usedCost: 55 });
+  });
+
+  it.each<[string, (limits: RatchetLimits) => Promise<unknown>]>([
+    ['its other limit is paused', (limits) => limits.pause('own')],
+    ['its other limit is on hold', (limits) => limits.hold('own', '1h')],
+    ['its key is paused', (limits) => limits.pause('own', { key: 'a' })],
+  ])('frees its share while %s', async (_, stop) => {
+    const Own = defineLimit<Ask>('own', { concurrency: { limit: 5, key: byKey } });
+    const Big = defineJob<Ask>('big', { limits: [Model, Own] });
+    const { app, scheduler } = await apps.boot({ cheap: [Cheap, () => 0], big: [Big, () => 0] });
+    await (await scheduler.enqueue(Cheap, { tokens: 50 })).result();
+    const big = await scheduler.enqueue(Big, { tokens: 90, key: 'a' });
+    // After its first check, a waiter that holds back nobody is not checked again for a long time.
+    await sleep(1_500);
+    const cheap = await scheduler.enqueue(Cheap, { tokens: 5 });
+    expect(await waitsForBudget(scheduler, cheap)).toMatchObject({ behind: [big.id] });
+    await stop(app.get(RatchetLimits));
+    expect(await tookMs(cheap.result({ timeout: 10_000 }))).toBeLessThan(isVirtualTime() ? 1_100 : 10_000);
+  });
+
+  it('is not starved by jobs with an estimate of 0 that report a cost', async () => {
+    const limits = [defineLimit<Ask>('model', { rateLimit: { max: 100, duration: 400, cost } })];
+    const [Chat, Big] = [defineJob<Ask>('chat', { limits }), defineJob<Ask>('big', { limits })];
+    const { app, scheduler } = await apps.boot({ chat: [Chat, reports], big: [Big, () => 0] });
+    const flooding = new AbortController();
+    const flood = (async () => {
+      for (; !flooding.signal.aborted; await sleep(50))
+        await scheduler.enqueue(Chat, { tokens: 0, actual: 10 });
+    })();
+    await until(async () => ((await app.get(RatchetLimits).get('model')).usedCost ?? 0) >= 20);
+    const big = await scheduler.enqueue(Big, { tokens: 95 });
+    await big.result({ timeout: 10_000 }).finally(() => flooding.abort());
+    await flood;
+  });
+
+  it('can be a job with an estimate of 0, if reports have brought the sum above max', async () => {
+    const { scheduler } = await apps.boot({ cheap: [Cheap, reports] });
+    await (await scheduler.enqueue(Cheap, { tokens: 0, actual: 120 })).result();
+    const job = await scheduler.enqueue(Cheap, { tokens: 0 });
+    await expect(job.result({ timeout: 300 })).rejects.toThrow();
+    expect(await waitsForBudget(scheduler, job)).toMatchObject({ cost: { needed: 0, used: 120 } });
+  });
+});
+
 describe('ctx.reportCost', () => {
   it('frees the rest of the estimate for a waiting job on another node, while the handler still runs', async () => {
     const limits = [defineLimit<Ask>('model', { rateLimit: HOURLY })];
@@ -394,6 +455,17 @@ describe('a workflow with a cost', () => {
     expect(await app.get(RatchetLimits).get(Flow)).toMatchObject({ usedCost: 20 });
   });
 
+  it('waits with the retry of a step beyond expiresIn, because a job with steps does not expire', async () => {
+    const Flow = defineJob<Ask>('flow', { rateLimit: HOURLY, backoff: { type: 'none' }, expiresIn: 1_000 });
+    const flow = (_: Ask, ctx: JobContext): Promise<void> =>
+      ctx.step('model', ({ attempt }) => {
+        if (attempt === 1) throw new Error('overloaded');
+      });
+    const { scheduler } = await apps.boot({ flow: [Flow, flow] });
+    const job = await scheduler.enqueue(Flow, { tokens: 60 });
+    await expect(job.result({ timeout: 2_500 })).rejects.toThrow('RESULT_TIMEOUT');
+  });
+
   it('pays for the retry of a step that a parallel step waits for', async () => {
     const Flow = defineJob<Ask>('flow', { rateLimit: HOURLY, backoff: { type: 'none' } });
     const flow = async (_: Ask, ctx: JobContext): Promise<void> => {
@@ -502,6 +574,13 @@ describe('the cost of a job', () => {
       expect(await app.get(RatchetLimits).get(Chat)).toMatchObject({ usedCost: 15 });
     },
   );
+
+  it('is checked when a schedule is created', async () => {
+    const Chat = defineJob<Ask>('chat', { rateLimit: HOURLY });
+    const { app } = await apps.boot({ chat: [Chat, () => 0] });
+    const schedule = { id: 'daily', job: Chat, payload: { tokens: -1 }, every: '1d' } as const;
+    await expect(app.get(RecurringScheduler).create(schedule)).rejects.toThrow('INVALID_COST');
+  });
 
   it('is that of the last payload after a debounce or a replace', async () => {
     const limits = [defineLimit<Ask>('model', { rateLimit: HOURLY })];

@@ -10,9 +10,7 @@ export const COST_RULES: Rules = {
     const timely = runs.filter(({ fromMs, node }) => facts.faults(fromMs - 5_000, fromMs, node).length === 0);
     for (const run of timely) {
       const { key, cost } = calls[run.no]!.ask;
-      for (const [name, { max, duration }] of cost > 0
-        ? Object.entries(budgetsOf(facts.workload.settings))
-        : []) {
+      for (const [name, { max, duration }] of Object.entries(budgetsOf(facts.workload.settings))) {
         const others = timely.filter(
           (other) => other !== run && (name === 'provider' || calls[other.no]!.ask.key === key),
         );

@@ -41,6 +41,11 @@ export function askProvider(settings: Settings, history: History, node: string):
       await ctx.reportCost(actual);
       ran.report.toMs = history.nowMs;
     };
+    if (habit === 'fails' && no % 2 === 1)
+      return await ctx.step('model', async ({ attempt }) => {
+        await callModel();
+        if (attempt === 1) throw new Error('The model is overloaded.');
+      });
     if (habit !== 'sleeps') await callModel();
     else {
       await ctx.step('model', callModel);

@@ -27,6 +27,7 @@ import {
   isFairRound,
   LimitSearch,
   MAX_ROUNDS,
+  needsExpiry,
   OFFER_MS,
   POLL_MS,
   RECHECK_MS,
@@ -323,15 +324,19 @@ class CandidateSearch extends LimitSearch {
         const first =
           isResumed(job) && goesFirst({ ...due, isOrdered, wasQueueServed: since !== due }, isFair);
         const spender = hasBudget
-          ? this.spenderOf(quotas, {
-              jobId: job.id,
-              claimSeq: state.claimSeq,
-              queue: queue.id,
-              priority: job.priority,
-              sinceMs: since.atMs,
-              permits: state.limits?.turns,
-              isResumed: isResumed(job),
-            })
+          ? this.spenderOf(
+              quotas,
+              {
+                jobId: job.id,
+                claimSeq: state.claimSeq,
+                queue: queue.id,
+                priority: job.priority,
+                sinceMs: since.atMs,
+                permits: state.limits?.turns,
+                isResumed: isResumed(job),
+              },
+              needsExpiry(quotas) ? { ...state, name: job.job.name, metadata: job.job.metadata } : undefined,
+            )
           : undefined;
         found.push({ ...due, job, since, quotas, spender, goesFirst: first, isSuspect: isSuspect(state) });
       }

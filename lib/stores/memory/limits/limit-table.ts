@@ -8,7 +8,7 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
 import type { Start } from '../../../store/rules/admission.js';
-import { isStillWaiting, UNCONFIRMED_MS } from '../../../store/rules/budgets.js';
+import { isStillWaiting, ownStopsOf, UNCONFIRMED_MS } from '../../../store/rules/budgets.js';
 import { LimitView, type StoredKey, type StoredLimit } from '../../../store/rules/limit-view.js';
 import { needsOf, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND } from '../../../store/jobs/waiting-for.js';
@@ -88,7 +88,11 @@ export class LimitTable extends LimitView {
 
   protected costsOf({ limit, rateKey }: Permit) {
     const { entries, waiter, queues } = this.budgets.get(limit, rateKey);
-    const isWaiting = waiter && isStillWaiting(waiter, this.jobs.get(waiter.jobId)?.state, this.now);
+    const job = waiter && this.jobs.get(waiter.jobId)?.state;
+    const isStopped = ownStopsOf(job?.limits?.turns, { limit, rateKey }).some((stop) =>
+      this.isKeyStopped(stop.limit, stop.key, this.holdsMs.get(limitKeyId(stop.limit, stop.key))),
+    );
+    const isWaiting = waiter && !isStopped && isStillWaiting(waiter, job, this.now);
     return { entries, queues, waiter: isWaiting ? waiter : undefined };
   }
 

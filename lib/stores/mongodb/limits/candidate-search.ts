@@ -15,8 +15,15 @@ import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { type Candidate, goesFirst, laterPosition, type Quota } from '../../../store/rules/admission.js';
 import { type Spender, UNCONFIRMED_MS } from '../../../store/rules/budgets.js';
 import { isSuspect } from '../../../store/rules/claims.js';
-import { LimitSearch, POLL_MS, RECHECK_MS, servesWork } from '../../../store/rules/limit-search.js';
-import { ONE_BATCH, readAll } from '../commands.js';
+import {
+  type ExpiryFacts,
+  LimitSearch,
+  needsExpiry,
+  POLL_MS,
+  RECHECK_MS,
+  servesWork,
+} from '../../../store/rules/limit-search.js';
+import { findByIds, ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import { onlyFilter, prioritiesOf, runnableBy } from '../queue/heads.js';
 import { isOrdered, isResumed } from './job-fields.js';
@@ -73,6 +80,7 @@ export class CandidateSearch extends LimitSearch {
   readonly wrongHints = new Set<string>();
   readonly #request: Searcher['request'];
   readonly #nowMs: number;
+  readonly #expiries = new Map<string, ExpiryFacts>();
 
   constructor(
     private readonly database: Database,
@@ -214,6 +222,11 @@ export class CandidateSearch extends LimitSearch {
       return { hint, quotas, count, jobs: isDeep ? undefined : [head] };
     });
     const read = Map.groupBy(await readAll<QueuedJob>(database.jobs, deep), ({ keyQueue }) => keyQueue);
+    await this.#readExpiries(
+      queues.flatMap(({ hint, quotas, jobs = read.get(hint._id) ?? [] }) =>
+        needsExpiry(quotas) ? jobs : [],
+      ),
+    );
     return queues.flatMap(({ hint, quotas, count, jobs = read.get(hint._id) ?? [] }) => {
       if (jobs.length === 0 && hint.isOvertaking) this.#noteWrongHint(hint);
       const startable = jobs.slice(0, count).filter((job) => this.#mayStart(job));
@@ -222,6 +235,14 @@ export class CandidateSearch extends LimitSearch {
         ? [startable.map((job) => ({ ...this.#rank(job, hint, quotas), ...shared }))]
         : [];
     });
+  }
+
+  async #readExpiries(jobs: readonly QueuedJob[]): Promise<void> {
+    const ids = jobs.map(({ _id }) => _id).filter((id) => !this.#expiries.has(id));
+    if (ids.length === 0) return;
+    const projection = { name: 1, versionMark: 1, metadata: 1, scheduledAt: 1, firstDueAt: 1 };
+    for (const job of await findByIds(this.database.jobs, ids, { projection }))
+      this.#expiries.set(job._id, job);
   }
 
   #isDescribed(job: QueuedJob, { stream, turns: permits }: QueueHint): boolean {
@@ -287,7 +308,11 @@ export class CandidateSearch extends LimitSearch {
   #spenderOf(job: QueuedJob, sinceMs: number, quotas: readonly Quota[]): Spender {
     const { _id: jobId, claimSeq, keyQueue: queue, priority, limits } = job;
     const facts = { jobId, claimSeq, queue, priority, sinceMs };
-    return this.spenderOf(quotas, { ...facts, permits: limits?.turns, isResumed: isResumed(job) });
+    return this.spenderOf(
+      quotas,
+      { ...facts, permits: limits?.turns, isResumed: isResumed(job) },
+      this.#expiries.get(jobId),
+    );
   }
 
   #quotasOf({ turns: permits, stream }: QueueHint): Quota[] {

@@ -6,7 +6,7 @@
 import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import { holdKeyOf, type Permit } from '../../../jobs/rules/permits.js';
 import type { Start } from '../../../store/rules/admission.js';
-import { isStillWaiting } from '../../../store/rules/budgets.js';
+import { isStillWaiting, ownStopsOf } from '../../../store/rules/budgets.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { LimitView } from '../../../store/rules/limit-view.js';
 import { findByIds, ONE_BATCH } from '../commands.js';
@@ -115,9 +115,18 @@ export class LimitStates extends LimitView {
       [breaker?.trial?.id ?? [], wait?.waiter?.jobId ?? []].flat(),
     );
     const jobs = new Map((await readHeads(this.database, jobIds)).map((job) => [job._id, job]));
+    const stopsOf = ({ limit, key: rateKey, wait }: LimitKeyDocument) =>
+      wait?.waiter ? ownStopsOf(jobs.get(wait.waiter.jobId)?.limits?.turns, { limit, rateKey }) : [];
+    const asked = new Set(ids);
+    const otherIds = new Set(documents.flatMap(stopsOf).map(limitKeyId)).difference(asked);
+    const others = otherIds.size > 0 ? await findByIds(limitKeysOf(this.database), [...otherIds]) : [];
+    const holdsMs = new Map([...documents, ...others].map(({ _id, heldUntilMs }) => [_id, heldUntilMs]));
     for (const stored of documents) {
       const { waiter, queues = [] } = stored.wait ?? {};
-      const isOver = waiter && !isStillWaiting(waiter, jobs.get(waiter.jobId), this.now);
+      const isStopped = stopsOf(stored).some((stop) =>
+        this.isKeyStopped(stop.limit, stop.key, holdsMs.get(limitKeyId(stop))),
+      );
+      const isOver = waiter && (isStopped || !isStillWaiting(waiter, jobs.get(waiter.jobId), this.now));
       const document = isOver ? { ...stored, wait: { queues } } : stored;
       this.update(document);
       const { breaker } = document;

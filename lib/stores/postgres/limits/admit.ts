@@ -180,6 +180,9 @@ function limitsText(limits: readonly DeclaredLimit[]): string {
 
 function limitsJson(limits: readonly DeclaredLimit[]): object {
   const costs = limits.flatMap(({ name, hasCost }) => (hasCost ? name : []));
+  const expiries = limits
+    .flatMap(({ jobs }) => jobs)
+    .flatMap(({ name, expiresInMs }) => (expiresInMs === undefined ? [] : [[name, expiresInMs] as const]));
   return {
     rules: limits.map(({ name, concurrency, rateLimit }) => ({
       name,
@@ -198,6 +201,7 @@ function limitsJson(limits: readonly DeclaredLimit[]): object {
     hashed_keys: true,
     breakers: scopesOf(limits),
     costs: costs.length > 0 ? costs : undefined,
+    expiries: expiries.length > 0 ? Object.fromEntries(expiries) : undefined,
   };
 }
 

@@ -693,7 +693,15 @@ declare
 begin
   select w.* into waiter from limit_waiter w
    where w.turn = of_turn collate "C" and w.cost <= most and w.check_at + interval '5 seconds' > clock
-     and (select j.status = 3 and j.claim_seq = w.claim_seq and j.scheduled_at <= clock from job j where j.id = w.job_id);
+     and (select j.status = 3 and j.claim_seq = w.claim_seq and j.scheduled_at <= clock and not exists (
+            select from unnest(j.turns, coalesce(j.rate_turns, j.turns)) as t (turn, rate_turn)
+             cross join unnest(array[split_part(t.turn, E'\t', 1) || E'\t',
+                                     case when t.rate_turn = split_part(t.turn, E'\t', 1) || E'\t' then t.turn else t.rate_turn end]) as s (turn)
+             where s.turn not in (of_turn collate "C", split_part(of_turn, E'\t', 1) || E'\t' collate "C")
+               and ((select h.until > clock from limit_hold h where h.turn = s.turn collate "C")
+                    or (select r.paused_at is not null from limit_rule r
+                         where r.name = split_part(s.turn, E'\t', 1) collate "C" and r.name || E'\t' = s.turn collate "C")))
+            from job j where j.id = w.job_id);
   return waiter;
 end
 $ratchet$;
@@ -731,20 +739,25 @@ declare
 begin
   select '{}', '{}', '{}', '{}' into refused_ids, charges, skips, spent;
   for job in
-    select j.id, j.claim_seq, j.line, j.priority, c.since, j.priority + priority_boost(a, c.since) as level, n.*
+    select j.id, j.claim_seq, j.line, j.priority, c.since, j.priority + priority_boost(a, c.since) as level, j.expires_at, n.*
       from unnest(places, sinces) with ordinality as c (place, since, nth)
-     cross join lateral (select j.*, is_resumed(j) as is_free from job j where j.ctid = c.place offset 0) j
+     cross join lateral (
+       select j.*, e.expires_at, is_resumed(j) or (e.expires_at <= a.clock) is true as is_free from job j cross join lateral (
+         -- A job with steps does not expire. The extra millisecond makes sure that the node finds the job expired too.
+         select case when j.version <= 2050000000 then coalesce(j.first_due_at, j.scheduled_at) + interval '1 millisecond'
+                  * (1 + coalesce(j.metadata #>> '{ratchet:extras,expiresInMs}', a.limits -> 'expiries' ->> j.name)::float8) end as expires_at) e
+        where j.ctid = c.place offset 0) j
      cross join lateral (
        select array_agg(n.turn) as turns, array_agg(n.cost) as costs, array_agg(n.most) as mosts, array_agg(n.span_ms) as spans_ms,
-              bool_or(n.cost > n.most) as must_fail,
-              jsonb_agg(jsonb_build_object('turn', n.turn, 'cost', n.cost, 'windowMs', n.window_ms,
+              bool_or(n.cost > n.most) is true as must_fail,
+              jsonb_agg(jsonb_build_object('turn', n.turn, 'cost', coalesce(n.cost, 0), 'windowMs', n.window_ms,
                                            'exceededMax', case when n.cost > n.most then n.most end)) as charges
          from (
            select n.*, greatest(n.span_ms, a.keep_ms[array_position(a.limit_names, split_part(n.turn, E'\t', 1))]) as window_ms from (
-             -- A job that has its id as its rate key is only claimed to get its permits.
+             -- A job that has its id as its rate key is only claimed to get its permits. A need without a cost is free, and never waits.
              select t.turn, permit_rate(a, t.turn) as most, permit_window_ms(a, t.turn) as span_ms,
-                    case when j.is_free or right(t.turn, 36) = j.id::text then 0
-                         else coalesce((j.metadata #>> array['ratchet:extras', 'costs', split_part(t.turn, E'\t', 1)])::numeric, 0) end as cost
+                    case when j.is_free or right(t.turn, 36) = j.id::text then null
+                         else (j.metadata #>> array['ratchet:extras', 'costs', split_part(t.turn, E'\t', 1)])::numeric end as cost
                from unnest(coalesce(j.rate_turns, j.turns)) as t (turn) where a.limits -> 'costs' ? split_part(t.turn, E'\t', 1)
            ) n order by right(n.turn, 1) = E'\t', n.span_ms desc, n.most, n.turn collate "C" offset 0
          ) n) n
@@ -753,7 +766,7 @@ begin
     lacking := null;
     open_needs := '{}';
     for need in 1 .. case when job.must_fail then 0 else cardinality(job.turns) end loop
-      continue when job.costs[need] = 0;
+      continue when job.costs[need] is null;
       no := array_position(turns, job.turns[need]);
       if no is null then
         no := cardinality(turns) + 1;
@@ -777,7 +790,7 @@ begin
       started_ids := started_ids || job.id;
       charges := charges || jsonb_build_object(job.id, jsonb_build_object('mustFail', job.must_fail, 'needs', job.charges));
       for need in 1 .. case when job.must_fail then 0 else cardinality(job.turns) end loop
-        continue when job.costs[need] = 0;
+        continue when job.costs[need] is null;
         no := array_position(turns, job.turns[need]);
         taken[no] := taken[no] + job.costs[need];
       end loop;
@@ -790,6 +803,7 @@ begin
     continue when is_rival or taken[no] > 0;
     if check_ats[no] is null then
       check_ats[no] := least(
+        job.expires_at,
         a.clock + case when not is_ahead and waiter.job_id is distinct from job.id then interval '1 second'
                        when not is_ahead and waiter.lines <@ array[job.line] then interval '30 seconds'
                        else least(greatest((a.clock - job.since) / 10, interval '1 second'), interval '30 seconds') end,
