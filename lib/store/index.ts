@@ -11,7 +11,7 @@ export type { ConnectionCounts, RequestUse, Store, StoreConnection, StoreContext
 export type { EngineEvents } from '../events/engine-events.js';
 export type { JobAttributes } from '../jobs/definition/job-attributes.js';
 export type { WorkflowCounts } from '../jobs/job-filter.js';
-export type { JobPermits, Permit } from '../jobs/rules/permits.js';
+export type { CarriedCosts, JobPermits, Permit } from '../jobs/rules/permits.js';
 export type { JobTemplate, ScheduleDates, ScheduleSpec } from '../jobs/definition/recurrence.js';
 export type { LineLogger } from '../support/logging/line-logger.js';
 export type { ActionLog, LoggedAction } from './operations/action-log.js';

@@ -217,7 +217,7 @@ describe('the first job that waits for a budget', () => {
   it.each<[string, (limits: RatchetLimits) => Promise<unknown>]>([
     ['its other limit is paused', (limits) => limits.pause('own')],
     ['its other limit is on hold', (limits) => limits.hold('own', '1h')],
-    ['its key is paused', (limits) => limits.pause('own', { key: 'a' })],
+    ['its key is on hold', (limits) => limits.hold('own', '1h', { key: 'a' })],
   ])('frees its share while %s', async (_, stop) => {
     const Own = defineLimit<Ask>('own', { concurrency: { limit: 5, key: byKey } });
     const Big = defineJob<Ask>('big', { limits: [Model, Own] });
@@ -464,6 +464,7 @@ describe('a workflow with a cost', () => {
     const { scheduler } = await apps.boot({ flow: [Flow, flow] });
     const job = await scheduler.enqueue(Flow, { tokens: 60 });
     await expect(job.result({ timeout: 2_500 })).rejects.toThrow('RESULT_TIMEOUT');
+    expect(await scheduler.get(job.id)).toMatchObject({ executions: 1 });
   });
 
   it('pays for the retry of a step that a parallel step waits for', async () => {

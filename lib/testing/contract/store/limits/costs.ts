@@ -174,6 +174,26 @@ export function describeCosts({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual([]);
   });
 
+  it('a job gets back what it has carried over a wait, and pays if it has waited for the retry of a step', async (first) => {
+    const costed = await Costed.declare(first, BUDGET);
+    const { scene, limited } = costed;
+    await costed.insert([40]);
+    let job = await limited.admitOne();
+    for (const isForRetry of [true, false]) {
+      const carried = {
+        execution: job.executions,
+        isForRetry,
+        estimates: [{ limit: LIMIT, slotMs: 1, cost: 40 }],
+      };
+      await openWait(scene, job, [{ branch: 'time', delayMs: MINUTE_MS }]);
+      await scene.node.settle(job, { outcome: 'snoozed', steps: 'waits', carried });
+      scene.travel(2 * MINUTE_MS);
+      job = await limited.admitOne();
+      expect(job).toMatchObject({ carried, charges: [{ cost: isForRetry ? 40 : 0 }] });
+      expect(job.metadata).toBe(undefined);
+    }
+  });
+
   it('a job keeps the cost that it was released with, also through a redrive, and only a node that knows costs gets it', async (first) => {
     const costed = await Costed.declare(first, BUDGET);
     const { scene, limited } = costed;
