@@ -165,7 +165,7 @@ export class SettlementMaker implements StepsOutcome {
     private readonly breakers?: BreakerWatch,
     /** Set for a scheduled job with default retries. */
     private readonly deadline?: Deadline,
-    readonly costs: CostReports | undefined = undefined,
+    readonly costs?: CostReports,
   ) {}
 
   get maxRetries(): number {

@@ -125,7 +125,7 @@ export interface StepsOutcome {
   /** True if a limit of the job has a circuit breaker. */
   readonly hasBreaker: boolean;
   /** Set if a rate of the job has a cost. */
-  readonly costs: StepCosts | undefined;
+  readonly costs?: StepCosts | undefined;
   /** Returns the verdict if this trouble lets the step run again without using a retry. */
   excuse(trouble: Trouble, step: FailedStep): Verdict | undefined;
   /** Returns how long to postpone the job if its code does not fit its recorded steps, or undefined if it must fail. */
