@@ -15,7 +15,6 @@ import {
   UseGuards,
 } from '@nestjs/common';
 import { JobScheduler } from 'nestjs-ratchet';
-import { map } from 'rxjs';
 import { Answer, approvalKey, CallModel, type Chat, Decision } from './assistant.jobs.js';
 
 /** A guard can answer with 404, but an `@Sse` method that has awaited something may already have sent 200. */
@@ -51,7 +50,7 @@ export class AssistantController {
 
   @Sse(':id')
   parts(@Param('id') id: string, @Headers('last-event-id') lastEventId?: string) {
-    return this.stream(id, lastEventId);
+    return this.scheduler.stream(id, { lastEventId });
   }
 
   /** The tokens are in the stream of the child job, which the answer starts just after it has emitted the step's name. */
@@ -63,7 +62,7 @@ export class AssistantController {
   ) {
     for await (const _change of this.scheduler.watch(id)) {
       const child = (await this.scheduler.steps(id)).find(({ name }) => name === step)?.child;
-      if (child) return this.stream(child.id, lastEventId);
+      if (child) return this.scheduler.stream(child.id, { lastEventId });
     }
     throw new NotFoundException();
   }
@@ -90,16 +89,5 @@ export class AssistantController {
     if (!last) throw new BadRequestException('This answer has not called the model. Ask again.');
     const fork = await this.scheduler.fork(id, { from: last.name });
     return { id: fork.id };
-  }
-
-  /** A job's error can quote the provider or the database, so the browser does not get it. */
-  private stream(jobId: string, lastEventId: string | undefined) {
-    return this.scheduler
-      .stream(jobId, { lastEventId })
-      .pipe(
-        map((event) =>
-          'error' in event.data ? { ...event, data: { ...event.data, error: undefined } } : event,
-        ),
-      );
   }
 }

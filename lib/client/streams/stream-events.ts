@@ -19,12 +19,13 @@ export interface StreamDrop {
   readonly attempts: readonly number[];
 }
 
-/** The last event, which follows the job's last value. */
+/**
+ * The last event, which follows the job's last value. It does not have the job's error, because streams go to browsers, and an
+ * error can quote a provider or the database.
+ */
 export interface StreamEnd {
   readonly type: 'end';
   readonly status: TerminalJobStatus;
-  /** The first line of the job's error, without the stack trace. */
-  readonly error?: string;
   /** The id of the job's successor, if the handler has called `ctx.continue`. Read that job's stream next. */
   readonly continuedAs?: string;
 }

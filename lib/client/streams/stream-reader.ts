@@ -101,9 +101,8 @@ export class StreamReader {
       if (!job.ended || isBehind) continue;
       if (reaches === 'gap' || (cursor.entryNo === 0 && (await this.#isDeleted())))
         throw ratchetError('STREAM_NOT_KEPT', jobId);
-      const { status, error, continuedAs } = job;
-      const ending = { status: status as TerminalJobStatus, ...defined({ error, continuedAs }) };
-      yield [cursor.event({ type: 'end', ...ending })];
+      const status = job.status as TerminalJobStatus;
+      yield [cursor.event({ type: 'end', status, ...defined({ continuedAs: job.continuedAs }) })];
       return;
     }
   }

@@ -94,7 +94,7 @@ type KeyText<K> = K extends string | number ? `${K}` : 'symbol';
 export type PayloadFault<T, Path extends string = 'payload', Depth extends 1[] = []> = unknown extends T
   ? never
   : Depth['length'] extends 5
-    ? `${Path} holds something that JSON would change`
+    ? `${Path} holds something that JSON would change: if you never pass that, declare the field as unknown`
     : T extends JsonPrimitive
       ? never
       : [KindOf<T>] extends [never]

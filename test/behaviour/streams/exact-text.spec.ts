@@ -58,11 +58,7 @@ describe('a handler that runs again', () => {
     const job = await start();
     const before = await readAll(scheduler, job);
     expect(shown(before)).toEqual(['half', '<failed>']);
-    expect(before[1]?.data).toEqual({
-      type: 'end',
-      status: 'failed',
-      error: '[UNRECOVERABLE] UnrecoverableError: no answer',
-    });
+    expect(before[1]?.data).toEqual({ type: 'end', status: 'failed' });
     isBroken = false;
     await scheduler.redrive(job.id);
     expect(shown(await readAll(scheduler, job, { lastEventId: before[1]?.id }))).toEqual([

@@ -106,7 +106,7 @@ describe.each([
     expect(shown([...first.events(), ...second.events()])).toEqual(['one\n\ndata: 🙂', 'two', '<succeeded>']);
   });
 
-  it('answers 400 to a bad Last-Event-ID, and 404 to an unknown job', async () => {
+  it('answers 400 to a bad Last-Event-ID, and 404 to a malformed job id', async () => {
     const { open } = await serve(() => undefined);
     const [bad, unknown] = [await open({ 'last-event-id': '7' }), await open({}, 'nope')];
     await Promise.all([bad.ended, unknown.ended]);
