@@ -175,10 +175,9 @@ export type LimitOrder = 'none' | 'kept' | 'held';
  * A limit, as a frozen object. `defineLimit` creates a shared limit, and `defineJob` creates a limit that is named
  * after the job.
  *
- * @typeParam Key - Leave this out. It shortens the compiler's error when a job's payload lacks a field of the key.
- * @typeParam Cost - Leave this out too. It does the same for the cost.
+ * @typeParam Key - Leave this out. It shortens the compiler's error when a job's payload lacks a field of the key or the cost.
  */
-export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>, Cost = LimitCost<Payload>> {
+export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>> {
   readonly name: string;
   readonly perTenant?: boolean | undefined;
   readonly concurrency:
@@ -189,7 +188,7 @@ export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>, Cos
         readonly max: number;
         readonly durationMs: number;
         readonly key: Key | undefined;
-        readonly cost?: Cost;
+        readonly cost?: Key;
       }
     | undefined;
   readonly breaker?:

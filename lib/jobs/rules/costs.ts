@@ -5,7 +5,6 @@
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { showComputed, showValue } from '../../errors/wording.js';
-import type { LimitCost } from '../definition/limits.js';
 
 /**
  * Every job with a cost is reserved for this feature (features.ts). Nodes of 0.4.0 lack it, and would count the job as one start
@@ -25,7 +24,7 @@ export function roundCost(cost: number): number {
 export function estimateCost(
   jobName: string,
   limit: string,
-  costOf: LimitCost<unknown>,
+  costOf: (payload: unknown, context: unknown) => unknown,
   payload: unknown,
   context: unknown,
 ): number {

@@ -360,7 +360,10 @@ class DirectContext extends JobContext implements TestJobContext {
       const estimates = (this.#definition.limits ?? []).flatMap(({ name, rateLimit }) =>
         // The option `payload` may be left out, and the estimates are then unknown.
         rateLimit?.cost
-          ? { limit: name, cost: this.payload === undefined ? 0 : rateLimit.cost(this.payload, this.#saved) }
+          ? {
+              limit: name,
+              cost: this.payload === undefined ? 0 : Number(rateLimit.cost(this.payload, this.#saved)),
+            }
           : [],
       );
       reportedLimits(this.name, estimates, limit);
