@@ -153,9 +153,9 @@ export class ClaimGate {
    * schedule, by name, by an older release, or before a deploy changed its limits. A reserved job stays reserved.
    * The job fails if its payload cannot be decoded or a key or cost function throws.
    */
-  async #sendToWait(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
+  async #sendToWait(job: ClaimedJob, definition: JobDefinition, storesPins = true): Promise<Refusal> {
     const { id, claimSeq } = job;
-    const { payloads } = this.parts;
+    const payloads = storesPins ? this.parts.payloads : undefined;
     try {
       const permits = await permitsOfStored(definition, job, () =>
         payloads ? payloads.decode(definition, job) : decodePayload(definition, job),
@@ -174,6 +174,10 @@ export class ClaimGate {
       ]);
       return releasedWith(job, reserveFor([...features], permits));
     } catch (error) {
+      // If a job with a stated key were postponed now, a later debounced job could overtake it without superseding it. So it gets
+      // its permits first, and its execution stores the generated values.
+      if (error instanceof PinsNotStored && statedKeyOf(id, job.permits) !== undefined)
+        return this.#sendToWait(job, definition, false);
       if (error instanceof PinsNotStored)
         return {
           settlement: {

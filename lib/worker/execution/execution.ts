@@ -95,7 +95,7 @@ export class Execution implements Stages, ContextOwner {
     progress.stop();
     context.stream.finish().then(
       () => settle(end),
-      (error: unknown) => settle(end.isFailure ? end : endOfHandler({ error })),
+      (error: unknown) => settle(end.isFailure || !decision.isOpen ? end : endOfHandler({ error })),
     );
   }
 

@@ -421,7 +421,10 @@ export class SettlementMaker implements StepsOutcome {
   #postpone(trouble: Trouble, error: unknown, why: string): Settlement {
     const isKeyFault = isKeyUnavailable(error);
     const delayMs = this.excuse(isKeyFault ? { kind: 'missingKey' } : trouble)?.delayMs;
-    const settlement = delayMs === undefined ? this.failed(error, trouble) : this.snoozed(delayMs);
+    // A claim that is in doubt says nothing about the service behind a breaker.
+    const fail = (): Settlement =>
+      trouble.kind === 'unconfirmed' ? this.#settle(error, trouble, false) : this.failed(error, trouble);
+    const settlement = delayMs === undefined ? fail() : this.snoozed(delayMs);
     // `KeyRing` logs the cause of a missing key.
     if (isKeyFault)
       return {

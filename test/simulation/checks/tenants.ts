@@ -40,6 +40,10 @@ export const TENANT_RULES: Rules = {
   *'a job that removes its tenant keeps itself and its parents, and does not wait for them'(facts) {
     for (const job of facts.jobs.filter(({ definition }) => definition.removesTenant))
       for (const kept of [job, facts.job(job.parentId) ?? job]) {
+        // A parent that has crashed too often cancels its child, whatever the child does.
+        const executions = facts.job(kept.parentId)?.endings.at(-1)?.executions ?? [];
+        const crashes = executions.filter(({ outcome }) => outcome === 'crashed').length;
+        if (crashes > facts.workload.settings.maxCrashRedeliveries) continue;
         const isCanceled = kept.calls.some(({ abort }) => abort?.cause === 'canceled');
         if (isCanceled || (kept.endings.at(-1)?.status ?? 'canceled') === 'canceled')
           yield problem('The job was canceled or deleted.', kept);
