@@ -33,7 +33,8 @@ export function askProvider(settings: Settings, history: History, node: string):
     history.asks.slots.push(slot);
     ctx.defer(() => void (slot.toMs = history.nowMs));
     const callModel = async (): Promise<void> => {
-      const ran: AskRun = { no, node, fromMs: history.nowMs };
+      // A rate counts the start of the handler. A step that is retried begins a round trip after that.
+      const ran: AskRun = { no, node, fromMs: slot.fromMs };
       history.asks.runs.push(ran);
       await sleep(realTime, WORK_MS);
       if (actual === undefined) return;
