@@ -101,6 +101,7 @@ export class JobSteps {
   #wasStartedByOlderCode = false;
   /** True from when the handler gets the error of a failed step or batch, until it starts another step or wait. */
   #hasGivenFailure = false;
+  #isAfterKeptResult = false;
   /** The batches that have failed in that time. An error names only the first of several parallel batches. */
   readonly #failedBatches: string[] = [];
 
@@ -624,8 +625,11 @@ export class JobSteps {
   /** A result that a redrive has kept can follow a newer result. It then starts no stretch, because the stream needs rising numbers. */
   #noteAnswer(record: StepRecord, answerNo: number): void {
     const { stream } = this.parts.context;
-    if (answerNo < this.answerNo && this.records.isOptional(record))
-      return stream?.overtaken(answerNo, this.answerNo);
+    const isKept = this.records.isOptional(record);
+    if (answerNo < this.answerNo && isKept) return stream?.overtaken(answerNo, this.answerNo);
+    // The code that once followed a kept result may now have waited for a parallel step, which the redrive has run again.
+    if (this.#isAfterKeptResult && answerNo > this.answerNo) stream?.overtaken(this.answerNo, answerNo);
+    this.#isAfterKeptResult = isKept;
     this.answerNo = answerNo;
     stream?.answered(answerNo);
   }

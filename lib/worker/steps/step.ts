@@ -77,7 +77,7 @@ export interface StepsStream {
   drop(step: string): void;
   /** Called just before the handler receives the result with this number. */
   answered(answerNo: number): void;
-  /** Called instead of `answered` if the handler has already received the newer result `byNo`, and stays in that stretch. */
+  /** Says that the code after a result that a redrive has kept may follow the newer result `byNo` this time. */
   overtaken(answerNo: number, byNo: number): void;
   /** Notes that the handler's own values are complete, because the handler has begun to wait. */
   seal(): void;

@@ -19,6 +19,8 @@ export class EarlierValues {
   #lastStretch = -1;
   /** The number of the handler's kept values that the replay has not repeated yet. */
   #unrepeatedCount = 0;
+  /** The last result after which the replay has repeated a value. */
+  lastRepeatNo: number | undefined;
 
   /** @param records - Undefined if the job has no steps, so that its handler starts over. */
   constructor(all: Iterable<StreamAttempt>, records: JobRecords | undefined) {
@@ -64,6 +66,7 @@ export class EarlierValues {
     if (!this.#answerNos.has(answerNo)) return false;
     if (answerNo > this.#lastStretch && !(isRepeating && this.#unrepeatedCount > 0)) return false;
     this.#unrepeatedCount -= 1;
+    this.lastRepeatNo = answerNo;
     return true;
   }
 }

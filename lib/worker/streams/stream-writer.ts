@@ -124,7 +124,8 @@ export class StreamWriter implements StepsStream {
   /** The code after the older result emits its values again, as a part of the newer stretch. */
   overtaken(answerNo: number, byNo: number): void {
     const stretch = this.#attempts.get(answerNo);
-    if (!stretch || this.#earlier?.hasStretch(byNo)) return;
+    if (!stretch || stretch.no >= this.#firstOwnNo) return;
+    if (this.#earlier?.hasStretch(byNo) || this.#earlier?.lastRepeatNo === answerNo) return;
     this.#earlier?.forget(stretch);
     this.drop(answerNo);
   }
