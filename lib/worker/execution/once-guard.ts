@@ -4,6 +4,9 @@
  * handler's own `ctx.snooze` allow another start.
  */
 import { ratchetError } from '../../errors/catalogue.js';
+import { isOutage } from '../../store/faults/store-fault.js';
+import { realTime } from '../../support/timing/clock.js';
+import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import { NOTES, STARTED, type StepRecord } from '../../store/steps/step-store.js';
@@ -75,14 +78,27 @@ export class OnceGuard {
     const { job, steps, isOver } = this.parts;
     const claim = { id: job.id, claimSeq: job.claimSeq };
     const small = await steps.journal.load(claim, isOver);
-    const records: readonly StepRecord[] | typeof LOST =
-      small === 'large' ? ((await steps.store.loadPage(claim, undefined))?.records ?? LOST) : small;
+    const records = small === 'large' ? await this.#loadFirstPage() : small;
     if (records === LOST) throw new MarkUnconfirmed();
     const names = records.map(({ name }) => name);
     if (names.some((name) => name !== STARTED && name !== NOTES.redriven))
       throw ratchetError('STEPS_UNSUPPORTED', 'A job with recorded steps', NO_STEPS_AT_MOST_ONCE);
     this.#isRedriven = names.includes(NOTES.redriven);
     if (names.includes(STARTED) && !this.#isRedriven) throw unknownOutcomeOf(job);
+  }
+
+  /** Like the journal's requests, this read is repeated during an outage, because an error would end the job for good. */
+  async #loadFirstPage(): Promise<readonly StepRecord[] | typeof LOST> {
+    const { job, steps, isOver } = this.parts;
+    const claim = { id: job.id, claimSeq: job.claimSeq };
+    const page = await retry(
+      async () => (isOver() ? undefined : await steps.store.loadPage(claim, undefined)),
+      {
+        clock: realTime,
+        delayMs: (error, failures) => (isOutage(error) ? faultDelayMs(failures) : undefined),
+      },
+    );
+    return page?.records ?? LOST;
   }
 
   async #write(write: JobWrite['write']): Promise<void> {
