@@ -196,7 +196,7 @@ export class RatchetTester {
    *
    * A chunk that is not full runs when no other job is due. If `within` allows it, the chunk first waits for its `wait`.
    *
-   * The clock stands still while a handler runs, until a handler or step has exceeded its `timeout` in real time, and has
+   * The clock does not advance while a handler runs, until a handler or step has exceeded its `timeout` in real time, and has
    * run for at least a second. To let a long timeout expire at once, use `runNext` and `advance`.
    *
    * @returns The executions in the order in which they ran. The array is empty if no job was due.

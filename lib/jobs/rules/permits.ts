@@ -53,7 +53,7 @@ export interface JobPermits {
   readonly carried?: CarriedCosts;
 }
 
-/** What an execution that ends with a wait passes on to the next one. */
+/** The costs that an execution passes on to the next one when it ends with a wait. */
 export interface CarriedCosts {
   /** The number of the execution that has waited. */
   readonly execution: number;

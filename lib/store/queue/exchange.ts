@@ -234,7 +234,7 @@ export interface ExchangeAnswer {
 /** For up to this many new jobs, only one node claims immediately, and that node tries a cheaper claim. */
 export const FEW_JOBS = 4;
 
-/** What an admission has charged for one job under a rate with a cost. */
+/** The cost that an admission has charged for one job under one rate. */
 export interface CostCharge extends Pick<Permit, 'limit' | 'rateKey'> {
   /** 0 for a job that continues after a wait, and for a job that must fail because one of its costs is above `max`. */
   readonly cost: number;

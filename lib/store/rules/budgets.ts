@@ -66,7 +66,7 @@ export interface Waiter {
   readonly checkAtMs: number;
 }
 
-/** What a store keeps for a budget besides its entries. */
+/** The stored state of a budget, apart from its entries. */
 export interface BudgetWait {
   readonly waiter?: Waiter | undefined;
   /** The key queues that have most recently been postponed for this budget. */

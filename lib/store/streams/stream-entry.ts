@@ -1,6 +1,6 @@
 /** Declares one entry of a job's stream, for `StreamStore` and for the insert of a fork. entries.ts has the format of its texts. */
 
-/** What one job has emitted between two writes. A store reads neither `changes` nor `values`, and keeps both exactly. */
+/** The output of one job between two writes. A store reads neither `changes` nor `values`, and keeps both exactly. */
 export interface StreamEntry {
   /** The position in the stream. The numbers start at 1, and have no gaps. */
   readonly no: number;

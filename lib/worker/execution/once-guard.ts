@@ -87,7 +87,7 @@ export class OnceGuard {
     if (names.includes(STARTED) && !this.#isRedriven) throw unknownOutcomeOf(job);
   }
 
-  /** Like the journal's requests, this read is repeated during an outage, because an error would end the job for good. */
+  /** Like the journal's requests, this read is repeated during an outage, because an error would fail the job permanently. */
   async #loadFirstPage(): Promise<readonly StepRecord[] | typeof LOST> {
     const { job, steps, isOver } = this.parts;
     const claim = { id: job.id, claimSeq: job.claimSeq };

@@ -69,7 +69,7 @@ export interface StepScope extends TransactionUser {
   hasThrown?: true;
 }
 
-/** What steps need from the job's stream. */
+/** The methods of the job's stream that steps call. */
 export interface StepsStream {
   /** Returns the error of a value that this step, or by default the handler's own code, could not emit. */
   faultOf(step?: string): Error | undefined;
@@ -112,7 +112,7 @@ export interface StepsLog extends JobWarnings {
   debug(line: string): void;
 }
 
-/** What the retries of steps need from the job's rates with a cost. */
+/** Lets the retry of a step pay into the job's rates with a cost. */
 export interface StepCosts {
   /** True if the execution has not paid the job's estimate, because it continues after a wait. */
   readonly isFree: boolean;

@@ -22,7 +22,7 @@ const OUTAGE_AFTER_MS = 1_000;
 
 type Written = undefined | typeof LOST;
 
-/** What the entry queues of one node share. */
+/** The state that the entry queues of one node share. */
 export class NodeStreams {
   bufferedLength = 0;
   readonly #due = new Set<EntryQueue>();
