@@ -160,7 +160,7 @@ function stateOf(record: StepInfo, { job, records }: Sources): TimelineEntry['st
 }
 
 function undoOf({ value, beganAt }: StepInfo, { job, records, redaction }: Sources): TimelineEntry {
-  const undone = records.find(({ name }) => name === NOTES.undone);
+  const undone = records.find(({ name }) => name === NOTES.undone || name === NOTES.undoneForCancel);
   const { error } = value as { error?: string };
   return {
     kind: 'undo',

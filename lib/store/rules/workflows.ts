@@ -91,7 +91,8 @@ export function owesUndo(records: Records): boolean {
 
 /** True if the job has finished an undo that had compensations to run. */
 export function isUndone(records: Records): boolean {
-  return hasNote(records, NOTES.undone) && firstCompensated(records) < Infinity;
+  const hasFinished = hasNote(records, NOTES.undone) || hasNote(records, NOTES.undoneForCancel);
+  return hasFinished && firstCompensated(records) < Infinity;
 }
 
 /** True if a redrive runs steps again that were undone. */

@@ -19,8 +19,13 @@ export const NOTES = {
    * `{ error }`. The store saves this entry in the same write that starts the compensations.
    */
   undo: '@undo',
-  /** Notes that all compensations of the job have run. */
+  /** Notes that all compensations of a failed job have run, so that a redrive starts over. */
   undone: '@undone',
+  /**
+   * Notes that all compensations of a canceled job have run. The job can still reach the dead letter, if its node crashes before
+   * the outcome is recorded. A redrive must then end the job as canceled, so this note does not let the job start over.
+   */
+  undoneForCancel: '@undone for cancel',
   /**
    * Records that the job was redriven from the dead letter. The redrive writes this record, and the next execution
    * deletes it.

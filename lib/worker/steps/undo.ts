@@ -144,7 +144,8 @@ export class Undo {
     if (missing !== undefined) return this.#endWithout(missing);
     const failure = await this.#compensateAll();
     if (failure) return failure;
-    await this.#write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
+    const note = 'error' in cause ? NOTES.undone : NOTES.undoneForCancel;
+    await this.#write({ records: [{ ...records.begin(note, 'note'), state: 'succeeded' }] });
     return 'error' in cause
       ? { left: 'failed', text: cause.error }
       : { left: 'canceled', reason: records.cancelNote?.reason, supersededBy: cause.supersededBy };

@@ -40,7 +40,8 @@ export const hasWorkToUndo = (schema: string, jobId: string): string =>
 
 /** Returns an SQL condition that is true if the job has finished an undo that had compensations to run. */
 export const isUndone = (schema: string, jobId: string): string =>
-  `(${hasNote(schema, jobId, NOTES.undone)} and ${firstCompensated(schema, jobId)} is not null)`;
+  `(${hasRecord(schema, jobId, `r.name in ('${NOTES.undone}', '${NOTES.undoneForCancel}')`)}
+    and ${firstCompensated(schema, jobId)} is not null)`;
 
 /** Returns an SQL condition that is true if a failed job has compensations that have not run. */
 export const owesUndo = (schema: string, jobId: string): string =>
