@@ -65,6 +65,8 @@ export interface ChunkMember {
   noteAbort(): boolean;
   /** Makes the call wait until the job has invoked the handler, or until `calling` has settled without that. */
   joinLate(calling: Promise<unknown>): void;
+  /** Calls `listener` if the call has to wait for jobs that join late. The promise resolves when they have joined. */
+  whenDelayed(listener: (othersJoined: Promise<unknown>) => void): void;
   /** Notes that the job has failed permanently. */
   noteFailed?(): void;
 }

@@ -33,8 +33,9 @@ export class ChunkCall {
   readonly #wanted = new Set<ClaimedJob>();
   /** The array that the handler receives. The handler may sort or empty it. */
   readonly #items: ChunkItem[] = [];
-  /** For each job with `atMostOnce`, resolves when the job has stored its mark and joined, or will never join. */
+  /** For each job that first stores a mark or continues a stream, resolves when the job has joined, or will never join. */
   readonly #joining: Promise<unknown>[] = [];
+  readonly #delayListeners: ((othersJoined: Promise<unknown>) => void)[] = [];
   #standIns = 0;
   #hasEnded = false;
   #hasExplainedFailure = false;
@@ -60,7 +61,14 @@ export class ChunkCall {
       definition,
       owner,
       chunk,
-      member: { payload, isFirst: this.#standIns === 1, noteAbort, noteFailed, joinLate },
+      member: {
+        payload,
+        isFirst: this.#standIns === 1,
+        noteAbort,
+        noteFailed,
+        joinLate,
+        whenDelayed: (listener) => void this.#delayListeners.push(listener),
+      },
       invoke: (_, context) => {
         this.#wanted.add(job);
         const outcome = this.join(payload, context);
@@ -94,8 +102,11 @@ export class ChunkCall {
    * @param onCalled - Is told at least once that the handler has been called, or will never be called.
    */
   start(hooks: JobContextOptions | undefined, onCalled = (): void => undefined): void {
-    if (this.#joining.length > 0)
-      return void Promise.allSettled(this.#joining.splice(0)).then(() => this.start(hooks, onCalled));
+    if (this.#joining.length > 0) {
+      const joined = Promise.allSettled(this.#joining.splice(0));
+      for (const listener of this.#delayListeners) listener(joined);
+      return void joined.then(() => this.start(hooks, onCalled));
+    }
     if (this.#participants.length === 0) return onCalled();
     const context = this.#newContext();
     const saved = hooks && sharedPart(this.#participants.map(({ item }) => item.context));

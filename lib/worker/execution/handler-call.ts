@@ -61,6 +61,9 @@ export class HandlerCall {
    */
   #state: 'waiting' | 'preparing' | 'called' | 'ended' = 'waiting';
   #onCalled: (() => void) | undefined;
+  /** The number of waits for Ratchet's own requests that delay the handler now. */
+  #delays = 0;
+  #delayEndedMs: number | undefined;
 
   constructor(private readonly parts: CallParts) {}
 
@@ -79,6 +82,11 @@ export class HandlerCall {
 
   get hasEnded(): boolean {
     return this.#state === 'ended';
+  }
+
+  /** When the timeout has last started anew, because a request of Ratchet had delayed the call. The timeout rests meanwhile. */
+  get restartedMs(): number | undefined {
+    return this.#delays > 0 ? this.parts.clock.monotonicMs() : this.#delayEndedMs;
   }
 
   /** Calls `listener` when a pending handler has been called, or will never be called. */
@@ -100,8 +108,9 @@ export class HandlerCall {
     // The hooks see the stored payload until it is decoded.
     if (hooks) context.payload = job.payload;
     const preparing = once ? once.check().then(() => this.#openStream(runner)) : this.#openStream(runner);
+    handler.member?.whenDelayed((othersJoined) => void this.#delayedBy(othersJoined));
     if (!preparing) return this.#restoreContext(runner);
-    const calling = preparing.then(() => this.#restoreContext(runner));
+    const calling = this.#delayedBy(preparing).then(() => this.#restoreContext(runner));
     handler.member?.joinLate(calling);
     return calling;
   }
@@ -156,7 +165,16 @@ export class HandlerCall {
 
   #mark(runner: Runner, payload: unknown): Promise<unknown> {
     const { once } = this.parts;
-    return once ? once.mark().then(() => this.#invoke(runner, payload)) : this.#invoke(runner, payload);
+    if (!once) return this.#invoke(runner, payload);
+    return this.#delayedBy(once.mark()).then(() => this.#invoke(runner, payload));
+  }
+
+  #delayedBy(request: Promise<unknown>): Promise<unknown> {
+    this.#delays += 1;
+    return request.finally(() => {
+      this.#delays -= 1;
+      this.#delayEndedMs = this.parts.clock.monotonicMs();
+    });
   }
 
   #invoke(runner: Runner, payload: unknown): Promise<unknown> {

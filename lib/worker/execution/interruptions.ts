@@ -60,10 +60,10 @@ export class Interruptions {
 
   /** When the handler's code outside its steps times out. */
   get deadline(): Date | undefined {
-    const { timeoutMs = 0, runner } = this.parts;
+    const { timeoutMs = 0 } = this.parts;
     if (!this.#started) return undefined;
     const { dateMs, monotonicMs } = this.#started;
-    return new Date(dateMs + (runner.steps?.clocks.restartedMs ?? monotonicMs) - monotonicMs + timeoutMs);
+    return new Date(dateMs + (this.#restartedMs() ?? monotonicMs) - monotonicMs + timeoutMs);
   }
 
   /** The timeout of the code that is running now, which is a step or else the handler. Infinity if there is none. */
@@ -74,7 +74,7 @@ export class Interruptions {
   }
 
   startTimeout(): void {
-    const { timeoutMs, clock, handler, runner, once, retryDeadline, log } = this.parts;
+    const { timeoutMs, clock, handler, runner, retryDeadline, log } = this.parts;
     if (timeoutMs === undefined) return;
     this.#started = { dateMs: clock.now().getTime(), monotonicMs: clock.monotonicMs() };
     this.#unwatch = watchTimeout(clock, timeoutMs, {
@@ -84,10 +84,16 @@ export class Interruptions {
         // A timeout is recorded synchronously, so the schedule is read in advance.
         return retryDeadline?.read();
       },
-      restartedMs: () => runner.steps?.clocks.restartedMs,
-      takeHeldUpMs: () => once?.heldUp.take() ?? runner.steps?.clocks.takeHeldUpMs() ?? 0,
+      restartedMs: () => this.#restartedMs(),
+      takeHeldUpMs: () => runner.steps?.clocks.takeHeldUpMs() ?? 0,
       onExpired: () => this.#timeOut(timeoutMs),
     });
+  }
+
+  /** Steps run only after the call, so their time is the later one. */
+  #restartedMs(): number | undefined {
+    const { runner, call } = this.parts;
+    return runner.steps?.clocks.restartedMs ?? call.restartedMs;
   }
 
   /** Called when the handler has ended, so that it can neither time out nor hang. */

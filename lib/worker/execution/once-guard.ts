@@ -10,7 +10,6 @@ import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { noteRecord } from '../../store/rules/workflows.js';
 import { NOTES, STARTED, type StepRecord } from '../../store/steps/step-store.js';
-import { HeldUpTime } from '../steps/held-up-time.js';
 import { type JobWrite, LOST } from '../steps/journal.js';
 import type { NodeSteps } from '../steps/node-steps.js';
 
@@ -30,8 +29,6 @@ export interface OnceParts {
 }
 
 export class OnceGuard {
-  /** The time for which the handler has waited for the database, which does not count against its timeout. */
-  readonly heldUp = new HeldUpTime();
   #checking: Promise<void> | undefined;
   #marking: Promise<void> | undefined;
   #isRedriven = false;
@@ -41,7 +38,7 @@ export class OnceGuard {
 
   /** Rejects with `OUTCOME_UNKNOWN` if the handler has been started before. */
   check(): Promise<void> {
-    return (this.#checking ??= this.parts.hasRecords ? this.#timed(this.#load()) : Promise.resolve());
+    return (this.#checking ??= this.parts.hasRecords ? this.#load() : Promise.resolve());
   }
 
   /** Runs `check`, and commits the mark. Further calls send nothing. */
@@ -50,7 +47,7 @@ export class OnceGuard {
       if (this.parts.isOver()) throw new MarkUnconfirmed();
       this.#state = 'marked';
       const forget = this.#isRedriven ? [NOTES.redriven] : [];
-      await this.#timed(this.#write({ records: [noteRecord(STARTED)], forget }));
+      await this.#write({ records: [noteRecord(STARTED)], forget });
     }));
   }
 
@@ -105,11 +102,6 @@ export class OnceGuard {
     const { job, steps, isOver } = this.parts;
     const answer = await steps.journal.write({ id: job.id, claimSeq: job.claimSeq, write }, isOver);
     if (answer === LOST) throw new MarkUnconfirmed();
-  }
-
-  #timed(request: Promise<void>): Promise<void> {
-    this.heldUp.set(true);
-    return request.finally(() => this.heldUp.set(false));
   }
 }
 

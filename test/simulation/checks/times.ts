@@ -57,13 +57,11 @@ export const TIME_RULES: Rules = {
     for (const [call, job] of facts.calls) {
       const { timeoutMs = Infinity, restoreMs = 0, parts, isTransactional } = job.definition;
       const { fromMs, ranMs } = longestOwnRunOf(call);
-      // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, a
-      // stream is continued, or the context is restored.
+      // The time limit begins before a replay loads its steps, a transaction is begun, a generated default is stored, or
+      // the context is restored.
       const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
       // A request may wait for an earlier one, and each takes the latency there and back.
-      const continuesStream = job.definition.emits === true && call !== job.calls[0];
-      const requests = Number(has(job.definition, 'generatesDefault')) + (continuesStream ? 2 : 0);
-      const storeMs = requests * 4 * facts.workload.settings.latencyMs;
+      const storeMs = has(job.definition, 'generatesDefault') ? 4 * facts.workload.settings.latencyMs : 0;
       const hasKnownStart =
         restoreMs + storeMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
       if (
