@@ -157,6 +157,8 @@ export interface Candidate extends DueJob {
   readonly quotas: readonly Quota[];
   /** Set if the job has a rate with a cost. */
   readonly spender?: Spender | undefined;
+  /** Only for the job of a rival: the priority that the trials of that rival share. */
+  readonly trialPriority?: PriorityRank | undefined;
 }
 
 /**
@@ -203,6 +205,8 @@ export interface Admissions<Job> {
   readonly leftTo: readonly Job[];
   /** Undefined if no job has a rate with a cost. */
   readonly weighing: Weighing | undefined;
+  /** The priority that this bucket's trials share, if it has any. */
+  readonly trialPriority: PriorityRank | undefined;
 }
 
 export function chooseAdmissions<Job extends Candidate>(
@@ -220,16 +224,16 @@ export function chooseAdmissions<Job extends Candidate>(
   const trialPriority = PRIORITY_RANKS.findLast((rank) =>
     heads.some((job) => job.priority === rank && wouldBeTrial(job)),
   );
-  const positioned = (job: Job, { atMs, id }: Position): DueJob => {
-    if (wouldBeTrial(job)) return { ...job, atMs, id, priority: trialPriority ?? job.priority };
+  const positioned = (job: Job, { atMs, id }: Position, ofTrials = trialPriority): DueJob => {
+    if (wouldBeTrial(job)) return { ...job, atMs, id, priority: ofTrials ?? job.priority };
     return job.goesFirst ? { ...job, atMs: firstMs.get(job.priority) ?? atMs, id: '' } : { ...job, atMs, id };
   };
   const level = ({ priority, atMs }: DueJob): number =>
     claimOrder(priority, nowMs - atMs, request.priorityBoostMs);
   const inClaimOrder = (a: DueJob, b: DueJob): number => level(b) - level(a) || byPosition(a, b);
-  const inFairOrder = (jobs: readonly Job[]): Job[] =>
+  const inFairOrder = (jobs: readonly Job[], ofTrials?: PriorityRank): Job[] =>
     jobs
-      .map((job) => ({ job, position: positioned(job, job.since) }))
+      .map((job) => ({ job, position: positioned(job, job.since, ofTrials) }))
       .sort(
         (a, b) =>
           inClaimOrder(a.position, b.position) ||
@@ -248,10 +252,13 @@ export function chooseAdmissions<Job extends Candidate>(
   const spenders = permitted.flatMap(({ spender }) => spender ?? []);
   const weighing = spenders.length > 0 ? weighCosts(spenders, nowMs, request.priorityBoostMs) : undefined;
   const own = weighing ? permitted.filter(({ id }) => !weighing.refused.has(id)) : permitted;
-  const outranked = findLosers(
-    rivals.length > 0 ? inFairOrder([...own, ...rivals]) : [],
-    (job) => job.quotas,
+  // Each bucket must rank these jobs alike, or two buckets would leave a permit to each other. So the priority of the trials
+  // comes only from the jobs that both buckets see.
+  const contest = rivals.length > 0 ? [...own, ...rivals] : [];
+  const sharedPriority = PRIORITY_RANKS.findLast((rank) =>
+    contest.some((job) => wouldBeTrial(job) && (job.trialPriority ?? trialPriority) === rank),
   );
+  const outranked = findLosers(inFairOrder(contest, sharedPriority), (job) => job.quotas);
   const leftPermits = new Set(own.flatMap((job) => outranked.get(job) ?? []));
   const winners = own.filter((job) => !outranked.has(job));
 
@@ -280,6 +287,7 @@ export function chooseAdmissions<Job extends Candidate>(
     cutOff: cut >= 0,
     hadPermits: winners.length > 0,
     weighing,
+    trialPriority,
     leftPermits,
     leftTo: rivals.filter((job) => !outranked.has(job) && job.quotas.some(({ id }) => leftPermits.has(id))),
   };

@@ -13,7 +13,7 @@ import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
 import { Stage } from '../../support/testing/limited-jobs.js';
-import { sleep } from '../../support/time.js';
+import { isVirtualTime, nowMs, sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { byKey, work, type Work } from './support.js';
 
@@ -387,6 +387,32 @@ describe('a breaker on a real node', () => {
     const handle = await scheduler.enqueue(Rows, { key: 'good', no: 0 }, { priority: 'low', lane });
     const callsBefore = calls;
     expect(await handle.result()).toBeLessThanOrEqual(callsBefore + 6);
+  });
+
+  it('does not let two lanes leave a shared permit to each other while both have a possible trial', async () => {
+    const Shared = defineLimit('shared', { rateLimit: { max: 1, duration: '1s' } });
+    const Rows = defineJob<Work>('rows', { ...quick, maxRetries: 0, limits: [Shared] });
+    const Plain = defineJob('plain', { limits: [Shared] });
+    const started = deferred<string>();
+    const { app, scheduler } = await apps.boot(
+      {
+        rows: [Rows, ({ key }: Work) => (key === 'bad' ? down() : started.resolve(key))],
+        plain: [Plain, () => started.resolve('plain')],
+      },
+      { lanes: { other: {} } },
+    );
+    const limits = app.get(RatchetLimits);
+    await scheduler.enqueue(Rows, { key: 'bad', no: 0 });
+    await until(async () => (await limits.get('rows')).breaker?.state === 'half-open');
+    await limits.hold(Shared, '2s');
+    await scheduler.enqueue(Rows, { key: 'oldest', no: 0 }, { priority: 'lowest', lane: 'other' });
+    await scheduler.enqueue(Plain, undefined, { delay: 100 });
+    await scheduler.enqueue(Rows, { key: 'newest', no: 0 }, { delay: 200 });
+    await until(async () => !(await limits.get(Shared)).heldUntil);
+    const freedMs = nowMs();
+    expect(await started.promise).toBe('plain');
+    // A permit that is left to another lane stays unused for 1.25 s.
+    if (isVirtualTime()) expect(nowMs() - freedMs).toBeLessThan(1_000);
   });
 
   it('does not keep an urgent job waiting because the trial has a low priority', async () => {

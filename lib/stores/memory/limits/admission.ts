@@ -178,8 +178,10 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
   const found = new Map<string, QueuedCandidate>();
   for (const { members, slots } of groupRivals(rivals)) {
     const request = { ...members[0].request, want: slots, wantAhead: 0, suspect: true, alone: false };
-    for (const { job } of new CandidateSearch(data, request, now).choose(() => []).chosen)
-      if (!canRunJob(data, own.request, job.job)) found.set(job.id, { ...job, rivals: members });
+    const { chosen, trialPriority } = new CandidateSearch(data, request, now).choose(() => []);
+    for (const { job } of chosen)
+      if (!canRunJob(data, own.request, job.job))
+        found.set(job.id, { ...job, trialPriority, rivals: members });
   }
   return [...found.values()];
 }

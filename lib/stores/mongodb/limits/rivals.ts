@@ -57,8 +57,8 @@ export async function findRivalJobs(
       if (queues.length === 0) break;
       const unlimited = await readUnlimited(database, request, slots, states.now);
       if (!unlimited) continue;
-      for (const { job } of chooseAdmissions(request, { nowMs, queues, unlimited, rivals: [] }).chosen)
-        found.set(job.id, { ...job, rivalIds });
+      const { chosen, trialPriority } = chooseAdmissions(request, { nowMs, queues, unlimited, rivals: [] });
+      for (const { job } of chosen) found.set(job.id, { ...job, trialPriority, rivalIds });
       break;
     }
   }

@@ -158,8 +158,9 @@ create table if not exists "ratchet".limit_waiter (
   constraint limit_waiter_pkey primary key (turn)
 ) with (fillfactor = 70);
 
--- These steps of an admission get further results. Nodes only call "admit".
-drop function if exists "ratchet".choose_in_fair_order("ratchet".admission_state, boolean), "ratchet".claim_in_fair_order("ratchet".admission_state);
+-- These steps of an admission get other arguments or results. Nodes only call "admit".
+drop function if exists "ratchet".choose_in_fair_order("ratchet".admission_state, boolean), "ratchet".claim_in_fair_order("ratchet".admission_state),
+  "ratchet".rank_against_rivals("ratchet".admission_state, jsonb, uuid[], jsonb, smallint);
 
 -- <changed functions and views>
 

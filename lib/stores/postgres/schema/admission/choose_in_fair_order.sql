@@ -165,8 +165,8 @@ begin
   ),
   contest as materialized (
     select r.* from rank_against_rivals(
-      a, (select jsonb_agg(c) from (select id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns from candidates) c),
-      array(select id from crowded) || (select refused_ids from weighed), (select room from rated), (select max(l.priority) from open_queues l where l.is_trial)) r
+      a, (select jsonb_agg(c) from (select id, priority, scheduled_at, since, fair_at, fair_level, goes_first, is_trial, turns, rate_turns from candidates) c),
+      array(select id from crowded) || (select refused_ids from weighed), (select room from rated)) r
      where a.has_rivals
   ),
   refused as materialized (
