@@ -5,9 +5,9 @@ import { type Facts, type Job, problem, type Rules } from './facts.js';
 export const HUNG_HANDLER_RULES: Rules = {
   *"a node takes no job of a name while hung handlers of that name hold half of a lane's slots"(facts) {
     for (const [call, job] of facts.calls) {
-      const { parts, restoreMs } = job.definition;
+      const { parts, restoreMs, emits } = job.definition;
       // A handler can be called long after its job has taken the slot. Then only the claim shows when that was.
-      const mayBeLate = !facts.isVirtual || parts || restoreMs;
+      const mayBeLate = !facts.isVirtual || parts || restoreMs || (emits && call !== job.calls[0]);
       const takenMs = (mayBeLate ? facts.claimedAfterMs(call) : call.fromMs) - facts.toleranceMs;
       const hung = hangsOf(facts, job, call.process).filter(
         ({ fromMs, toMs, isCertain, lane }) =>

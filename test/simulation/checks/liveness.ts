@@ -1,7 +1,7 @@
 /** Checks that jobs make progress. A job that stays in one state for a while needs one of the reasons in `excuses.ts`. */
 import { has } from '../cluster/habits.js';
 import { MAX_POLL_MS } from '../cluster/cluster.js';
-import { firstAbortMsOf, type Disturbance, overlaps, type Span } from '../history.js';
+import { type Call, firstAbortMsOf, type Disturbance, overlaps, type Span } from '../history.js';
 import { type NodePlan } from '../workload/workload.js';
 import { isExpiry } from './endings.js';
 import { chatSlotsOn } from './chats.js';
@@ -241,9 +241,7 @@ function hasFreeSlot(
   const calls = facts.history.calls.filter(
     (call) =>
       call.node === id &&
-      // Another job already has its slot while `context.run` restores its context.
-      call.fromMs - (call.jobId === job.id ? 0 : (facts.job(call.jobId)?.definition.restoreMs ?? 0)) <=
-        toMs &&
+      call.fromMs - (call.jobId === job.id ? 0 : preparationMs(facts, call)) <= toMs &&
       Math.max(facts.slotEndMs(call), ...call.works.map((work) => work.toMs)) >= fromMs,
   );
   const others = facts.jobs.filter((other) =>
@@ -268,6 +266,18 @@ function hasFreeSlot(
     chatSlotsOn(facts, id, fromMs, toMs) +
     askSlotsOn(facts, id, fromMs, toMs);
   return slotsIn() + sideSlots < concurrency && (!lanes.includes('mail') || slotsIn('mail') < mailSlots);
+}
+
+/**
+ * Returns how long a job may have had its slot before this call. The job restores its context, and in a later execution it first
+ * loads its steps and continues its stream. Each request takes the latency there and back.
+ */
+function preparationMs(facts: Facts, call: Call): number {
+  const job = facts.job(call.jobId);
+  if (!job) return 0;
+  const { restoreMs = 0, parts, emits } = job.definition;
+  const requests = call === job.calls[0] ? 0 : (parts ? 1 : 0) + (emits ? 2 : 0);
+  return restoreMs + requests * 2 * facts.workload.settings.latencyMs;
 }
 
 /** A job of the decorated schedule takes no time, but a backlog of them uses a slot from one round trip to the next. */
