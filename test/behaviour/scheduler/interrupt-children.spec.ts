@@ -3,14 +3,12 @@ import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, type JobPolicy, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
-import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
+import { isPostponed } from './interrupt-support.js';
 
 const apps = new HandlerApps();
 
 const KEY = { businessKey: 'chat:1' };
-/** Long enough for a node to start a job that nothing holds back. */
-const CHANCE_MS = 500;
 /** Far shorter than the default `permitGrace`. */
 const SOON = { timeout: '10s' } as const;
 const LATER = { backoff: { type: 'fixed', delay: '1h' }, maxRetries: 1 } as const;
@@ -63,7 +61,7 @@ describe.each(PARENTS)('the successor of a job that is in %s', (_, parent) => {
     const childId = await began.promise;
     const next = await interrupt();
     await until(async () => (await scheduler.get(first.id))?.status === 'canceled');
-    await sleep(CHANCE_MS);
+    await isPostponed(scheduler, next);
 
     expect(started).toEqual([]);
     expect(await scheduler.explain(next.id)).toMatchObject({
@@ -78,11 +76,11 @@ describe.each(PARENTS)('the successor of a job that is in %s', (_, parent) => {
 
   it("fails if a child's undo fails, and runs after both were redriven", async () => {
     let isBroken = true;
-    const booked = deferred<string>();
+    const [booked, mayUndo] = [deferred<string>(), deferred()];
     const done: string[] = [];
     const compensate = async () => {
       if (isBroken) throw new UnrecoverableError('no refund');
-      await sleep(CHANCE_MS);
+      await mayUndo.promise;
       done.push(`undone before ${started.length} starts`);
     };
     const { scheduler, started, interrupt } = await boot(parent, async (ctx, no) => {
@@ -100,6 +98,8 @@ describe.each(PARENTS)('the successor of a job that is in %s', (_, parent) => {
     isBroken = false;
     await scheduler.redrive(childId);
     await scheduler.redrive(next.id);
+    await isPostponed(scheduler, next);
+    mayUndo.resolve();
     await until(() => started.length > 0);
     expect(done).toEqual(['undone before 0 starts']);
   });
@@ -126,7 +126,7 @@ describe('the successor of a job with children', () => {
     await until(async () => (await scheduler.count({ name: 'single' })) === numbers.length);
     const next = await interrupt();
     await until(async () => (await scheduler.get(first.id))?.status === 'canceled');
-    await sleep(CHANCE_MS);
+    await isPostponed(scheduler, next);
     expect(started).toEqual([]);
     mayEnd.resolve();
     await next.result(SOON);
@@ -172,7 +172,7 @@ describe('the successor of a job that waits after a timeout', () => {
     );
     await hasLeft();
     const next = await interrupt();
-    await sleep(CHANCE_MS);
+    await isPostponed(scheduler, next);
 
     expect(started).toEqual([]);
     expect(await scheduler.get(first.id)).toMatchObject({

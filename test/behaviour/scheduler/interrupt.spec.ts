@@ -13,13 +13,12 @@ import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { isVirtualTime, nowMs, sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { StoppedClock } from '../worker/pace-fixture.js';
+import { isPostponed } from './interrupt-support.js';
 
 const apps = new HandlerApps();
 
 const KEY = { businessKey: 'chat:1' };
 const INTERRUPT = { ...KEY, onConflict: 'interrupt' } as const;
-/** Long enough for a node to start a job that nothing holds back. */
-const CHANCE_MS = 300;
 
 const aborted = ({ signal }: JobContext) =>
   new Promise((resolve) => signal.addEventListener('abort', resolve));
@@ -154,11 +153,11 @@ describe("onConflict: 'interrupt'", () => {
 
   it('waits for a step that ignores its signal', async () => {
     const mayEnd = deferred();
-    const { done, interrupt } = await running((ctx, did) =>
+    const { scheduler, done, interrupt } = await running((ctx, did) =>
       ctx.step('stream', async () => (did('a'), await mayEnd.promise, did('a ended'))),
     );
     const b = await interrupt('b');
-    await sleep(CHANCE_MS);
+    await isPostponed(scheduler, b);
     mayEnd.resolve();
     await b.result();
     expect(done).toEqual(['a', 'a ended', 'b']);
@@ -181,7 +180,7 @@ describe("onConflict: 'interrupt'", () => {
             : (await scheduler.enqueueMany(Answer, items))[0]!;
         await sleep(round % 7);
       }
-      await sleep(CHANCE_MS);
+      await isPostponed(scheduler, last);
       mayEnd.resolve();
       await last.result();
       expect(done).toEqual(['a', 'a ended', 'c']);
@@ -238,7 +237,8 @@ describe('the successor of a job with steps to undo', () => {
     const { scheduler, Answer, done, a, interrupt } = await undoable(() => mayUndo.promise, policy);
     const b = await interrupt('b');
     await until(() => done.includes('undo'));
-    await sleep(CHANCE_MS);
+    // While the undo holds the only permit, no node claims the successor.
+    if (!policy.concurrency) await isPostponed(scheduler, b);
 
     expect(await scheduler.explain(b.id)).toMatchObject({ reason: 'predecessor', stage: 'undo' });
     expect((await scheduler.find(KEY)).jobs).toMatchObject([
@@ -272,7 +272,7 @@ describe('the successor of a job with steps to undo', () => {
     await scheduler.cancel(a.id);
     await until(() => done.includes('undo'));
     const b = await interrupt('b');
-    await sleep(CHANCE_MS);
+    await isPostponed(scheduler, b);
     mayUndo.resolve();
     await b.result();
     expect(done).toEqual(['a', 'undo', 'undone chat:1', 'b']);
@@ -281,9 +281,10 @@ describe('the successor of a job with steps to undo', () => {
 
   it('fails if the undo fails, and runs after both jobs were redriven', async () => {
     let isBroken = true;
+    const mayUndo = deferred();
     const { scheduler, done, a, interrupt } = await undoable(async () => {
       if (isBroken) throw new UnrecoverableError('no refund');
-      await sleep(CHANCE_MS);
+      await mayUndo.promise;
     });
     const b = await interrupt('b');
     await outcomeOf(b);
@@ -295,6 +296,8 @@ describe('the successor of a job with steps to undo', () => {
     await until(async () => (await scheduler.get(b.id))?.status === 'failed');
     isBroken = false;
     expect(await scheduler.redrive(KEY)).toMatchObject({ changed: 2 });
+    await isPostponed(scheduler, b);
+    mayUndo.resolve();
     await until(() => done.includes('b'));
     expect(done).toEqual(['a', 'undo', 'undo', 'undone chat:1', 'b']);
   });
