@@ -54,11 +54,11 @@ export async function startEmbeddedServer(flags = []) {
 }
 
 /** A database of its own for one measurement. */
-export async function freshDatabase(serverUrl, name) {
+export async function freshDatabase(serverUrl, name, template = 'template1') {
   const admin = new pg.Client({ connectionString: serverUrl });
   await admin.connect();
   await admin.query(`drop database if exists ${name} with (force)`);
-  await admin.query(`create database ${name}`);
+  await admin.query(`create database ${name} template ${template}`);
   const { rows } = await admin.query('show server_version');
   await admin.end();
   const url = new URL(serverUrl);

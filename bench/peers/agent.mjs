@@ -1,28 +1,15 @@
 /** The model and the user of scenarios/turns.mjs, which are the same for every system. node.mjs calls this file. */
-import { randomBytes } from 'node:crypto';
-import { subscribe } from 'node:diagnostics_channel';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { sum } from './numbers.mjs';
+import { sum, textOf } from './numbers.mjs';
+import { traffic } from './processes.mjs';
 
 /** The user's time to reply. It is long enough for Ratchet to suspend the job. */
 const REPLY_MS = 25;
 const PART_BYTES = 100;
 const PART_TEXT_LENGTH = 65;
 
-let sockets;
-
-/** Counts what the main thread receives from the database on the connections that it opens after the first call. */
-function bytesRead() {
-  if (!sockets) subscribe('net.client.socket', ({ socket }) => sockets.push(socket));
-  sockets ??= [];
-  return sum(sockets.map((socket) => socket.bytesRead));
-}
-
-/** Random text, because a database would compress a repeated letter to almost nothing. */
-const textOf = (length) => randomBytes(length).toString('base64').slice(0, length);
-
 export function makeAgent({ bytes, turns, variant }) {
-  bytesRead();
+  traffic();
   const [count, textLength] = variant === 'parts' ? [bytes / PART_BYTES, PART_TEXT_LENGTH] : [1, bytes];
   let answered = Promise.withResolvers();
   return {
@@ -41,7 +28,7 @@ export function makeAgent({ bytes, turns, variant }) {
     lengthOf: (answers) => sum(answers.map(({ content }) => sum(content.map(({ text }) => text.length)))),
     /** `start` starts the workflow, and resolves to its `send` and `result`. */
     async converse(start) {
-      const readBefore = bytesRead();
+      const readBefore = traffic().read;
       const { send, result } = await start();
       for (let turn = 0; turn < turns; turn++) {
         await answered.promise;
@@ -50,7 +37,7 @@ export function makeAgent({ bytes, turns, variant }) {
         await send({ text: `message ${turn}` });
       }
       const length = await result();
-      return { length, expectedLength: turns * count * textLength, readBytes: bytesRead() - readBefore };
+      return { length, expectedLength: turns * count * textLength, readBytes: traffic().read - readBefore };
     },
   };
 }

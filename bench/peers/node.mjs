@@ -4,24 +4,21 @@
  * have their rounds.
  */
 import { randomUUID } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
-import { Session } from 'node:inspector/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { makeAgent } from './agent.mjs';
 import { now } from './numbers.mjs';
+import { cpuMicros, serve, untilClosed } from './processes.mjs';
 import { makeWriters, startReaders } from './tokens.mjs';
 
 const { adapter, ...settings } = JSON.parse(process.argv[2]);
 const system = await import(`./systems/${adapter}.mjs`);
-const inspector = new Session();
 
 /** Makes a payload about 340 bytes long. */
 const TEXT = 'x'.repeat(300);
 /** `jsonb` would change the order of these keys, so PostgreSQL's store keeps that order beside the value. */
 const unsortedPayload = (n) => ({ userId: n, to: 'ada@example.com', n });
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
-const CLOSE_TIMEOUT_MS = 3000;
 
 let queue;
 let handled = 0;
@@ -34,11 +31,6 @@ let agent;
 let writers;
 let readers;
 let connections = [];
-
-function cpuMicros() {
-  const { user, system } = process.cpuUsage();
-  return user + system;
-}
 
 /** Returns a function that ends the process unless the jobs of each key start in the order in which they were enqueued. */
 function orderCheck(keys) {
@@ -56,18 +48,7 @@ function fail(message) {
   process.exit(1);
 }
 
-async function untilNothingIsOpen() {
-  for (const start = now(); ; await sleep(10)) {
-    const kinds = system.leavesTimers ? /^TCP/ : /^(TCP|Timeout)/;
-    const open = process.getActiveResourcesInfo().filter((kind) => kinds.test(kind));
-    if (open.length === 0) return;
-    if (now() - start > CLOSE_TIMEOUT_MS) fail(`${adapter} was closed, but still has ${open.join(', ')}.`);
-  }
-}
-
 const commands = {
-  ready() {},
-
   /**
    * Starts a worker for a backlog. Its handlers do nothing. They wait for the command `go`, unless `isUngated` is set.
    * With `returnsPayload`, each job has its payload as its result.
@@ -211,17 +192,7 @@ const commands = {
   async close() {
     await queue.close();
     await Promise.all(connections.splice(0).map((connection) => connection.end()));
-    await untilNothingIsOpen();
-  },
-
-  async startProfile() {
-    inspector.connect();
-    await inspector.post('Profiler.enable');
-    await inspector.post('Profiler.start');
-  },
-  async saveProfile(file) {
-    writeFileSync(file, JSON.stringify((await inspector.post('Profiler.stop')).profile));
-    inspector.disconnect();
+    await untilClosed(adapter, system.leavesTimers ? /^TCP/ : /^(TCP|Timeout)/);
   },
 };
 
@@ -231,8 +202,4 @@ async function commitJob(connection, n, key) {
   await connection.query('commit');
 }
 
-// A command that fails ends the process with its error, and the runner fails with it.
-process.on('message', async ({ id, command, argument }) =>
-  process.send({ id, value: await commands[command](argument) }),
-);
-process.on('disconnect', () => process.exit());
+serve(commands);

@@ -1,3 +1,5 @@
+import { randomBytes } from 'node:crypto';
+
 /** Milliseconds on a clock that all processes of the machine share. */
 export const now = () => Number(process.hrtime.bigint()) / 1e6;
 
@@ -26,3 +28,6 @@ export function seededRandom(seed) {
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
   };
 }
+
+/** Random text, because a database would compress a repeated letter to almost nothing. */
+export const textOf = (length) => randomBytes(length).toString('base64').slice(0, length);

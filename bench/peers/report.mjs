@@ -62,7 +62,7 @@ export function summarize({ title, goals, subject = 'ratchet' }, measured) {
   return { title, subject, entries, goals: judged.filter((goal) => !goal.isOptional || 'ratio' in goal) };
 }
 
-function format(value) {
+export function format(value) {
   if (!Number.isFinite(value)) return '-';
   if (value > 0 && value < 0.1) return value.toPrecision(2);
   if (value < 100) return value.toFixed(value < 10 ? 2 : 1);
@@ -99,13 +99,8 @@ export function print(scenario, { title, subject, entries, goals, seconds }) {
   // A table with many figures is turned, so that it fits on a screen.
   const isWide = columns.length > 2 * table.length;
   const rows = isWide ? table[0].map((_, i) => table.map((row) => row[i])) : table;
-  const widths = rows[0].map((_, i) => Math.max(...rows.map((row) => row[i].length)));
   console.log(`\n${scenario}: ${title} (took ${seconds} s)`);
-  for (const row of rows) {
-    console.log(
-      `  ${row.map((cell, i) => (i ? cell.padStart(widths[i]) : cell.padEnd(widths[i]))).join('   ')}`,
-    );
-  }
+  printTable(rows);
   for (const { subject: judged, figure, atLeast, atMost, of, against, ratio, verdict } of goals) {
     const bound = atLeast ? `≥ ${atLeast}` : `≤ ${atMost}`;
     const rival = of ? ` × ${against ?? of.join(', ')}` : '';
@@ -114,4 +109,11 @@ export function print(scenario, { title, subject, entries, goals, seconds }) {
     const what = judged ? `${judged}: ${HEADINGS[figure]}` : HEADINGS[figure];
     console.log(`  ${verdict.padEnd(12)} ${what} ${bound}${rival}: ${format(ratio)}${caveat}`);
   }
+}
+
+/** Aligns the first `textColumns` columns to the left, and the others to the right. */
+export function printTable(rows, textColumns = 1) {
+  const widths = rows[0].map((_, i) => Math.max(...rows.map((row) => row[i].length)));
+  const align = (cell, i) => (i < textColumns ? cell.padEnd(widths[i]) : cell.padStart(widths[i]));
+  for (const row of rows) console.log(`  ${row.map(align).join('   ')}`);
 }

@@ -2,18 +2,19 @@
  * Ratchet beside its peers: one run, one server, one Node. The systems take turns round by round, so that a slow
  * minute of the machine hits them all. A missed goal is reported, and is no failure of the run.
  */
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism, cpus } from 'node:os';
 import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { parseEntry, withBaseline } from './baseline.mjs';
 import { now, sum } from './numbers.mjs';
+import { startNode } from './processes.mjs';
 import { print, summarize } from './report.mjs';
 import { GROUPS, SCENARIOS } from './scenarios/index.mjs';
 import { startMember, startMongo, startPostgres, startRedis } from './servers.mjs';
 import { SYSTEMS } from './systems/index.mjs';
+
+const NODE = join(import.meta.dirname, 'node.mjs');
 
 const USAGE = `npm run bench:peers -- [options]
   --only a,b     everyday scenarios: ${GROUPS.everyday.join(', ')}
@@ -69,38 +70,6 @@ function readOptions() {
   return { ...values, rounds, scale, scenarios, systems };
 }
 
-/** Forks node.mjs; `ask` calls one of its commands. */
-async function startNode(name, settings) {
-  const child = fork(join(import.meta.dirname, 'node.mjs'), [JSON.stringify(settings)], {
-    execArgv: ['--expose-gc'],
-    // Without this variable, graphile-worker writes a log line for each job.
-    env: { ...process.env, NO_LOG_SUCCESS: '1' },
-  });
-  const asked = new Map();
-  let lastId = 0;
-  child.on('message', ({ id, value }) => {
-    asked.get(id).resolve(value);
-    asked.delete(id);
-  });
-  const exited = once(child, 'exit').then(([code, signal]) => {
-    for (const { reject } of asked.values())
-      reject(new Error(`a process of ${name} ended with ${signal ?? code}`));
-  });
-  const ask = (command, argument) =>
-    new Promise((resolve, reject) => {
-      asked.set(++lastId, { resolve, reject });
-      child.send({ id: lastId, command, argument }, (error) => error && reject(error));
-    });
-  await ask('ready');
-  return {
-    ask,
-    stop() {
-      child.kill('SIGKILL');
-      return exited;
-    },
-  };
-}
-
 /** Lets a round watch and empty the storages of a group as if they were one. */
 function combineStorages(members) {
   const onAll = (method) => Promise.all(members.map(({ storage }) => storage[method]()));
@@ -127,7 +96,7 @@ async function openEntry(name, number, scenario, servers, scale) {
   const settings = { adapter, build, mode, ...(scenario.servers ? { memberUrls: urls } : { url: urls[0] }) };
   const storage = scenario.servers ? combineStorages(members) : members[0].storage;
   const length = scenario.processes?.(variant) ?? 1;
-  const nodes = await Promise.all(Array.from({ length }, () => startNode(name, settings)));
+  const nodes = await Promise.all(Array.from({ length }, () => startNode(NODE, name, settings)));
   return { name, number, system, variant, build, scale, members, storage, nodes, rounds: [] };
 }
 

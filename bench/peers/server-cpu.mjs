@@ -24,6 +24,11 @@ export function processMicros(pid) {
   return (statOf(pid)?.ticks ?? NaN) * MICROS_PER_TICK;
 }
 
+/** Returns the CPU time of the children that a process has waited for, in steps of 10 ms. */
+export function endedChildrenMicros(pid) {
+  return (statOf(pid)?.endedChildrenTicks ?? NaN) * MICROS_PER_TICK;
+}
+
 /**
  * Returns the process id of PostgreSQL's main process, or `undefined` if the server is on another machine or in a
  * container. The process id of a backend proves nothing by itself, so the title of that process must name the client.

@@ -45,6 +45,8 @@ export async function startPostgres(start = startServer) {
   return {
     version: rows[0].version,
     freshUrl: async (number) => (await freshDatabase(url, nameOf(number))).url,
+    /** Works like `freshUrl`, but copies the database `original`, which is faster than a migration. */
+    copyUrl: async (number, original) => (await freshDatabase(url, nameOf(number), nameOf(original))).url,
     async drop(number) {
       await admin.query(`drop database ${nameOf(number)} with (force)`);
       // A full pg_stat_statements evicts entries, which would lower the count in the middle of a round.
@@ -122,6 +124,7 @@ export async function startRedis() {
   return {
     version: `${/v=(\S+)/.exec(probe.stdout)?.[1]}, appendfsync always`,
     freshUrl: (number) => `redis://127.0.0.1:${port}/${number}`,
+    drop: (number) => spawnSync('redis-cli', ['-p', `${port}`, '-n', `${number}`, 'flushdb', 'sync']),
     cpuMicros: () => cpuMicros(server.pid),
     stop,
   };

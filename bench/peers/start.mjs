@@ -1,6 +1,6 @@
 /**
- * `npm run bench:peers`: installs the peers and the packed Ratchet in this folder, each only if it has changed since
- * the last time, and hands over to run.mjs.
+ * `npm run bench:peers` and `npm run bench:calls`: installs the peers and the packed Ratchet in this folder, each only if
+ * it has changed since the last time. Then it hands over to run.mjs, or to calls/run.mjs if the first argument is `calls`.
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -85,7 +85,9 @@ if (typeof baseline === 'string') {
   execFileSync('tar', ['-xzf', tarball, '-C', folder, '--strip-components=1']);
 }
 
-const runner = spawn(process.execPath, [join(HERE, 'run.mjs'), ...process.argv.slice(2)], {
+const given = process.argv.slice(2);
+const [folder, ...flags] = given[0] === 'calls' ? given : ['.', ...given];
+const runner = spawn(process.execPath, [join(HERE, folder, 'run.mjs'), ...flags], {
   stdio: 'inherit',
   env: { ...process.env, TMPDIR: scratch },
 });

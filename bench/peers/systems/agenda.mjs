@@ -28,6 +28,7 @@ export async function open({ url, mode, slots, mostlyIdle, handler }) {
   await agenda.ready;
   if (handler) await agenda.start();
   return {
+    agenda,
     enqueue: (data) => agenda.now(NAME, data),
     async close() {
       await agenda.stop();

@@ -39,6 +39,7 @@ export async function open({ url, mode = 'default', slots = 1, handler, keys, mo
     : await makeWorkerUtils(options);
   const jobOf = (payload) => ({ identifier: 'noop', payload, queueName: keys && `key-${payload.n % keys}` });
   return {
+    queue,
     enqueue: (payload) => queue.addJob('noop', payload, { queueName: jobOf(payload).queueName }),
     enqueueMany: (payloads) => queue.addJobs(payloads.map(jobOf)),
     enqueueInTransaction: (transaction, payload, key) =>

@@ -8,6 +8,8 @@
  * - `storage({ url, mode })` lets the runner prepare and check a round. It returns `fill`, `drained`, `clear` and
  *   `close`, and `succeeded` if the queue keeps finished jobs.
  *
+ * `open` also returns the queue's own objects, such as `boss`, on which the benchmark in ../calls/ calls other methods.
+ *
  * An adapter supports only what the scenarios need from it. The workload can have these properties:
  *
  * - `mostlyIdle`: Jobs arrive one by one, so the worker should be tuned for a short wait.
@@ -19,6 +21,7 @@
  * - `agent`: The worker also runs the conversation of agent.mjs, which `startAgent` starts.
  * - `writers`: The worker also runs the jobs of tokens.mjs, which `startWriter` starts.
  * - `readsStreams`: The process reads the streams of those jobs with `readStream`.
+ * - `moduleOptions` and `providers`: Further options of Ratchet's module, and further providers of its app.
  * - `hasContext`: Ratchet carries a value from each enqueue to its handler, with the option `context`.
  */
 export const SYSTEMS = {

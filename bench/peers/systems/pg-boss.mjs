@@ -37,6 +37,7 @@ export async function open({ url, mode, slots, mostlyIdle, handler, keys, limit 
     await boss.work(QUEUE, { ...options, ...groups, burstWhenBatchFull: true }, handleAll);
   }
   return {
+    boss,
     enqueue: (data) => boss.send(QUEUE, data, keys ? { group: { id: `key-${data.n % keys}` } } : {}),
     enqueueMany: (payloads) =>
       boss.insert(

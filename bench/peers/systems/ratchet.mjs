@@ -35,7 +35,10 @@ export async function open({
     for (let step = 0; step < steps; step++) await context.step(`step-${step}`, async () => step);
     await handler(payload);
   }
-  const providers = [providerOf(Job(definition), steps ? runWithSteps : handler)];
+  const providers = [
+    providerOf(Job(definition), steps ? runWithSteps : handler),
+    ...(workload.providers ?? []),
+  ];
   if (hasLimitedHandler) providers.push(providerOf(Job(defineKeyedJob(1)), handler));
   const agent = workload.agent && (await agentOf(build, workload.agent));
   if (agent) providers.push(...agent.providers);
@@ -48,6 +51,7 @@ export async function open({
   const options = {
     ...(handler ? { concurrency: slots } : { worker: false }),
     ...(hasContext && { context: CONTEXT }),
+    ...workload.moduleOptions,
   };
   const instances = memberUrls?.map((member, n) => ({
     name: `server-${n}`,
@@ -68,6 +72,7 @@ export async function open({
   }
   const scheduler = app.get(JobScheduler);
   return {
+    app,
     startAgent: () => agent.start(scheduler),
     startWriter: async (job) => (await scheduler.enqueue(Writer, { job })).id,
     async readStream(id, onToken) {
@@ -140,7 +145,7 @@ function enqueueInGroup(group, definition, payloads) {
   return Promise.all([...parts].map(([scheduler, jobs]) => scheduler.enqueueMany(definition, jobs)));
 }
 
-function providerOf(decorator, handler) {
+export function providerOf(decorator, handler) {
   class Handlers {
     run(payload, context) {
       return handler(payload, context);
