@@ -81,6 +81,8 @@ describe('a row that the database rejects', () => {
     await refuse('insert on ratchet.step', 'true', raise('53100'));
     const { id } = await scheduler.enqueue(Slow);
     await until(async () => signal?.aborted || undefined);
+    // On a busy machine, the timeout can come before the first refusal.
+    await refused(2);
     await apps.database.query('drop function refuse cascade');
     const job = await until(async () => {
       const found = await scheduler.get(id);
