@@ -303,6 +303,7 @@ function enqueueProviders(): Provider[] {
           ...rest,
           store: store.jobs,
           settings: options.engine,
+          mayRun: (name) => options.engine.worker === true && rest.handlers.find(name) !== undefined,
           onFirstWait: () => boot.end(),
           stalls: new StalledWaits((id) => explain(reasons, id), rest.events.logger.named('RatchetResults')),
         }),

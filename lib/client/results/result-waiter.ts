@@ -39,17 +39,11 @@ import { Alarm, callersContext, type Clock, inOwnContext, within } from '../../s
 import { faultDelayMs } from '../../support/timing/retry.js';
 import { successorIn } from '../../jobs/values/continuation.js';
 import { currentJob } from '../../jobs/current-job.js';
-import {
-  AwaitAnnouncer,
-  AwaitedJobs,
-  type Awaiter,
-  MAX_IDS_PER_POLL,
-  type Poll,
-  PollPlanner,
-  ResultCall,
-} from './awaited-jobs.js';
+import { AwaitAnnouncer } from './await-announcer.js';
+import { AwaitedJobs, type Awaiter, ResultCall } from './awaited-jobs.js';
 import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-watch.js';
 import { type KnownJob, LaneWaits } from './lane-waits.js';
+import { MAX_IDS_PER_POLL, type Poll, PollPlanner } from './poll-planner.js';
 import { STALL_CHECK_MS, type StalledWaits } from './stalled-waits.js';
 import { WatchedBatches } from './watched-batches.js';
 import { onJobEnd } from '../../cluster/awaited-ends.js';
@@ -68,6 +62,8 @@ export interface ResultWaiterParts {
   readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency' | 'encryption'>;
   /** Used to find out which jobs are deleted when they succeed (`history: 'drop'`). */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
+  /** Returns false if this process certainly does not run the jobs of that name. */
+  readonly mayRun?: (name: string) => boolean;
   /** Called the first time that any code in this process waits for a job. */
   readonly onFirstWait?: () => void;
   /** Absent in the test kit, where a job waits until the test runs it. */
@@ -134,6 +130,7 @@ export class ResultWaiter {
   readonly #unconfirmed = new Map<Awaiter, JobScope>();
   readonly #nextPoll: Alarm;
   #pollInFlight: Promise<void> | undefined;
+  #isPollQueued = false;
   #watchesEnded: Promise<void> | undefined;
   #failures = 0;
   #stallCheckAtMs: number | undefined;
@@ -151,7 +148,7 @@ export class ResultWaiter {
     this.#nextPoll = new Alarm(pacing);
     this.#faults = new FaultLog(pacing, this.#logger, events);
     this.#subscriberThrottle = new Throttle({ clock: pacing, gapMs: 1_000 });
-    this.#announcer = new AwaitAnnouncer(pacing, messages);
+    this.#announcer = new AwaitAnnouncer(pacing, messages, (jobId) => this.#pollSoon(jobId));
     this.#batches = new WatchedBatches(parts.store, pacing);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }
@@ -330,7 +327,7 @@ export class ResultWaiter {
    * @param onLeave - Called when the caller stops waiting.
    */
   #wait(
-    { id, within: arrival, scope }: AwaitedJob,
+    { id, about, within: arrival, scope }: AwaitedJob,
     { timeout: timeoutMs, signal }: ResultSettings,
     awaiter: Awaiter,
     onLeave: (() => void) | undefined,
@@ -351,8 +348,8 @@ export class ResultWaiter {
     if (scope) this.#unconfirmed.set(awaiter, scope);
     this.#awaited.add(id, awaiter, () => cleanups.forEach((cleanup) => cleanup()));
     this.#planner.add(id, this.#pacing.monotonicMs());
-    this.#announcer.add(id);
     this.#listen();
+    this.#announcer.add(id, about && this.#parts.mayRun?.(about.name) === false);
     this.#arm();
   }
 
@@ -438,9 +435,22 @@ export class ResultWaiter {
   }
 
   #arm(): void {
-    if (this.#pollInFlight || this.#closed) return;
-    const dueInMs = this.#planner.dueInMs(this.#pacing.monotonicMs());
-    if (dueInMs !== undefined) this.#nextPoll.setIfSooner(dueInMs, () => void this.#poll());
+    const dueInMs = this.#dueInMs();
+    if (dueInMs === undefined || this.#isPollQueued) return;
+    if (dueInMs > 0) return this.#nextPoll.setIfSooner(dueInMs, () => void this.#poll());
+    // A timer would add a millisecond. The microtask still lets the waits and ends of one tick share a poll.
+    this.#isPollQueued = true;
+    void inOwnContext(() => Promise.resolve().then(() => this.#pollIfDue()));
+  }
+
+  #pollIfDue(): void {
+    this.#isPollQueued = false;
+    if (this.#dueInMs() === 0) void this.#poll();
+    else this.#arm();
+  }
+
+  #dueInMs(): number | undefined {
+    return this.#pollInFlight || this.#closed ? undefined : this.#planner.dueInMs(this.#pacing.monotonicMs());
   }
 
   /** Sends one poll and schedules the next. Never rejects. */

@@ -1,38 +1,41 @@
 import { describe, expect, it } from '@jest/globals';
-import { AwaitAnnouncer } from '../../../../lib/client/results/awaited-jobs.js';
+import { AwaitAnnouncer } from '../../../../lib/client/results/await-announcer.js';
 import { FakeClock } from '../../../support/fake-clock.js';
 
 function setUp() {
   const clock = new FakeClock();
   const told: string[] = [];
-  const announcer = new AwaitAnnouncer(clock, {
-    signal: (signal) => void told.push(`${signal.kind} ${signal.jobId}`),
-  });
+  const polled: string[] = [];
+  const announcer = new AwaitAnnouncer(
+    clock,
+    { signal: (signal) => void told.push(`${signal.kind} ${signal.jobId}`) },
+    (jobId) => void polled.push(jobId),
+  );
   const add = (count: number): void => {
     for (let n = 0; n < count; n += 1) announcer.add(`j${n}`);
   };
-  return { clock, told, announcer, add };
+  return { clock, told, polled, announcer, add };
 }
 
 describe('AwaitAnnouncer', () => {
-  it('announces each awaited job to the cluster once, after 200 ms', () => {
+  it('announces each awaited job to the cluster once, after 10 ms', () => {
     const { clock, told, announcer } = setUp();
     announcer.add('a');
-    clock.advance(100);
+    clock.advance(5);
     announcer.add('b');
     announcer.add('a');
-    clock.advance(99);
+    clock.advance(4);
     expect(told).toEqual([]);
     clock.advance(1);
     expect(told).toEqual(['awaited a']);
-    clock.advance(100);
+    clock.advance(5);
     announcer.add('a');
     clock.advance(10_000);
     expect(told).toEqual(['awaited a', 'awaited b']);
     expect(clock.pending).toBe(0);
   });
 
-  it('does not announce a job that ends within 200 ms', () => {
+  it('does not announce a job that ends within 10 ms', () => {
     const { clock, told, announcer } = setUp();
     announcer.add('a');
     announcer.remove('a');
@@ -41,6 +44,17 @@ describe('AwaitAnnouncer', () => {
     expect(clock.pending).toBe(0);
     clock.advance(10_000);
     expect(told).toEqual([]);
+  });
+
+  it('announces a job that runs elsewhere at once, and asks for one poll in case that came too late', () => {
+    const { clock, told, polled, announcer } = setUp();
+    announcer.add('a', true);
+    announcer.add('b', true);
+    expect(told).toEqual(['awaited a', 'awaited b']);
+    announcer.remove('b');
+    clock.advance(10_000);
+    expect(polled).toEqual(['a']);
+    expect(clock.pending).toBe(0);
   });
 
   it('announces nothing while more than 100 jobs are awaited, and then announces the remaining jobs', () => {

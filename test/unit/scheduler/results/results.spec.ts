@@ -176,12 +176,27 @@ describe('awaited results', () => {
     void results.result({ id }, undefined);
     await pass(7_000);
     expect(shelf.questions.map(({ atMs }) => atMs)).toEqual(
-      [10, 60, 160, 360, 760, 1_560, 2_560, 3_560, 4_560, 5_560, 6_560].map((at) => expect.closeTo(at, -2)),
+      [0, 20, 60, 160, 360, 760, 1_560, 2_560, 3_560, 4_560, 5_560, 6_560].map((at) =>
+        expect.closeTo(at, -2),
+      ),
     );
     const before = shelf.questions.length;
     void results.result({ id: other }, undefined);
     await pass(200);
     expect(shelf.questions.length - before).toBeGreaterThanOrEqual(3);
+  });
+
+  it('arrive without a timer for a caller that awaits one job after another, also beside many long waits', async () => {
+    const { results, shelf, events, pass, enqueued } = setUp();
+    for (const id of enqueued(200)) void results.result({ id }, undefined);
+    await pass(160);
+    for (const id of enqueued(20)) {
+      const result = results.result({ id }, undefined);
+      await settled();
+      shelf.end(id, id);
+      events.emit('settled', settledEvent(id));
+      expect(await result).toBe(id);
+    }
   });
 
   it('leave no timer or listener when no caller is waiting', async () => {
@@ -330,15 +345,17 @@ describe('awaited results', () => {
   });
 
   it('report a missing job only to the caller that is not waiting for its transaction', async () => {
-    const { results, shelf, clock, pass } = setUp();
+    const { results, shelf, pass } = setUp();
     const transaction = { isOver: false };
     const id = uuidv7();
+    const first = Promise.withResolvers<void>();
+    shelf.gate = first.promise;
     const plain = results.result({ id }, undefined);
     const patient = results.result({ id, within: transaction as unknown as TransactionEnd }, undefined);
-    await pass(10);
+    await settled();
     let open!: () => void;
     shelf.gate = new Promise((resolve) => (open = resolve));
-    clock.advance(50);
+    first.resolve();
     await settled();
     // While the last question is on its way, the transaction commits.
     expect(shelf.questions.at(-1)?.everywhere).toBe(true);
