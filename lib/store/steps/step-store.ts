@@ -35,6 +35,9 @@ export const NOTES = {
   escaped: '@escaped',
 } as const;
 
+/** {@link StepStore.load} returns the records of a job only if their values have at most this size together. */
+export const MAX_SMALL_JOB_BYTES = 64_000;
+
 /** Passing this step name to {@link StepStore.noteWithin} makes the commit of the app's transaction fail. */
 export const STOPPED = '@stopped';
 

@@ -8,11 +8,12 @@ import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { withoutKnown } from '../../../store/rules/known-records.js';
 import { type OpenRecord, openRecordOf } from '../../../store/rules/shown-steps.js';
-import type {
-  RecordPage,
-  RecordsFingerprint,
-  StepRecord,
-  StepStore,
+import {
+  MAX_SMALL_JOB_BYTES,
+  type RecordPage,
+  type RecordsFingerprint,
+  type StepRecord,
+  type StepStore,
 } from '../../../store/steps/step-store.js';
 import { pick } from '../../../support/collections/pick.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
@@ -29,7 +30,7 @@ const STEP_RECORD_FIELDS = [
   ...['compensates', 'answerNo', 'wroteRows', 'isRolledBack'],
 ] as const;
 
-/** Loads the jobs whose records are all in a short log with one read. */
+/** Loads the jobs whose records are all in a short log with one read, and their larger values with a second read. */
 export async function loadSteps(
   database: Database,
   claims: readonly ClaimRef[],
@@ -40,12 +41,21 @@ export async function loadSteps(
     stepLog: { $cond: [isShort, { $ifNull: ['$stepLog', []] }, '$$REMOVE'] },
   };
   const loaded = new Map<string, StepRecord[] | 'large'>();
+  const small = new Map<string, StoredRecord[]>();
   for (const [id, job] of await readHeld(database, claims, fields)) {
-    const needsMoreReads = job.stepLog?.some(
-      ({ put, amend, commit }) => commit ?? put?.commitClaim ?? (put ?? amend)?.valueId,
-    );
-    const isLarge = !job.stepLog || job.movedEntries || needsMoreReads;
-    loaded.set(id, isLarge ? 'large' : (await readRecords(database, job)).map(toStepRecord));
+    loaded.set(id, 'large');
+    const needsMoreReads = job.stepLog?.some(({ put, commit }) => commit ?? put?.commitClaim);
+    if (!job.stepLog || job.movedEntries || needsMoreReads) continue;
+    const records = await readRecords(database, job);
+    const bytes = records.reduce((sum, { unloadedBytes = 0 }) => sum + unloadedBytes, 0);
+    if (bytes <= MAX_SMALL_JOB_BYTES) small.set(id, records);
+  }
+  const values = await valuesOf(database, [...small.values()].flat());
+  for (const [id, records] of small) {
+    const whole = records.map((record) => withValue(record, values));
+    // A value is missing if the job has been deleted meanwhile. `loadPage` then finds that the claim is lost.
+    if (whole.every(({ unloadedBytes }) => unloadedBytes === undefined))
+      loaded.set(id, whole.map(toStepRecord));
   }
   return loaded;
 }
@@ -180,13 +190,21 @@ export async function withValues(
   records: readonly StoredRecord[],
   isNeeded: (record: StoredRecord) => boolean,
 ): Promise<StoredRecord[]> {
-  const ids = records.filter(isNeeded).flatMap(({ valueId }) => valueId ?? []);
-  const found = await findByIds(stepsOf(database), ids);
-  const values = new Map(found.map(({ _id, value }) => [_id, value]));
-  return records.map((record) => {
-    const value = values.get(record.valueId ?? '');
-    return value === undefined ? record : { ...record, value, unloadedBytes: undefined };
-  });
+  const values = await valuesOf(database, records.filter(isNeeded));
+  return records.map((record) => withValue(record, values));
+}
+
+type Values = ReadonlyMap<string, string | undefined>;
+
+/** Reads the values that these records have in documents of their own, by the id of the document. */
+async function valuesOf(database: Database, records: readonly StoredRecord[]): Promise<Values> {
+  const ids = records.flatMap(({ valueId }) => valueId ?? []);
+  return new Map((await findByIds(stepsOf(database), ids)).map(({ _id, value }) => [_id, value]));
+}
+
+function withValue(record: StoredRecord, values: Values): StoredRecord {
+  const value = values.get(record.valueId ?? '');
+  return value === undefined ? record : { ...record, value, unloadedBytes: undefined };
 }
 
 /** Sets `isRolledBack` on the records of the steps that ran inside a transaction of the app. */

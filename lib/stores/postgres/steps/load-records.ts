@@ -7,18 +7,19 @@
  * since ended, and would run all of its steps again.
  */
 import type { ClaimRef } from '../../../store/queue/exchange.js';
-import type { RecordsFingerprint, StepRecord, StepStore } from '../../../store/steps/step-store.js';
+import {
+  MAX_SMALL_JOB_BYTES,
+  type RecordsFingerprint,
+  type StepRecord,
+  type StepStore,
+} from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
 import { CHECKED_GENERATION } from '../sql/generation.js';
 import type { MakeStatement, Row } from '../sql/statements.js';
 import { claimParameters, isHeld, isRolledBack } from './records.js';
 
-/**
- * A job counts as small if it has at most `MAX_SMALL_RECORDS` records, and no value is larger than
- * `MAX_SMALL_VALUE_BYTES`.
- */
+/** A job with more records is large, whatever the size of their values. */
 const MAX_SMALL_RECORDS = 64;
-const MAX_SMALL_VALUE_BYTES = 1_000;
 
 const PAGE_RECORDS = 500;
 /** Results above this size are left out of a page, and are loaded separately by `loadResults`. */
@@ -47,7 +48,8 @@ type StoredRecord = [
 
 /**
  * Selects the step records of jobs that have only a few small records. Other jobs are only flagged as large. `$1` lists
- * the job ids, and `$2` their claim numbers. `pg_column_size` gives the size of a value without reading the value.
+ * the job ids, and `$2` their claim numbers. `pg_column_size` gives the stored size of a value without reading the
+ * value, but a compressed value shows its real size only as text.
  */
 const selectSmallJobs: MakeStatement = (schema) => ({
   name: 'ratchet-load-steps',
@@ -55,10 +57,11 @@ const selectSmallJobs: MakeStatement = (schema) => ({
 select g.id, case when not r.is_large then r.records end as records, r.is_large::text as large
   from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${isHeld(schema)}
  cross join lateral (
-   select count(*) > ${MAX_SMALL_RECORDS} or coalesce(bool_or(s.is_large), false) as is_large,
-          json_agg(${recordOf(schema, 'case when not s.is_large then s.value::text end', 'null')}) as records
-     from (select s.*, coalesce(pg_column_size(s.value) > ${MAX_SMALL_VALUE_BYTES} or pg_column_compression(s.value) is not null, false) as is_large
-             from ${schema}.step s where s.job_id = g.id limit ${MAX_SMALL_RECORDS + 1}) s
+   select count(*) > ${MAX_SMALL_RECORDS} or coalesce(greatest(max(s.stored_bytes), sum(octet_length(s.text))) > ${MAX_SMALL_JOB_BYTES}, false) as is_large,
+          json_agg(${recordOf(schema, 's.text', 'null')}) as records
+     from (select s.*, sum(pg_column_size(s.value)) over () as stored_bytes,
+                  case when sum(pg_column_size(s.value)) over () <= ${MAX_SMALL_JOB_BYTES} then s.value::text end as text
+             from (select * from ${schema}.step s where s.job_id = g.id limit ${MAX_SMALL_RECORDS + 1}) s) s
  ) r`,
 });
 
