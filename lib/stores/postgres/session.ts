@@ -15,7 +15,7 @@ import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/faults/sto
 import { realTime } from '../../support/timing/clock.js';
 import { listedDelayMs, retry } from '../../support/timing/retry.js';
 import { toStoreError } from './connections/classify-fault.js';
-import { timeLimitSql, withPlainNames } from './connections/driver.js';
+import { PLAN_SETTINGS, timeLimitSql, withPlainNames } from './connections/driver.js';
 import { EngineConnections } from './connections/engine-connections.js';
 import { forGeneration } from './sql/generation.js';
 import { type AcknowledgedBeat, RecentWrites } from './recent-writes.js';
@@ -28,6 +28,7 @@ import {
   quoteSchema,
   type Row,
   selectNow,
+  type SetUp,
   type SqlClient,
   type Statement,
 } from './sql/statements.js';
@@ -132,10 +133,33 @@ export class PostgresSession {
    * Sends a statement in the caller's transaction if there is one, and otherwise on the app's connections. If the SQL
    * is built for a single query, pass a `Statement` instead of a function, so that it is not cached.
    */
-  async app(
+  app(
     make: MakeStatement | Statement,
     parameters: readonly unknown[] = [],
     transaction?: StoreTransaction,
+  ): Promise<Row[]> {
+    return this.#send(make, parameters, transaction);
+  }
+
+  /**
+   * Like `app`, for a statement that finds its few rows by an index, whatever its parameters are. Outside a transaction, each
+   * connection plans it only once. Planning would otherwise take most of its time, above all with the history's partitions.
+   */
+  planned(
+    make: MakeStatement,
+    parameters: readonly unknown[],
+    transaction?: StoreTransaction,
+  ): Promise<Row[]> {
+    return transaction
+      ? this.#send(make, parameters, transaction)
+      : retryStalePlan(() => this.#send(make, parameters, undefined, PLANNED_ONCE));
+  }
+
+  async #send(
+    make: MakeStatement | Statement,
+    parameters: readonly unknown[],
+    transaction: StoreTransaction | undefined,
+    setUp?: SetUp,
   ): Promise<Row[]> {
     const statement = typeof make === 'function' ? this.statement(make) : make;
     try {
@@ -143,7 +167,7 @@ export class PostgresSession {
         ? withPlainNames(
             await this.engine.watched('app', this.roles.query(transaction, statement.text, parameters)),
           )
-        : await this.engine.watched('app', this.client.query(statement, parameters));
+        : await this.engine.watched('app', this.client.query(statement, parameters, setUp));
     } catch (error) {
       if (isRatchetError(error, 'TRANSACTION_NOT_ACTIVE')) throw error;
       const fault = toStoreError(error);
@@ -171,9 +195,16 @@ export class PostgresSession {
     return this.engine.service.isOpen ? this[on](make, parameters) : this.indexed(make, parameters);
   }
 
-  /** Sends a statement in a transaction of its own, which forces index scans (see `ownTransaction`). */
+  /** Sends one statement as `ownTransaction` would, but in a single round trip. */
   indexed(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
-    return ownTransaction(this, (inside) => this.app(make, parameters, inside));
+    const { text } = this.statement(setForStep);
+    const setUp = {
+      text,
+      values: [KEY_LOCK_TIMEOUT],
+      isTransaction: true,
+      isRepeated: typeof make === 'function',
+    };
+    return retryOnRollback(() => this.#send(make, parameters, undefined, setUp));
   }
 
   /**
@@ -212,7 +243,7 @@ export class PostgresSession {
   }
 
   /**
-   * Sends a write like `app` does. If the transaction has a `mark` (a unique value that identifies it on its
+   * Sends a write like `planned` does. If the transaction has a `mark` (a unique value that identifies it on its
    * connection), the write only takes effect while that transaction is still open.
    *
    * @throws `TRANSACTION_NOT_ACTIVE` if the transaction has already ended.
@@ -222,7 +253,7 @@ export class PostgresSession {
     parameters: readonly unknown[],
     transaction?: StoreTransaction,
   ): Promise<Row[]> {
-    if (transaction?.mark === undefined) return this.app(plain, parameters, transaction);
+    if (transaction?.mark === undefined) return this.planned(plain, parameters, transaction);
     const rows = await this.app(marked, [...parameters, transaction.mark], transaction);
     if (rows.some(({ id }) => id === null)) throw endedTransactionError();
     return rows;
@@ -300,6 +331,13 @@ export function retryOnRollback<T>(work: () => Promise<T>): Promise<T> {
       faultKindOf(error) === 'rolled_back' ? listedDelayMs(RETRY_DELAYS_MS, failures) : undefined,
   });
 }
+
+const PLANNED_ONCE: SetUp = {
+  text: `select ${Object.entries(PLAN_SETTINGS)
+    .map(([name, value]) => `set_config('${name}', '${value}', true)`)
+    .join(' || ')} is null`,
+  isRepeated: true,
+};
 
 const limitTime: MakeStatement = () => ({ text: `select ${timeLimitSql()}` });
 

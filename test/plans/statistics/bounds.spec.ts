@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type JobFilter } from '../../../lib/jobs/job-filter.js';
+import { PLAN_SETTINGS } from '../../../lib/stores/postgres/connections/driver.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresStatisticsStore } from '../../../lib/stores/postgres/statistics/postgres-statistics-store.js';
 import { RatchetStatistics } from '../../../lib/admin/statistics/ratchet-statistics.js';
@@ -210,8 +211,12 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
     );
     await database.query('analyze ratchet.execution');
     const { session } = store;
-    session.read = (make, parameters) =>
-      session.transaction((inside) => session.app(make, parameters, inside));
+    // The rows that a statement has read can only be counted inside its transaction.
+    session.planned = (make, parameters) =>
+      session.transaction(async (inside) => {
+        await inside.query('select set_config(key, value, true) from json_each_text($1)', [PLAN_SETTINGS]);
+        return session.app(make, parameters, inside);
+      });
     expect((await reading(500, () => store.executions(id, 100))).at(-100)?.number).toBe(9_901);
   });
 

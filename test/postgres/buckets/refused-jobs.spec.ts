@@ -173,6 +173,7 @@ describe('a job whose priority is disabled on every node of its lane', () => {
     );
     await database.query('vacuum analyze ratchet.lane');
     const { text } = insertJobs({
+      batch: false,
       fenced: false,
       large: false,
       checked: false,

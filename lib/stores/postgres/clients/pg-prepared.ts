@@ -3,8 +3,8 @@
  * `pg.ts` calls this file. A prepared statement that is missing on the server would abort the app's transaction. So a
  * statement is only prepared on a connection without a pooler, and only until the app deallocates anything there.
  */
-import { hash } from 'node:crypto';
 import type { EventEmitter } from 'node:events';
+import { preparedNameOf } from '../sql/statements.js';
 import type { ClientRows, FirstInsertOptions } from './client.js';
 
 /** The members of a pg client that sending a statement needs. */
@@ -24,7 +24,6 @@ const DEALLOCATED = /^(DISCARD ALL|DEALLOCATE)/;
 
 /** Whether statements may be prepared on a connection. A connection has no entry before its first statement. */
 const mayPrepare = new WeakMap<object, boolean>();
-const namesByText = new Map<string, string>();
 
 /**
  * Sends a statement, by name if that is safe. The client receives the statement before this function returns. The
@@ -43,7 +42,7 @@ export async function queryPrepared(
   const isNamed = mayPrepare.get(connection) && client.readyForQuery && !client.pipeline;
   try {
     const { rows } = await (isNamed
-      ? client.query({ name: nameOf(text), text }, values)
+      ? client.query({ name: preparedNameOf(text), text }, values)
       : client.query(text, values));
     if (mayPrepare.has(connection)) return rows;
     // A pooler tells the client a made-up process id when the client connects.
@@ -59,11 +58,4 @@ export async function queryPrepared(
     if ((error as { code?: unknown }).code === '26000') mayPrepare.set(connection, false);
     throw error;
   }
-}
-
-/** The name depends on the text, because several schemas or versions of Ratchet may use the same connection. */
-function nameOf(text: string): string {
-  const name = namesByText.get(text) ?? `ratchet-${hash('sha256', text).slice(0, 16)}`;
-  namesByText.set(text, name);
-  return name;
 }

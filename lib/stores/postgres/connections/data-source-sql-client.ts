@@ -11,10 +11,10 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import type { Row, SqlClient, Statement, TransactionOptions } from '../sql/statements.js';
+import type { Row, SetUp, SqlClient, Statement, TransactionOptions } from '../sql/statements.js';
 import { toConnectError } from './classify-fault.js';
 import { guarded, STATEMENT_GUARD_MS, withPlainNames } from './driver.js';
-import { beginOn, type Borrowed, onPrimary } from './pool-sql-client.js';
+import { beginOn, type Borrowed, needsSetUp, onPrimary, querySetUp } from './pool-sql-client.js';
 import { meetSession, type ServerSession } from './server-session.js';
 
 /**
@@ -38,12 +38,28 @@ export class DataSourceSqlClient implements SqlClient {
     private readonly guardMs = STATEMENT_GUARD_MS,
   ) {}
 
-  query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
-    return this.#use(
-      ({ runner, client }) =>
-        guarded(client, this.guardMs, run(runner, statement.text, parameters), parameters).catch(rethrow),
-      statement,
-    );
+  query(statement: Statement, parameters: readonly unknown[] = [], setUp?: SetUp): Promise<Row[]> {
+    const hasPipelines = this.#hasPipelines;
+    if (setUp?.isTransaction && !hasPipelines)
+      return this.transaction(async (inside) => {
+        await inside.query('set transaction isolation level read committed', []);
+        await inside.query(setUp.text, setUp.values ?? []);
+        return inside.query(statement.text, parameters);
+      });
+    return this.#use((borrowed) => {
+      const { runner, client, session } = borrowed;
+      if (hasPipelines && needsSetUp(session, setUp))
+        return querySetUp(borrowed, setUp, statement, parameters, this.guardMs);
+      return guarded(client, this.guardMs, run(runner, statement.text, parameters), parameters).catch(
+        rethrow,
+      );
+    }, statement);
+  }
+
+  /** TypeORM uses pg-native if that package is installed. Its clients cannot send a pipeline. */
+  get #hasPipelines(): boolean {
+    const { postgres } = this.dataSource.driver as { postgres?: { Query?: { prototype: object } } };
+    return postgres?.Query !== undefined && 'prepare' in postgres.Query.prototype;
   }
 
   transaction<T>(

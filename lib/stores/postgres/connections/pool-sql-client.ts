@@ -9,7 +9,14 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { isLockTimeout, isReadOnlyFault } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import type { Row, SqlClient, Statement, TransactionOptions } from '../sql/statements.js';
+import {
+  preparedNameOf,
+  type Row,
+  type SetUp,
+  type SqlClient,
+  type Statement,
+  type TransactionOptions,
+} from '../sql/statements.js';
 import { readOnlyFault, toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,
@@ -19,6 +26,7 @@ import {
   READ_ONLY_LIFETIME_MS,
   STATEMENT_GUARD_MS,
 } from './driver.js';
+import { sendPipeline } from './pipeline.js';
 import { meetSession, type ServerSession } from './server-session.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;
@@ -46,8 +54,10 @@ export class PoolSqlClient implements SqlClient {
     private readonly guardMs = STATEMENT_GUARD_MS,
   ) {}
 
-  query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
-    const work = async ({ client, session }: BorrowedClient): Promise<Row[]> => {
+  query(statement: Statement, parameters: readonly unknown[] = [], setUp?: SetUp): Promise<Row[]> {
+    const work = async (borrowed: BorrowedClient): Promise<Row[]> => {
+      const { client, session } = borrowed;
+      if (needsSetUp(session, setUp)) return querySetUp(borrowed, setUp, statement, parameters, this.guardMs);
       const reply = session.query({ ...statement, values: [...parameters] });
       return plainRows(await guarded(client, this.guardMs, reply, parameters));
     };
@@ -172,6 +182,28 @@ export interface Borrowed {
 }
 
 type BorrowedClient = Borrowed & { readonly client: pg.PoolClient };
+
+export function needsSetUp(session: ServerSession, setUp: SetUp | undefined): setUp is SetUp {
+  return setUp !== undefined && (setUp.isTransaction === true || !session.pooled);
+}
+
+/** Sends a statement with its settings in one round trip. */
+export async function querySetUp(
+  { client, session }: { readonly client: pg.ClientBase; readonly session: ServerSession },
+  setUp: SetUp,
+  { text }: Statement,
+  parameters: readonly unknown[],
+  guardMs: number,
+): Promise<Row[]> {
+  const query = { text, values: [...parameters], types: plainTypes };
+  const reply = sendPipeline(
+    client,
+    setUp,
+    query,
+    setUp.isRepeated && !session.pooled ? preparedNameOf : undefined,
+  );
+  return plainRows(await guarded(client, guardMs, reply, parameters));
+}
 
 const WRITES = /\b(insert|insert_jobs?|update|delete)\b/i;
 

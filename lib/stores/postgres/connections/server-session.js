@@ -4,7 +4,7 @@
  * app after each transaction, so nothing may be left in the session there. This file is plain JavaScript, because the
  * heartbeat's worker thread imports it too. The types are in `server-session.d.ts`.
  */
-import pg from 'pg';
+import { sendPipeline } from './pipeline.js';
 
 /**
  * Reads the server's process id and state. `$1` is the session settings as JSON. `$2` is the process id that the client
@@ -37,7 +37,8 @@ export async function meetSession(client, settings = {}) {
   const { rows } = await client.query(MEET, [json, told]);
   const [pid, , server, standby, readOnly] = Object.values(rows[0]);
   const pooled = pid !== told;
-  const send = json === '{}' ? (query) => client.query(query) : (query) => withLocal(client, json, query);
+  const setUp = { text: SET_LOCAL, values: [json], isTransaction: true };
+  const send = (query) => (json === '{}' ? client.query(query) : sendPipeline(client, setUp, query));
   const query = pooled ? (query) => send({ ...query, name: undefined }) : client.query.bind(client);
   const session = { pooled, server, isReadOnly: false, query };
   followReadOnly(client, session, {
@@ -74,61 +75,4 @@ async function directNeonPid(client) {
 /** Reads the error's message, because poolers and proxies have no code of their own for refusing startup options. */
 export function refusesOptions({ message }) {
   return /startup parameter|command.line option|options/i.test(message);
-}
-
-async function withLocal(client, json, query) {
-  try {
-    const results = await new Promise((resolve, reject) => {
-      client.query(new LocalQuery(json, query, (error, all) => (error ? reject(error) : resolve(all))));
-    });
-    return results.at(-2);
-  } catch (error) {
-    // After an error, the server skips the COMMIT, so the transaction needs a rollback. A failed rollback only means
-    // that the connection is lost, so the original error is rethrown.
-    await client.query('rollback').catch(() => {});
-    throw error;
-  }
-}
-
-/**
- * Sends BEGIN, the settings, a statement and COMMIT in one socket write. Sending them one by one would take four round
- * trips, and a process that froze before the COMMIT would keep its locks.
- */
-class LocalQuery extends pg.Query {
-  #json;
-
-  constructor(json, query, callback) {
-    super(query, callback);
-    this.#json = json;
-  }
-
-  /**
-   * Forces the extended protocol even for a statement without values, because only that protocol accepts several
-   * statements before one Sync message.
-   */
-  requiresPreparation() {
-    return true;
-  }
-
-  submit(connection) {
-    const add = (text, values = []) => {
-      connection.parse({ text });
-      connection.bind({ values });
-      connection.describe({ type: 'P' });
-      connection.execute({});
-    };
-    const sync = () => {
-      add('commit');
-      connection.sync();
-    };
-    connection.stream.cork?.();
-    try {
-      add('begin isolation level read committed');
-      add(SET_LOCAL, [this.#json]);
-      // pg ends the statement with a Sync message. `sync` is overridden here to send the COMMIT before that message.
-      return super.submit(Object.create(connection, { sync: { value: sync } }));
-    } finally {
-      connection.stream.uncork?.();
-    }
-  }
 }

@@ -199,7 +199,7 @@ select a.pid::text as pid, coalesce(a.application_name, '') as application, a.st
  */
 export async function cancel(session: PostgresSession, id: string): Promise<Canceled> {
   if (!isUuid(id)) return { outcome: 'not_found' };
-  const [row] = await session.app(cancelOne, [session.offsetMs, id]);
+  const [row] = await session.planned(cancelOne, [session.offsetMs, id]);
   if (!row) {
     const status = await statusOf(session, id);
     return status ? { outcome: 'ended', status } : { outcome: 'not_found' };
@@ -232,7 +232,7 @@ const selectKeyHolder: MakeStatement = (schema) => ({
 /** Moves a job from the dead letter back to the live table, so that it runs again. */
 export async function redrive(session: PostgresSession, id: string): Promise<Redriven> {
   if (!isUuid(id)) return { outcome: 'not_found' };
-  const [row] = await session.app(redriveOne, [session.offsetMs, id]);
+  const [row] = await session.planned(redriveOne, [session.offsetMs, id]);
   if (!row) {
     const status = await statusOf(session, id);
     return status ? { outcome: 'not_failed', status } : { outcome: 'not_found' };

@@ -79,7 +79,7 @@ select json_strip_nulls(json_build_object('jobId', job_id, 'claimSeq', claim_seq
 });
 
 export async function logsOf(session: PostgresSession, id: string): Promise<StoredLogLine[]> {
-  return (await session.read(selectLines, [id])).map(({ row }) => {
+  return (await session.planned(selectLines, [id])).map(({ row }) => {
     const line = JSON.parse(row as string) as Omit<StoredLogLine, 'at'> & { at: string };
     return { ...line, at: new Date(line.at) };
   });

@@ -44,6 +44,11 @@ export interface InsertVariant {
    */
   readonly checked: boolean;
   /**
+   * True if the statement reserves positions in a batch. It inserts nothing if another execution has already enqueued jobs at
+   * those positions, or if the batch was stopped.
+   */
+  readonly batch: boolean;
+  /**
    * True if the statement may write only inside the caller's transaction, which the last parameter identifies. Outside
    * that transaction, the statement returns one row without an id.
    */
@@ -59,7 +64,7 @@ const statementsByVariant = new Map<string, MakeStatement>();
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
     'plain',
-    ...(['runs', 'traces', 'limited', 'fenced', 'large', 'checked', 'marked'] as const).filter(
+    ...(['runs', 'traces', 'limited', 'fenced', 'large', 'checked', 'batch', 'marked'] as const).filter(
       (flag) => variant[flag],
     ),
     ...(variant.dated ? [variant.dated] : []),
@@ -76,10 +81,11 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
 
 /**
  * Builds the SQL of an insert. `$1` is the clock offset and `$2` the jobs. Depending on the variant, these parameters
- * follow in order: two for the parents' claims, two for backdating, and one that identifies the caller's transaction.
+ * follow in order: two for the parents' claims, two for backdating, three for the batch, and one that identifies the
+ * caller's transaction.
  */
 function insertText(schema: string, variant: InsertVariant): string {
-  const { runs, traces, limited, fenced, large, dated, checked, marked } = variant;
+  const { runs, traces, limited, fenced, large, dated, checked, batch, marked } = variant;
   // Only `sendPlain`, which sets `checked`, brings jobs with keys here.
   const next = fenced ? 5 : 3;
   const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
@@ -88,23 +94,23 @@ function insertText(schema: string, variant: InsertVariant): string {
     ? `nullif(jsonb_array_elements(i.payload), 'null')`
     : 'case when i.large is null then i.payload end';
   const given = columnsOf('i', GIVEN).replace(/\bi\.trace\b/, traces ? 'unnest(i.traces)' : 'i.trace');
-  const inside = marked ? isInside(`$${dated ? next + 2 : next}`) : undefined;
+  const afterDates = dated ? next + 2 : next;
+  const inside = marked ? isInside(`$${batch ? afterDates + 3 : afterDates}`) : undefined;
+  const isAccepted = checked ? 'true' : 'not exists (select from refused)';
+  const mayInsert = batch ? 'exists (select from reserved)' : isAccepted;
   const parts = [
     `clock as materialized (
   select ${storeClock('$1')} as now, ${origin} as origin${inside ? `\n   where ${inside}` : ''}
 )`,
-    `${checked ? 'input' : 'given'} as materialized (
+    `given as materialized (
   select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
          run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${PERMIT_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentClaimsHeld(schema, '$3', '$4')}` : ''}
 )`,
-    ...(checked
-      ? []
-      : [
-          refusedJobs(schema),
-          'input as not materialized (select g.* from given g where not exists (select from refused))',
-        ]),
+    ...(checked ? [] : [refusedJobs(schema)]),
+    ...(batch ? [reservedPositions(schema, afterDates, isAccepted, marked)] : []),
+    `input as not materialized (select g.* from given g where ${mayInsert})`,
     `created as (
   insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key${limited ? `, ${LIMIT_COLUMNS}, status` : ''})
   select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
@@ -122,6 +128,19 @@ with ${parts.join(',\n')}
 select c.id::text as id, null as refused from ${runs ? '(select id from created limit 1)' : 'created'} c${
     checked ? '' : "\n union all select r.id::text, 'true' from refused r"
   }${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
+}
+
+/**
+ * Returns a CTE that adds to a batch's number of jobs, provided that the number is still the expected one. Its parameters
+ * begin at `first`, and are the batch's id, the expected number and the number to add. In Ratchet's own transactions, the CTE
+ * also sets an idle timeout, so that a frozen process cannot keep the row locked for ever.
+ */
+function reservedPositions(schema: string, first: number, isAccepted: string, marked: boolean): string {
+  return `reserved as (
+  update ${schema}.batch b set sent = b.sent + $${first + 2}::int, sent_at = (select now from clock)
+   where b.id = $${first}::uuid and b.sent = $${first + 1}::int and not b.closed and exists (select from given) and ${isAccepted}
+  returning ${marked ? 'b.id' : `set_config('idle_in_transaction_session_timeout', '30s', true)`}
+)`;
 }
 
 /**
@@ -209,7 +228,7 @@ export function notedKeyQueues(schema: string, inserted: string): string {
 function largePayloads(schema: string): string {
   return `large_payloads as (
   insert into ${schema}.job_payload (job_id, payload)
-  select i.id, i.payload from input i join created c on c.id = i.id where i.large
+  select i.id, i.payload from input i where i.large
 )`;
 }
 

@@ -14,7 +14,6 @@ import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql/statements.js';
-import { reserveBatchPositions } from '../steps/batches.js';
 import { copySteps } from '../steps/copied-steps.js';
 import { ClockOrigin } from './clock-origin.js';
 import { insertKeyed, insertOne, MAX_KEY_WAIT_MS } from './insert-one.js';
@@ -123,19 +122,22 @@ export class JobInserter {
    * Sends one plain insert, and returns the rows of the inserted jobs. Unless `checked` is true, the statement also
    * checks for disabled priorities. If a job has a disabled priority, the rows of the rejected jobs are returned
    * instead.
+   *
+   * @param positions - The number of positions that the statement reserves in the batch of the jobs, if they have one.
    */
   #send(
     jobs: readonly NewJob[],
     transaction: StoreTransaction | undefined,
-    fenced: boolean,
-    checked = false,
+    { fenced = false, checked = false, positions = 0 },
   ): Promise<Row[]> {
     const large = jobs.some(isLarge);
     const limited = jobs.some(({ limits, limitKey }) => limits !== undefined || limitKey !== undefined);
     const runs = jobs.length > 1 && !large && !limited && !jobs.some(isKeyed);
     const traces = runs && jobs.some(({ trace }) => trace !== jobs[0]?.trace);
     const isDated = jobs.some(({ calledAtMs }) => calledAtMs !== undefined);
+    const batch = positions > 0 ? jobs[0]?.batch : undefined;
     const variant = {
+      batch: batch !== undefined,
       runs,
       traces,
       limited,
@@ -156,6 +158,7 @@ export class JobInserter {
       const sentAt = transaction ? realTime.monotonicMs() : SENT_AT;
       parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
     }
+    if (batch) parameters.push(batch.id, batch.index, positions);
     if (jobs.some(({ mayBeSpooled }) => mayBeSpooled))
       return this.session.app(...withReceiptFence(jobs, statement.plain, parameters), transaction);
     return this.session.write(statement, parameters, transaction);
@@ -166,17 +169,18 @@ export class JobInserter {
    * checks, and must pass a transaction if there can be more than one chunk.
    */
   async sendPlain(jobs: readonly NewJob[], transaction: StoreTransaction | undefined): Promise<void> {
-    for (const chunk of chunks(jobs)) await this.#send(chunk, transaction, false, true);
+    for (const chunk of chunks(jobs)) await this.#send(chunk, transaction, { checked: true });
   }
 
   async #plain(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     const parents = parentParameters(jobs);
     const fenced = parents[0].length > 0;
-    const batch = jobs[0]?.batch;
+    const [first = [], ...later] = chunks(jobs);
+    const positions = jobs.length;
     const allCreated = jobs.map(({ id }): Inserted => ({ outcome: 'created', id }));
     const allFenced = () => jobs.map((): Inserted => ({ outcome: 'fenced' }));
-    if (!batch && chunks(jobs).length === 1) {
-      const rows = await this.#send(jobs, transaction, fenced);
+    if (later.length === 0) {
+      const rows = await this.#send(jobs, transaction, { fenced, positions });
       if (rows.some(({ refused }) => refused === 'true')) return this.#refusalOf(jobs, rows, transaction);
       return rows.length > 0 ? allCreated : allFenced();
     }
@@ -192,8 +196,8 @@ export class JobInserter {
       const streams = [...asked.values()].map(({ id, lane, priority }) => ({ id, lane, priority }));
       const refused = await this.session.app(selectRefused, [jsonText(streams)], inside);
       if (refused.length > 0) return this.#refusalOf(jobs, refused, inside);
-      if (batch && !(await reserveBatchPositions(this.session, jobs, inside))) return allFenced();
-      await this.sendPlain(jobs, inside);
+      if ((await this.#send(first, inside, { checked: true, positions })).length === 0) return allFenced();
+      await this.sendPlain(later.flat(), inside);
       return allCreated;
     });
   }

@@ -67,7 +67,7 @@ export async function withScopes<Job extends NewJob>(
   jobs: readonly Job[],
   transaction?: StoreTransaction,
 ): Promise<Job[]> {
-  const rows = await session.app(selectScopes, [[...new Set(jobs.map(({ name }) => name))]], transaction);
+  const rows = await session.planned(selectScopes, [[...new Set(jobs.map(({ name }) => name))]], transaction);
   const scopes = rows.map((row) => ({
     name: row['name'] as string,
     hasTenantKeys: row['is_global'] === 'false',

@@ -172,7 +172,7 @@ export async function withQueues<Job extends NewJob>(
   transaction?: StoreTransaction,
 ): Promise<Job[]> {
   const names = new Set(jobs.filter(hasStatedKey).map(({ name }) => name));
-  const rows = names.size > 0 ? await session.app(selectQueueRules, [[...names]], transaction) : [];
+  const rows = names.size > 0 ? await session.planned(selectQueueRules, [[...names]], transaction) : [];
   const rules = rows.map(
     (row) => [row['job_name'] as string, JSON.parse(row['rule'] as string) as QueueRule] as const,
   );

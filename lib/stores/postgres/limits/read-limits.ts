@@ -79,7 +79,7 @@ export async function findDeclared(
   name: string,
   transaction?: StoreTransaction,
 ): Promise<(StoredDeclaration & { readonly name: string }) | undefined> {
-  const [row] = await session.app(selectDeclared, [name], transaction);
+  const [row] = await session.planned(selectDeclared, [name], transaction);
   return row && { ...(JSON.parse(row['declared'] as string) as StoredDeclaration), name };
 }
 

@@ -30,6 +30,8 @@ import { withWaitingFor } from './waiting-jobs.js';
 const DAY_MS = 86_400_000;
 /** The lower time bound for a search that covers all of the history. */
 const EVER = '-infinity';
+/** The upper time bound for a search that has no latest end time. */
+const NEVER = 'infinity';
 
 /**
  * Looks up a job by id. A job cannot end before it was created, so the first lookup skips history partitions that are
@@ -56,8 +58,8 @@ function notEndedBefore(id: string, offsetMs: number): string {
 }
 
 /**
- * Reads the job `$1` as a JSON string, which the app's `pg` type parsers leave unchanged. `$2` is the earliest end time
- * to search, which skips old partitions. `$3` is the clock offset.
+ * Reads the job `$1` as a JSON string, which the app's `pg` type parsers leave unchanged. `$2` and `$4` are the earliest
+ * and latest end times to search, which skips old and future partitions. `$3` is the clock offset.
  */
 const selectJob: MakeStatement = (schema) => ({
   text: `
@@ -65,7 +67,7 @@ select to_json(v)::text as row from (
   select ${SHOWN}, ${viewStatus(schema, 'jobs', askedAt('$3'))} as status,
          payload, result, error, progress, scheduled_at, begun_at, ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq,
          pause_requested, undoing
-    from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
+    from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz and ended_at < $4::timestamptz)
 ) v`,
 });
 
@@ -103,7 +105,8 @@ export async function executionsOf(
   return findById(
     id,
     session.offsetMs,
-    async (bound) => (await session.read(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
+    async (bound) =>
+      (await session.planned(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
     // Skipping old history partitions can only hide the oldest executions. So the list is complete if it starts with
     // execution 1, or has as many executions as were requested.
     (found) => found[0]?.number === 1 || found.length >= (last ?? Infinity),
@@ -113,7 +116,7 @@ export async function executionsOf(
 const selectStatus: MakeStatement = (schema) => ({
   text: `
 select ${viewStatus(schema, 'jobs', askedAt('$3'))} as status
-  from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)`,
+  from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz and ended_at < $4::timestamptz)`,
 });
 
 export async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
@@ -121,8 +124,10 @@ export async function statusOf(session: PostgresSession, id: string): Promise<Jo
 }
 
 async function findRow(session: PostgresSession, make: MakeStatement, id: string): Promise<Row | undefined> {
-  const lookUp = async (bound: string) => (await session.read(make, [id, bound, session.offsetMs]))[0];
-  return findById(id, session.offsetMs, lookUp, Boolean);
+  const { offsetMs } = session;
+  const lookUp = async (since: string) =>
+    (await session.planned(make, [id, since, offsetMs, since === EVER ? NEVER : tomorrow(offsetMs)]))[0];
+  return findById(id, offsetMs, lookUp, Boolean);
 }
 
 type Json = Record<string, unknown>;
@@ -266,9 +271,6 @@ const selectDiscarded: MakeStatement = (schema) => ({
           where (select true from ${schema}.discarded_job x where x.key = ${discardedKey('a.id')})`,
 });
 
-/** The upper time bound for a search that has no latest end time. */
-const NEVER = 'infinity';
-
 /**
  * Returns how the given jobs ended, in one statement. By default, the search covers only the history partitions from a
  * day before the oldest job was created until tomorrow. With `everywhere`, it covers all partitions.
@@ -278,7 +280,7 @@ export async function endedJobs(
   ids: readonly string[],
   everywhere: boolean,
 ): Promise<EndedAnswer> {
-  return decodeEnded(await session.read(selectEnded, endedParameters(session, ids, everywhere)));
+  return decodeEnded(await session.planned(selectEnded, endedParameters(session, ids, everywhere)));
 }
 
 export async function watchedJobs(
@@ -287,7 +289,7 @@ export async function watchedJobs(
   everywhere: boolean,
   marks: WatchMarks,
 ): Promise<WatchedAnswer> {
-  const rows = await session.read(selectWatched, [
+  const rows = await session.planned(selectWatched, [
     ...endedParameters(session, ids, everywhere),
     [...marks.keys()],
     [...marks.values()].map((mark) => mark ?? ''),
@@ -295,7 +297,7 @@ export async function watchedJobs(
   ]);
   const answer = decodeEnded(rows.filter(({ lack }) => lack !== 'live'));
   const missing = everywhere ? answer.absent.filter((id) => marks.has(id)) : [];
-  const discarded = missing.length > 0 ? await session.app(selectDiscarded, [missing]) : [];
+  const discarded = missing.length > 0 ? await session.planned(selectDiscarded, [missing]) : [];
   return {
     ...answer,
     ...(discarded.length > 0 && { discarded: discarded.map(({ id }) => id as string) }),
@@ -348,11 +350,14 @@ function decodeEndedJob(v: Json): EndedJob {
 }
 
 function boundsOf(ids: readonly string[], offsetMs: number): { since: string; until: string } {
-  const nowMs = wallClockMs();
-  let oldestMs = nowMs;
+  let oldestMs = wallClockMs();
   for (const id of ids) oldestMs = Math.min(oldestMs, idTime(id) ?? Number.NEGATIVE_INFINITY);
   return {
     since: Number.isFinite(oldestMs) ? isoText(new Date(oldestMs - DAY_MS + Math.min(0, offsetMs))) : EVER,
-    until: isoText(new Date(nowMs + DAY_MS + Math.max(0, offsetMs))),
+    until: tomorrow(offsetMs),
   };
+}
+
+function tomorrow(offsetMs: number): string {
+  return isoText(new Date(wallClockMs() + DAY_MS + Math.max(0, offsetMs)));
 }

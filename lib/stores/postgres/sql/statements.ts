@@ -2,6 +2,7 @@
  * Contains the basics that all SQL of the PostgreSQL store shares: the types of statements and clients, quoting, and
  * small SQL fragments. Many statements take a clock offset as a parameter, which is 0 unless a test uses time travel.
  */
+import { hash } from 'node:crypto';
 import { ratchetError } from '../../../errors/catalogue.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../../../jobs/definition/priority.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/definition/steps.js';
@@ -15,6 +16,26 @@ import { isInHashedRange } from './version-marks.js';
 export interface Statement {
   readonly name?: string;
   readonly text: string;
+}
+
+/** A statement that changes settings for one other statement, and is sent in the same round trip. */
+export interface SetUp {
+  readonly text: string;
+  readonly values?: readonly string[];
+  /**
+   * True if the statement depends on the settings, and needs READ COMMITTED whatever the app's default is. Otherwise the settings
+   * only choose the plan of a prepared statement, and a client that cannot prepare leaves them out.
+   */
+  readonly isTransaction?: boolean;
+  /** True if both statements are sent again and again, so that a connection without a pooler should keep them prepared. */
+  readonly isRepeated?: boolean;
+}
+
+const namesByText = new Map<string, string>();
+
+/** Returns a name for a statement on a connection of the app, which several schemas or versions of Ratchet may use. */
+export function preparedNameOf(text: string): string {
+  return namesByText.getOrInsertComputed(text, () => `ratchet-${hash('sha256', text).slice(0, 16)}`);
 }
 
 /** Builds a statement for a schema. The schema name is already quoted. */
@@ -71,7 +92,7 @@ export interface TransactionOptions {
 export interface SqlClient {
   /** True once any of the client's connections has detected a pooler. */
   readonly isPooled?: boolean;
-  query(statement: Statement, parameters?: readonly unknown[]): Promise<Row[]>;
+  query(statement: Statement, parameters?: readonly unknown[], setUp?: SetUp): Promise<Row[]>;
   /** Runs `work` in a transaction on one connection. Commits if `work` resolves, and rolls back if it rejects. */
   transaction<T>(
     work: (transaction: StoreTransaction) => Promise<T>,

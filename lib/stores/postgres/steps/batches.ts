@@ -5,7 +5,6 @@
  */
 import { isUuid } from '../../../support/input/values.js';
 import type { BatchProgress } from '../../../jobs/definition/batches.js';
-import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import {
   BATCH_END,
@@ -62,35 +61,6 @@ export async function openBatch(
     transaction,
   );
   return decodeState(row as Row);
-}
-
-/**
- * Adds `$4` to a batch's number of jobs, provided that the number is still `$3`. `$1` is the clock offset, and `$2` is
- * the batch id. In Ratchet's own transactions, the statement also sets an idle timeout, so that a frozen process cannot
- * keep the row locked for ever.
- */
-const raiseSent = markable(
-  '$5',
-  (schema, inside) => `
-with raised as (
-  update ${schema}.batch b set sent = b.sent + $4::int, sent_at = ${storeClock('$1')}
-   where b.id = $2::uuid and b.sent = $3::int and not b.closed and ${inside}
-  returning b.id::text as id${inside === 'true' ? `, set_config('idle_in_transaction_session_timeout', '30s', true)` : ''}
-)
-select id from raised union all select null where not ${inside}`,
-);
-
-/**
- * Reserves positions in a batch for these jobs. Call this in the transaction that inserts the jobs. Returns false if
- * another execution has already enqueued jobs at these positions, or if the batch was stopped.
- */
-export async function reserveBatchPositions(
-  session: PostgresSession,
-  jobs: readonly NewJob[],
-  transaction: StoreTransaction,
-): Promise<boolean> {
-  const { id, index } = jobs[0]?.batch ?? {};
-  return (await session.write(raiseSent, [session.offsetMs, id, index, jobs.length], transaction)).length > 0;
 }
 
 /** Closes the batch `$1` to new jobs. If `$2` is true, the batch is also marked as stopped. */
@@ -188,7 +158,7 @@ const selectState: MakeStatement = (schema) => ({
 });
 
 export async function batchState(session: PostgresSession, id: string): Promise<BatchState | undefined> {
-  const [row] = isUuid(id) ? await session.app(selectState, [id]) : [];
+  const [row] = isUuid(id) ? await session.planned(selectState, [id]) : [];
   return row && decodeState(row);
 }
 
@@ -216,7 +186,7 @@ export async function progressOfBatches(
   session: PostgresSession,
   ids: readonly string[],
 ): Promise<BatchProgress[]> {
-  return (await session.app(selectProgress, [[...ids]])).map(decodeProgress);
+  return (await session.planned(selectProgress, [[...ids]])).map(decodeProgress);
 }
 
 function decodeProgress(row: Row): BatchProgress {

@@ -35,7 +35,7 @@ union all select (${extrasIn('metadata')} -> 'runOptions')::text from ${schema}.
 export async function forkSource(session: PostgresSession, id: string): Promise<ForkSource | undefined> {
   const rows = await session.app(selectRecords, [id]);
   // A job is deleted before its records, so those were complete if the job still exists.
-  const [job] = await session.read(selectOptions, [id]);
+  const [job] = await session.planned(selectOptions, [id]);
   if (!job) return undefined;
   const records = await mapInSlices(rows, ({ row }) => JSON.parse(row as string) as StepRecord);
   const { id: ownerId, ...options } = JSON.parse((job['options'] ?? '{}') as string) as { id?: string };

@@ -202,5 +202,5 @@ const selectUnread: MakeStatement = (schema) => ({
 });
 
 export async function countUnread(session: PostgresSession, inbox: string): Promise<number> {
-  return Number((await session.read(selectUnread, [inbox]))[0]?.['count']);
+  return Number((await session.planned(selectUnread, [inbox]))[0]?.['count']);
 }

@@ -430,7 +430,7 @@ export async function stepsOf(
   results?: number,
 ): Promise<StepInfo[]> {
   if (!isUuid(jobId)) return [];
-  return mapInSlices(await session.app(selectSteps, [jobId, results ?? null]), ({ row }) => {
+  return mapInSlices(await session.planned(selectSteps, [jobId, results ?? null]), ({ row }) => {
     const { hasValue, isCopied, beganAt, endedAt, ...step } = JSON.parse(row as string) as StepInfo & {
       hasValue: boolean;
       isCopied: boolean;

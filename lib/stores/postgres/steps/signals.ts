@@ -149,7 +149,7 @@ export async function isAwaited(
   session: PostgresSession,
   { name, key }: Pick<NewSignal, 'name' | 'key'>,
 ): Promise<boolean> {
-  return (await session.app(selectAwaited, [name, key])).length > 0;
+  return (await session.planned(selectAwaited, [name, key])).length > 0;
 }
 
 const selectAwaitedPerTenant: MakeStatement = (schema) => ({
@@ -161,7 +161,7 @@ export async function isAwaitedPerTenant(
   session: PostgresSession,
   { name, key, tenant = '' }: Pick<NewSignal, 'name' | 'key' | 'tenant'>,
 ): Promise<boolean> {
-  return (await session.app(selectAwaitedPerTenant, [name, key, tenant])).length > 0;
+  return (await session.planned(selectAwaitedPerTenant, [name, key, tenant])).length > 0;
 }
 
 const deleteOfTenant: MakeStatement = (schema) => ({

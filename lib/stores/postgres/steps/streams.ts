@@ -91,7 +91,7 @@ export function postgresStreamStore(session: PostgresSession): StreamStore {
       const columns = (['jobId', 'from', 'count'] as const).map(
         (field) => `{${ranges.map((range) => range[field]).join()}}`,
       );
-      const rows = await session.app(selectEntries, [...columns, maxBytes]);
+      const rows = await session.planned(selectEntries, [...columns, maxBytes]);
       const entries = rows
         .filter(({ content }) => content !== null)
         .map(({ id, no, writer, changes, content }) => ({
