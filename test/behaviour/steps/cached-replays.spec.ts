@@ -5,7 +5,8 @@ import { connectionOf, HandlerApps, type Options } from '../../support/handler-a
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
-const PADDING = 'x'.repeat(5_000);
+/** A job with smaller results loads them with its records, and has nothing to cache. */
+const PADDING = 'x'.repeat(70_000);
 const ENCRYPTED = { encryption: { keys: { first: randomBytes(32) } } };
 
 type Handler = Parameters<typeof bootFlow>[1];
@@ -80,7 +81,7 @@ it('a job gets its results if the key is rotated between two replays', async () 
   expect(await job.result()).toEqual(FOUR_TURNS);
 });
 
-it.each([0, 3_000, 12_000])(
+it.each([0, 42_000, 168_000])(
   'a job gets its results if the cache has only %d bytes',
   async (stepCacheBytes) => {
     const { start, answer } = await bootNode(conversation(4), { limits: { stepCacheBytes } });

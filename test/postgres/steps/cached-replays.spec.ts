@@ -8,7 +8,8 @@ import { PostgresApps } from '../../support/postgres-apps.js';
 
 const apps = new PostgresApps();
 const Flow = defineJob('flow');
-const PADDING = 'x'.repeat(5_000);
+/** A job with smaller results loads them with its records, and has nothing to cache. */
+const PADDING = 'x'.repeat(70_000);
 
 /** Runs `statements` while the first result is cached. Returns what the job has seen of that result in the end. */
 async function resultAfter(...statements: string[]) {
