@@ -1,7 +1,8 @@
 /**
  * Starts PostgreSQL, Redis and MongoDB for the runner. Each server has a `version`, gives every entry a database of its own with
  * `freshUrl(number)`, and reports the CPU time that it has used with `cpuMicros()`. PostgreSQL and MongoDB also have
- * `counters()`, which returns the `statements` that they have run and the `logBytes` of their WAL or journal.
+ * `counters()`, which returns the `statements` that they have run and the `logBytes` of their WAL or journal, and
+ * `statementTotals(number)`, which returns the `calls` and `ms` so far for each kind of statement in one database.
  */
 import { fork, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -19,6 +20,9 @@ import { hideStatements } from './sql-storage.mjs';
 
 /** The commands with which a driver watches its server, and with which the runner reads the counters. */
 const MONITORING = ['hello', 'isMaster', 'serverStatus'];
+
+/** The kinds of operations that MongoDB counts for each collection. */
+const OPERATIONS = ['queries', 'getmore', 'insert', 'update', 'remove', 'commands'];
 
 /** Starts one server of a group. A group needs several servers, so it cannot use BENCH_DATABASE_URL. */
 export const startMember = (kind) => (kind === 'mongodb' ? startMongo() : startPostgres(startEmbeddedServer));
@@ -66,6 +70,14 @@ export async function startPostgres(start = startServer) {
         `select (${statements})::float8 as statements, (pg_current_wal_insert_lsn() - '0/0')::float8 as "logBytes"`,
       );
       return counted.rows[0];
+    },
+    async statementTotals(number) {
+      const totals = await admin.query(
+        `select query as text, sum(calls)::float8 as calls, sum(total_exec_time) as ms
+           from pg_stat_statements join pg_database on oid = dbid where toplevel and datname = $1 group by query`,
+        [nameOf(number)],
+      );
+      return totals.rows;
     },
     async stop() {
       relay?.stop();
@@ -168,6 +180,28 @@ export async function startMongo() {
     drop: (number) => client.db(nameOf(number)).dropDatabase(),
     // The threads of mongod end with their connections, and only the process keeps their time.
     cpuMicros: () => processMicros(server.pid),
+    /** Works like `cpuMicros` without the steps of 10 ms, but costs the server a command. */
+    async exactCpuMicros() {
+      const { extra_info: usage } = await admin.command({
+        serverStatus: 1,
+        metrics: 0,
+        wiredTiger: 0,
+        tcmalloc: 0,
+      });
+      return usage.user_time_us + usage.system_time_us;
+    },
+    async statementTotals(number) {
+      const { totals } = await admin.command({ top: 1 });
+      const prefix = `${nameOf(number)}.`;
+      return Object.keys(totals)
+        .filter((name) => name.startsWith(prefix))
+        .flatMap((name) =>
+          OPERATIONS.map((operation) => {
+            const { count, time } = totals[name][operation];
+            return { text: `${operation} on ${name.slice(prefix.length)}`, calls: count, ms: time / 1000 };
+          }),
+        );
+    },
     async counters() {
       const { metrics, wiredTiger } = await admin.command({ serverStatus: 1 });
       const commands = Object.entries(metrics.commands).filter(([name]) => !MONITORING.includes(name));

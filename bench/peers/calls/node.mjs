@@ -4,7 +4,7 @@ import { now } from '../numbers.mjs';
 import { cpuMicros, serve, traffic, untilClosed } from '../processes.mjs';
 import { endedChildrenMicros } from '../server-cpu.mjs';
 import { ROWS } from './rows/index.mjs';
-import { range } from './rows/shapes.mjs';
+import { numbers } from './rows/shapes.mjs';
 
 const QUIET_MS = 150;
 const MAX_SETTLE_MS = 3000;
@@ -27,7 +27,7 @@ function readMeters() {
 function partOf(row, key, role) {
   const entry = row.run[key];
   if (role === 'worker') return { given: entry.worker };
-  const given = entry.given ?? row.given ?? ((_app, size) => range(size));
+  const given = entry.given ?? row.given ?? numbers;
   return { given, call: typeof entry === 'function' ? entry : entry.call };
 }
 
@@ -37,10 +37,16 @@ serve({
     const row = ROWS[name];
     part = row && partOf(row, key, role);
     const isClient = row?.isClient || (role === 'caller' && Boolean(row.run[key].worker));
-    opened = await system.open({ ...settings, url, isClient, moduleOptions: row?.moduleOptions });
+    Object.assign(settings, {
+      url,
+      isClient,
+      hasOwnPool: row?.hasOwnPool,
+      moduleOptions: row?.moduleOptions,
+    });
+    opened = await system.open(settings);
   },
   async prepare({ pass, size }) {
-    const app = await opened.appFor(pass);
+    const app = Object.assign(await opened.appFor(pass), { settings });
     const items = await part.given(app, size);
     call = () => part.call(app, items, size);
   },

@@ -15,6 +15,8 @@ const HEADINGS = {
   p50: 'p50 ms',
   startP50: 'p50 ms to start',
 };
+const MAX_STATEMENTS = 15;
+const MAX_STATEMENT_LENGTH = 140;
 const BASELINE = baselineOf('ratchet');
 
 /** A goal that names a peer is left out on a store on which that peer does not run. */
@@ -49,7 +51,7 @@ export function summarize({ name, store, size }, roundsByEntry) {
   };
 }
 
-export function printResult({ name, store, size, entries, goals }) {
+export function printResult({ name, store, size, entries, goals, statements }) {
   const all = Object.entries(entries);
   const figures = Object.keys(HEADINGS).filter((figure) => all.some(([, { medians }]) => figure in medians));
   function lineOf([entry, { medians, rounds }]) {
@@ -70,6 +72,10 @@ export function printResult({ name, store, size, entries, goals }) {
     const reference = of ?? HEADINGS[ofFigure];
     const bound = `${atMost}${reference ? ` × ${reference}` : ''}${isForEach ? ' for each' : ''}`;
     console.log(`  ${verdict.padEnd(6)} ${HEADINGS[figure]} ≤ ${bound}: ${format(value)}`);
+  }
+  for (const { text, calls, ms } of statements?.slice(0, MAX_STATEMENTS) ?? []) {
+    const start = text.replaceAll(/\s+/g, ' ').trim().slice(0, MAX_STATEMENT_LENGTH);
+    console.log(`  ${`${calls}`.padStart(6)} × ${format(ms).padStart(6)} ms   ${start}`);
   }
 }
 

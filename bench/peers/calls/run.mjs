@@ -5,6 +5,7 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { baselineOf, parseEntry } from '../baseline.mjs';
 import { sum } from '../numbers.mjs';
@@ -19,6 +20,8 @@ const SERVERS = { postgres: startPostgres, mongodb: startMongo, redis: startRedi
 const SIZES = { usual: [1], large: [10], both: [1, 10] };
 /** The number of the database that is measured. The templates have other names. */
 const DATABASE = 1;
+/** For the usual size. */
+const ROUND_TIMEOUT_MS = 120_000;
 
 const USAGE = `npm run bench:calls -- [options]
   --only a,b     rows, such as scheduler.get; their beginnings, such as recurring; "goals" for the rows that have a goal
@@ -29,6 +32,7 @@ const USAGE = `npm run bench:calls -- [options]
   --baseline REV also run Ratchet as of that commit, or from a .tgz file, in alternating rounds
   --json FILE    write every round, median and goal there
   --profile DIR  write a CPU profile of each entry's last round there (which slows that round)
+  --statements   also print the statements of Ratchet's last round, with their counts
   --list         print the rows, and measure nothing`;
 
 function rowsNamed(name) {
@@ -49,6 +53,7 @@ function readOptions() {
       baseline: text,
       json: text,
       profile: text,
+      statements: flag,
       list: flag,
       help: flag,
     },
@@ -129,7 +134,7 @@ class Store {
   }
 }
 
-async function runRound(store, { name, entry, size, profile }) {
+async function runRound(store, { name, entry, size, profile, listsStatements }) {
   const { server } = store;
   const row = ROWS[name];
   const parsed = parseEntry(entry);
@@ -154,19 +159,22 @@ async function runRound(store, { name, entry, size, profile }) {
   await prepare({ pass: 'measured', size });
   await askAll('settle');
   if (profile) await caller.ask('startProfile');
+  const serverMicros = server.exactCpuMicros ?? server.cpuMicros;
+  const totalsBefore = listsStatements && (await server.statementTotals(DATABASE));
   const before = await server.counters?.();
-  const serverMicros = server.cpuMicros();
+  const microsBefore = await serverMicros();
   await askAll('startMeters');
   const ownFigures = await caller.ask('run');
   const meters = await askAll('readMeters');
-  const serverCpu = (server.cpuMicros() - serverMicros) / 1000;
+  const serverCpu = ((await serverMicros()) - microsBefore) / 1000;
   const after = await server.counters?.();
+  const statements = listsStatements && growthOf(totalsBefore, await server.statementTotals(DATABASE));
   if (profile) await caller.ask('saveProfile', profile);
   await askAll('close');
   await server.drop?.(DATABASE);
 
   const nodeCpu = sum(meters.map(({ micros }) => micros)) / 1000;
-  return {
+  const figures = {
     cpu: nodeCpu + serverCpu,
     nodeCpu,
     serverCpu,
@@ -175,20 +183,48 @@ async function runRound(store, { name, entry, size, profile }) {
     logKilobytes: (after?.logBytes - before?.logBytes) / 1000,
     ...ownFigures,
   };
+  return { figures, statements };
+}
+
+/** Returns the statements that ran between two readings, with the most frequent first. */
+function growthOf(before, after) {
+  const earlier = new Map(before.map((total) => [total.text, total]));
+  return after
+    .map(({ text, calls, ms }) => ({
+      text,
+      calls: calls - (earlier.get(text)?.calls ?? 0),
+      ms: ms - (earlier.get(text)?.ms ?? 0),
+    }))
+    .filter(({ calls }) => calls > 0)
+    .sort((a, b) => b.calls - a.calls || b.ms - a.ms);
+}
+
+/** Rejects when a round has taken far too long, so that a row that waits for ever does not hold up the other rows. */
+async function timeoutOf(entry, factor) {
+  const ms = ROUND_TIMEOUT_MS * Math.max(factor, 0.5);
+  await sleep(ms, undefined, { ref: false });
+  throw new Error(`a round of ${entry} did not end within ${ms / 1000} s`);
 }
 
 async function measure(store, name, size, options) {
   const entries = entriesOf(ROWS[name], store.name, options);
   const rounds = Object.fromEntries(entries.map((entry) => [entry, []]));
+  let statements;
   for (let round = 1; round <= options.rounds; round++) {
     // Back and forth, so that nobody always follows the same system.
     for (const entry of round % 2 ? entries : entries.toReversed()) {
       const file = `${name}-${store.name}-${size}-${entry}.cpuprofile`.replaceAll(/[/: ]/g, '-');
       const profile = round === options.rounds && options.profile && join(options.profile, file);
-      rounds[entry].push(await runRound(store, { name, entry, size, profile }));
+      const listsStatements = options.statements && entry === 'ratchet';
+      const measured = await Promise.race([
+        runRound(store, { name, entry, size, profile, listsStatements }),
+        timeoutOf(entry, size / ROWS[name].size),
+      ]);
+      rounds[entry].push(measured.figures);
+      if (listsStatements) ({ statements } = measured);
     }
   }
-  return summarize({ name, store: store.name, size }, rounds);
+  return { ...summarize({ name, store: store.name, size }, rounds), statements };
 }
 
 async function runStore(store, options, results) {

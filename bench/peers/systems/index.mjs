@@ -22,6 +22,7 @@
  * - `writers`: The worker also runs the jobs of tokens.mjs, which `startWriter` starts.
  * - `readsStreams`: The process reads the streams of those jobs with `readStream`.
  * - `moduleOptions` and `providers`: Further options of Ratchet's module, and further providers of its app.
+ * - `isSilent`: Ratchet's app logs nothing.
  * - `hasContext`: Ratchet carries a value from each enqueue to its handler, with the option `context`.
  */
 export const SYSTEMS = {

@@ -62,7 +62,10 @@ export async function open({
     RatchetModule.forRoot({ ...instance, ...options }),
   );
   Module({ imports, providers })(App);
-  const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
+  const app = await NestFactory.createApplicationContext(App, {
+    logger: workload.isSilent ? false : ['error', 'warn'],
+    abortOnError: false,
+  });
   if (memberUrls) {
     const group = app.get(RatchetInstances);
     return {
@@ -145,7 +148,7 @@ function enqueueInGroup(group, definition, payloads) {
   return Promise.all([...parts].map(([scheduler, jobs]) => scheduler.enqueueMany(definition, jobs)));
 }
 
-export function providerOf(decorator, handler) {
+function providerOf(decorator, handler) {
   class Handlers {
     run(payload, context) {
       return handler(payload, context);

@@ -12,6 +12,8 @@ const workflow = DBOS.registerWorkflow(async (name, payload) => functions.get(na
   name: 'call',
 });
 
+const scheduled = DBOS.registerWorkflow(async () => {}, { name: 'scheduled' });
+
 export async function open({ url }) {
   const { close } = await openDbos({ url, mode: 'direct', slots: SLOTS, handler() {} });
   await DBOS.registerQueue(QUEUE);
@@ -37,6 +39,7 @@ export async function open({ url }) {
     return {
       DBOS,
       name,
+      scheduled,
       define,
       start,
       startDelayed,

@@ -2,16 +2,16 @@
  * The work that is needed: the database's driver and one table whose rows are about as large as a job. Every statement is
  * prepared, and finds its rows by their primary key.
  */
-import { MongoClient } from 'mongodb';
-import pg from 'pg';
 import { textOf } from '../../numbers.mjs';
 import { range } from '../rows/shapes.mjs';
 
 const TEXT = textOf(300);
 
+/** Loads only the driver of the store, because some rows measure the start of a process. */
 export const open = ({ store, url }) => (store === 'mongodb' ? openMongo(url) : openPostgres(url));
 
-function openPostgres(url) {
+async function openPostgres(url) {
+  const { default: pg } = await import('pg');
   const pool = new pg.Pool({ connectionString: url });
   async function appFor(name) {
     const table = `"${name}"`;
@@ -34,6 +34,7 @@ function openPostgres(url) {
 }
 
 async function openMongo(url) {
+  const { MongoClient } = await import('mongodb');
   const client = await MongoClient.connect(url);
   async function appFor(name) {
     const rows = await client.db().createCollection(name);

@@ -1,30 +1,58 @@
 /** Ratchet's injected services, on either store. `isClient` opens an app that has no worker. */
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
+import pg from 'pg';
 import { payloadOf, range, SLOTS } from '../rows/shapes.mjs';
 
-export async function open({ store, build, url, isClient, moduleOptions }) {
+/** Stands in for the class of `@nestjs/locks`. */
+class LocksStorage {
+  registerSource() {}
+}
+
+export async function open({ store, build, url, isClient, hasOwnPool, moduleOptions }) {
   const ratchet = await import(build);
   const adapter = await import(`../../systems/${store === 'mongodb' ? 'ratchet-mongodb' : 'ratchet'}.mjs`);
+  const pool =
+    hasOwnPool && store === 'postgres' ? new pg.Pool({ connectionString: url, max: SLOTS + 5 }) : undefined;
   const { app, close } = await adapter.open({
     build,
     url,
     slots: SLOTS,
     handler: isClient ? undefined : () => {},
-    moduleOptions,
+    // Every failed job would write a stack trace, and the peers log nothing either.
+    isSilent: true,
+    moduleOptions: {
+      ...moduleOptions,
+      ...(pool && { handlerTransactions: ratchet.fromPg(pool) }),
+    },
+    providers: [LocksStorage, ratchet.RatchetLocks.for(LocksStorage)],
   });
   const services = {
     ratchet,
-    url,
     bin: join(dirname(createRequire(import.meta.url).resolve(`${build}/package.json`)), 'dist/cli/bin.js'),
     scheduler: app.get(ratchet.JobScheduler),
     recurring: app.get(ratchet.RecurringScheduler),
+    limits: app.get(ratchet.RatchetLimits),
+    buckets: app.get(ratchet.RatchetBuckets),
+    locks: app.get(ratchet.RatchetLocks),
+    statistics: app.get(ratchet.RatchetStatistics),
+    monitor: app.get(ratchet.RatchetMonitor),
+    runtime: app.get(ratchet.RatchetRuntime),
+    encryption: app.get(ratchet.RatchetEncryption),
+    async openAnother(options) {
+      const other = await adapter.open({ build, isSilent: true, ...options });
+      return { scheduler: other.app.get(ratchet.JobScheduler), close: other.close };
+    },
     handlers: app.get(ratchet.RatchetHandlers),
     events: app.get(ratchet.RatchetEvents),
   };
-  // Every failed job would write a stack trace. An app pays for its own logger, and the peers log nothing either.
-  app.useLogger(false);
-  return { appFor: (name) => appFor(services, name), close };
+  return {
+    appFor: (name) => appFor(services, name),
+    async close() {
+      await close();
+      await pool?.end();
+    },
+  };
 }
 
 function appFor(services, name) {
@@ -38,16 +66,17 @@ function appFor(services, name) {
     signal: ratchet.defineSignal(`${name}.signal`),
     work: (handler, job = app.job) => handlers.register(job, handler),
 
-    /** Resolves when `count` jobs have had the event. Unlike `result()`, this sends no statement. */
-    until: (event, count, job = app.job) =>
-      new Promise((resolve) => {
-        let left = count;
-        const stop = events.on(event, (seen) => {
-          if (seen.name !== job.name || --left > 0) return;
-          stop();
-          resolve();
-        });
-      }),
+    /** Resolves when `count` jobs have had the event, and rejects if one fails instead. Unlike `result()`, this sends no statement. */
+    async until(event, count, job = app.job) {
+      const { promise, resolve, reject } = Promise.withResolvers();
+      let left = count;
+      const listen = (type, listener) => events.on(type, (seen) => seen.name === job.name && listener(seen));
+      const stops = [
+        listen(event, () => --left === 0 && resolve()),
+        listen('job.failed', ({ error }) => event === 'job.failed' || reject(error)),
+      ];
+      await promise.finally(() => stops.forEach((stop) => stop()));
+    },
 
     /** Enqueues `count` jobs with one call. The other properties are options of each job. */
     async add(count, { job = app.job, tenant, ...options } = {}) {

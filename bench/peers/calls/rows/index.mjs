@@ -12,13 +12,27 @@
  * - `rankBy`: The figure that gives the distance, if it is not `cpu`.
  * - `covers`: Other methods that the row also measures.
  * - `isClient`: Ratchet has no worker. `moduleOptions` are further options of its module.
+ * - `hasOwnPool`: On PostgreSQL, the app gives Ratchet a pool of `pg`, which transactional handlers and steps need.
  * - `skipsWarmUp`: The row does not first run with a fifth of its usual size.
  */
 import { CONTEXT } from './context.mjs';
+import { ENQUEUES } from './enqueues.mjs';
 import { JOB_ACTIONS } from './job-actions.mjs';
 import { JOB_READS } from './job-reads.mjs';
 import { LIFECYCLE } from './lifecycle.mjs';
+import { LIMITS } from './limits.mjs';
+import { OPERATIONS } from './operations.mjs';
 import { RECURRING } from './recurring.mjs';
 import { RESULTS } from './results.mjs';
 
-export const ROWS = { ...RESULTS, ...JOB_READS, ...JOB_ACTIONS, ...RECURRING, ...CONTEXT, ...LIFECYCLE };
+export const ROWS = {
+  ...ENQUEUES,
+  ...RESULTS,
+  ...JOB_READS,
+  ...JOB_ACTIONS,
+  ...RECURRING,
+  ...CONTEXT,
+  ...LIMITS,
+  ...OPERATIONS,
+  ...LIFECYCLE,
+};

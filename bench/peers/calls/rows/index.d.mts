@@ -1,0 +1,1 @@
+export const ROWS: Record<string, { readonly covers?: readonly string[] }>;
