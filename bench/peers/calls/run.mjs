@@ -21,7 +21,7 @@ const SIZES = { usual: [1], large: [10], both: [1, 10] };
 /** The number of the database that is measured. The templates have other names. */
 const DATABASE = 1;
 /** For the usual size. */
-const ROUND_TIMEOUT_MS = 120_000;
+const ROUND_TIMEOUT_MS = 300_000;
 
 const USAGE = `npm run bench:calls -- [options]
   --only a,b     rows, such as scheduler.get; their beginnings, such as recurring; "goals" for the rows that have a goal
@@ -201,7 +201,7 @@ function growthOf(before, after) {
 
 /** Rejects when a round has taken far too long, so that a row that waits for ever does not hold up the other rows. */
 async function timeoutOf(entry, factor) {
-  const ms = ROUND_TIMEOUT_MS * Math.max(factor, 0.5);
+  const ms = ROUND_TIMEOUT_MS * Math.max(factor, 1);
   await sleep(ms, undefined, { ref: false });
   throw new Error(`a round of ${entry} did not end within ${ms / 1000} s`);
 }

@@ -1,7 +1,6 @@
 /** Ratchet's injected services, on either store. `isClient` opens an app that has no worker. */
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
-import pg from 'pg';
 import { payloadOf, range, SLOTS } from '../rows/shapes.mjs';
 
 /** Stands in for the class of `@nestjs/locks`. */
@@ -12,8 +11,7 @@ class LocksStorage {
 export async function open({ store, build, url, isClient, hasOwnPool, moduleOptions }) {
   const ratchet = await import(build);
   const adapter = await import(`../../systems/${store === 'mongodb' ? 'ratchet-mongodb' : 'ratchet'}.mjs`);
-  const pool =
-    hasOwnPool && store === 'postgres' ? new pg.Pool({ connectionString: url, max: SLOTS + 5 }) : undefined;
+  const own = hasOwnPool ? await openOwnPool({ ratchet, store, build, url }) : undefined;
   const { app, close } = await adapter.open({
     build,
     url,
@@ -23,7 +21,7 @@ export async function open({ store, build, url, isClient, hasOwnPool, moduleOpti
     isSilent: true,
     moduleOptions: {
       ...moduleOptions,
-      ...(pool && { handlerTransactions: ratchet.fromPg(pool) }),
+      ...own?.options,
     },
     providers: [LocksStorage, ratchet.RatchetLocks.for(LocksStorage)],
   });
@@ -50,9 +48,22 @@ export async function open({ store, build, url, isClient, hasOwnPool, moduleOpti
     appFor: (name) => appFor(services, name),
     async close() {
       await close();
-      await pool?.end();
+      await own?.close();
     },
   };
+}
+
+/** Opens the app's own pool, and returns the options that give it to Ratchet. */
+async function openOwnPool({ ratchet, store, build, url }) {
+  if (store === 'postgres') {
+    const { default: pg } = await import('pg');
+    const pool = new pg.Pool({ connectionString: url, max: SLOTS + 5 });
+    return { options: { handlerTransactions: ratchet.fromPg(pool) }, close: () => pool.end() };
+  }
+  const { MongoClient } = await import('mongodb');
+  const { mongoStore } = await import(`${build}/mongodb`);
+  const client = await MongoClient.connect(url);
+  return { options: { store: mongoStore({ client, url }) }, close: () => client.close() };
 }
 
 function appFor(services, name) {
@@ -73,7 +84,11 @@ function appFor(services, name) {
       const listen = (type, listener) => events.on(type, (seen) => seen.name === job.name && listener(seen));
       const stops = [
         listen(event, () => --left === 0 && resolve()),
-        listen('job.failed', ({ error }) => event === 'job.failed' || reject(error)),
+        listen(
+          'job.failed',
+          ({ error }) =>
+            event === 'job.failed' || reject(new Error(`A job of ${job.name} failed.`, { cause: error })),
+        ),
       ];
       await promise.finally(() => stops.forEach((stop) => stop()));
     },

@@ -12,7 +12,7 @@
  * - `rankBy`: The figure that gives the distance, if it is not `cpu`.
  * - `covers`: Other methods that the row also measures.
  * - `isClient`: Ratchet has no worker. `moduleOptions` are further options of its module.
- * - `hasOwnPool`: On PostgreSQL, the app gives Ratchet a pool of `pg`, which transactional handlers and steps need.
+ * - `hasOwnPool`: The app gives Ratchet its own pool or client, which transactional handlers and steps need.
  * - `skipsWarmUp`: The row does not first run with a fifth of its usual size.
  */
 import { CONTEXT } from './context.mjs';
