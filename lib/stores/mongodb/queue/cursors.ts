@@ -30,9 +30,11 @@ export async function probe(
   const oldest: Partial<Record<PriorityRank, string>> = {};
   const durationsMs = streams.map(async ({ priority, upTo }) => {
     const filter = { lane, priority, scheduledAt: { $lte: new Date(upTo) }, ...runnableBy(handlers) };
+    // The driver keeps a cursor in memory until it is closed, and `explain` does not close it.
+    const explained = find(database, filter, 1);
     const [[job], { executionStats }] = await Promise.all([
       scan(database, filter, 1),
-      find(database, filter, 1).explain('executionStats'),
+      explained.explain('executionStats').finally(() => explained.close()),
     ]);
     if (job) oldest[priority] = job.scheduledAt.toISOString();
     // The server's clock has whole milliseconds, so even the quickest query can show as one.
