@@ -56,11 +56,11 @@ async function describeRedrive(
   store: WorkflowStore,
   id: string,
 ): Promise<Pick<RedriveForecast, 'failsAgain' | 'effect'>> {
-  const children = new ChildRedrives(store, MAX_EXAMINED);
+  const children = new ChildRedrives(store, { maxExamined: MAX_EXAMINED });
   const workflow = await children.workflow(id);
   const { restartsAt, toRunAgain, caught, onceKept } = planRedrive(workflow?.records ?? []);
   const { batches = [], failsAgain, onceAgain = [] } = workflow ? await children.repairOf(workflow) : {};
-  const count = batches.reduce((sum, { failed }) => sum + failed, 0);
+  const count = batches.reduce((sum, batch) => sum + batch.count, 0);
   const stopped = toRunAgain.find(({ kind, no }) => kind === 'batch' && no < (restartsAt?.no ?? Infinity));
   // A job without steps is not listed as a workflow, and a child's parent may have started over or ended since.
   const counts =

@@ -47,6 +47,7 @@ export const STORE_TREATMENTS = {
     countControllable: 'has no values',
     countWorkflows: 'has no values',
     failedWorkflows: 'has no values',
+    failedInBatches: 'has no values',
     discard: 'has no values',
     addTags: 'has no values',
     pinPayloads: 'worker uses',

@@ -105,6 +105,7 @@ export interface CancelOptions {
 /** The options of a preview, which counts the jobs that an action would affect and changes nothing. */
 export interface PreviewOptions {
   readonly preview: true;
+  /** Aborting this signal stops the counting after the current query. The call then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
 

@@ -312,7 +312,7 @@ function enqueueProviders(): Provider[] {
     providerWithServices(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
     providerWithServices(
       TenantRemover,
-      ['store', 'schedules', 'steps', 'reasons', 'results', 'maker', 'messages', 'events'],
+      ['store', 'schedules', 'steps', 'results', 'maker', 'messages', 'events'],
       (given) => new TenantRemover(given),
     ),
     providerWithServices(

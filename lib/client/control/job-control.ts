@@ -9,7 +9,7 @@ import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { JobRowHeldError } from '../../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../../errors/enqueue-errors.js';
 import { at } from '../../support/input/shapes.js';
-import { isAborted } from '../../support/input/values.js';
+import { isAborted, throwIfAborted } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
@@ -70,6 +70,7 @@ export type ControlStore = Pick<
   | 'countControllable'
   | 'countWorkflows'
   | 'failedWorkflows'
+  | 'failedInBatches'
   | 'now'
 >;
 
@@ -252,7 +253,7 @@ export class JobControl {
     const children = new ChildRedrives(this.store).within(query);
     const parent = await children.workflow(id);
     if (parent && !(await children.isKeyHeld(parent)))
-      for (const { jobs } of (await children.repairOf(parent)).batches)
+      for (const { jobs } of children.childrenOf([await children.repairOf(parent)]))
         await this.#addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs));
     const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
@@ -294,7 +295,7 @@ export class JobControl {
     // The count comes first, because a reschedule can turn pending jobs into waiting jobs.
     const waiting =
       leavesOutWaiting(query.statuses) && !isAborted(signal) && (await this.#countWaiting(query));
-    if (preview) return { ...(await this.#preview(action, query)), ...waiting };
+    if (preview) return { ...(await this.#preview(action, query, signal)), ...waiting };
     const chunks =
       action.kind === 'redrive' ? this.#redriveAll(query, signal) : this.#changeAll(action, query, signal);
     const outcome = { ...(await this.#addUp(action.kind, signal, chunks)), ...waiting };
@@ -350,14 +351,20 @@ export class JobControl {
   /** Redrives the failed children of the matching parents, and then the matching jobs. */
   async *#redriveAll(query: JobQuery, signal: AbortSignal | undefined): AsyncGenerator<Chunk> {
     let startedAt: Date | undefined;
-    const search = new ChildRedrives(this.store);
-    for await (const { batches, failsAgain } of search.repairsOf(query)) {
-      yield { matched: 0, changed: 0, failAgain: failsAgain ? 1 : 0, hasMore: true };
+    const search = new ChildRedrives(this.store, { signal });
+    for await (const repairs of search.repairsOf(query)) {
+      yield {
+        matched: 0,
+        changed: 0,
+        failAgain: repairs.filter(({ failsAgain }) => failsAgain).length,
+        hasMore: true,
+      };
+      const groups = search.childrenOf(repairs);
       const counts: number[] = [];
-      for (const { jobs } of batches) counts.push(await search.countMatching(query, jobs));
-      // The store itself redrives matching children before their parent, and takes many parents in one request.
-      if (batches.every(({ failed }, index) => counts[index] === failed)) continue;
-      for (const [index, { jobs }] of batches.entries()) {
+      for (const { jobs } of groups) counts.push(await search.countMatching(query, jobs));
+      // The store itself redrives matching children before their parent.
+      if (groups.every(({ failed }, index) => counts[index] === failed)) continue;
+      for (const [index, { jobs }] of groups.entries()) {
         let matching = counts[index] ?? 0;
         if (matching > 0) startedAt ??= await this.store.now();
         for await (const { changed, failure } of this.#changeAll(REDRIVE, jobs, signal)) {
@@ -400,7 +407,10 @@ export class JobControl {
     };
     const { preview, signal } = readBulkOptions('discard', options);
     const discardChunk = this.#discarder(query, results, signal);
-    if (preview) return { matched: await this.store.count(query) };
+    if (preview) {
+      throwIfAborted(signal);
+      return { matched: await this.store.count(query) };
+    }
     this.intake?.warnCannotJoin('scheduler.discard');
     return await this.#addUp('discard', signal, chunksOf(discardChunk));
   }
@@ -415,13 +425,21 @@ export class JobControl {
     };
   }
 
-  async #preview(action: ControlAction, query: JobQuery): Promise<BulkPreview> {
+  /** A partial count would understate what the action does, so an aborted preview throws. */
+  async #preview(
+    action: ControlAction,
+    query: JobQuery,
+    signal: AbortSignal | undefined,
+  ): Promise<BulkPreview> {
+    throwIfAborted(signal);
     const matched = await this.store.countControllable(action.kind, query);
     const hasWorkflows = action.kind === 'redrive' || (action.kind === 'cancel' && !action.abandon);
+    if (!hasWorkflows || matched === 0) return { matched };
+    throwIfAborted(signal);
     return {
       matched,
-      ...(hasWorkflows && matched > 0 && (await this.store.countWorkflows(action.kind, query))),
-      ...(action.kind === 'redrive' && matched > 0 && (await new ChildRedrives(this.store).count(query))),
+      ...(await this.store.countWorkflows(action.kind, query)),
+      ...(action.kind === 'redrive' && (await new ChildRedrives(this.store, { signal }).count(query))),
     };
   }
 

@@ -12,8 +12,9 @@ import { extrasOf } from '../../jobs/values/job-extras.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
 import { ownerOf, requireTenant } from '../../jobs/rules/tenants.js';
 import type { JobQuery, JobView } from '../../store/jobs/job-control.js';
-import type { ReasonSource } from '../../store/operations/reason-store.js';
+import { owesUndo } from '../../store/rules/workflows.js';
 import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
+import { failedWorkflowPages } from '../../store/steps/child-redrives.js';
 import type { StoreConnection } from '../../store/store.js';
 import { accept, readInput } from '../../support/input/reader.js';
 import { newId } from '../../support/randomness.js';
@@ -69,7 +70,6 @@ export interface TenantRemoverParts {
   readonly store: Pick<StoreConnection, 'jobs' | 'limits' | 'actions' | 'nodes'>;
   readonly schedules: ScheduleStore;
   readonly steps: StepParts;
-  readonly reasons: ReasonSource;
   readonly results: Results;
   readonly maker: Pick<JobMaker, 'context' | 'route'>;
   readonly messages: ClusterMessages;
@@ -81,6 +81,8 @@ const MAX_PASSES = 3;
 /** A failure handler may restart a job that enqueues itself for ever, so only the first jobs of a chain count as cleanup. */
 const MAX_CLEANUP_DEPTH = 3;
 const MAX_LEFT_IDS = 10;
+/** A page has as many jobs as a store cancels or discards in one request. */
+const PAGE_SIZE = 500;
 /** A node tries only once to record that a canceled handler has ended, so the wait for that record needs a limit. */
 const HANDLER_WAIT_MS = 600_000;
 
@@ -129,10 +131,14 @@ export class TenantRemover {
         isBusy ||= page.some(({ status }) => status !== 'failed');
         for (const job of page.filter(isFailureJob)) kept.add(job.parentId);
       }
+      const stoppedBatchIds = new Set<string>();
       for await (const page of pages({ statuses: TERMINAL_STATUSES })) {
-        for (const job of page) if (await this.#hasFailedUndo(job)) failedUndos.add(job.id);
+        for (const { id } of await this.#withFailedUndo(page)) failedUndos.add(id);
         for await (const id of this.#stillRunning(page)) kept.add(id);
-        await this.#endBatches(page.filter((job) => !isFromUndo(job)));
+        await this.#endBatches(
+          page.filter((job) => !isFromUndo(job)),
+          stoppedBatchIds,
+        );
         // A compensation may still wait for the result of a job that it has enqueued.
         if (isBusy) for (const job of page.filter(isFromUndo)) kept.add(job.id);
         const id = idsOf(page).filter((one) => !failedUndos.has(one) && !kept.has(one));
@@ -207,7 +213,7 @@ export class TenantRemover {
   }
 
   async *#pages(query: JobQuery, isTarget: (job: JobView) => Promise<boolean>): AsyncGenerator<JobView[]> {
-    for await (const page of iteratePages(this.parts.store.jobs, query)) {
+    for await (const page of iteratePages(this.parts.store.jobs, query, PAGE_SIZE)) {
       const targets: JobView[] = [];
       for (const job of page) {
         const { tenant, context } = extrasOf(job.metadata) ?? {};
@@ -219,17 +225,25 @@ export class TenantRemover {
     }
   }
 
-  async #hasFailedUndo(job: JobView): Promise<boolean> {
-    if (job.status !== 'failed') return false;
-    return isFromUndo(job) || isFailureJob(job) || (await this.parts.reasons.job(job.id))?.owesUndo === true;
+  async #withFailedUndo(page: readonly JobView[]): Promise<JobView[]> {
+    const failed = page.filter(({ status }) => status === 'failed');
+    if (failed.length === 0) return [];
+    const owingIds = new Set<string>();
+    for await (const workflows of failedWorkflowPages(this.parts.store.jobs, { ids: idsOf(failed) }))
+      for (const { id, records } of workflows) if (owesUndo(records)) owingIds.add(id);
+    return failed.filter((job) => isFromUndo(job) || isFailureJob(job) || owingIds.has(job.id));
   }
 
   /** An open batch keeps its jobs from being discarded, and a half-sent batch would stay open for an hour. */
-  async #endBatches(jobs: readonly JobView[]): Promise<void> {
-    const { steps } = this.parts;
+  async #endBatches(jobs: readonly JobView[], stoppedIds: Set<string>): Promise<void> {
+    const { store, steps } = this.parts;
     const ids = [...new Set(jobs.flatMap(({ id }) => batchIdOf(id) ?? []))];
     if (ids.length === 0) return;
-    for (const id of ids) await steps.store.closeBatch(id, 'stopped');
+    // The progress of an open batch counts its jobs, so a batch that fills many pages is read only once.
+    const newIds = ids.filter((id) => !stoppedIds.has(id));
+    for (const id of newIds) stoppedIds.add(id);
+    for (const { id, status } of newIds.length > 0 ? await store.jobs.progressOfBatches(newIds) : [])
+      if (status === 'sending' || status === 'running') await steps.store.closeBatch(id, 'stopped');
     if ((await steps.store.checkBatches({ ids })).ended.length > 0) steps.waker.signaled();
   }
 

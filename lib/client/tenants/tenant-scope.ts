@@ -96,6 +96,8 @@ class TenantScope implements JobScope {
       countControllable: (action, query) => store.countControllable(action, ofTenant(tenant, query)),
       countWorkflows: (action, query) => store.countWorkflows(action, ofTenant(tenant, query)),
       failedWorkflows: (query, page) => store.failedWorkflows(ofTenant(tenant, query), page),
+      failedInBatches: async (batchIds, maxIds, named = tenant) =>
+        named === tenant ? await store.failedInBatches(batchIds, maxIds, tenant) : [],
     };
   }
 

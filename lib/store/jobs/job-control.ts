@@ -372,7 +372,7 @@ export interface FailedWorkflow {
   /** The key as it is stored. */
   readonly businessKey?: string | undefined;
   /** All records of the job. Only batches and the note `@escaped` need their `value`. */
-  readonly records: readonly Pick<StepRecord, 'name' | 'no' | 'kind' | 'state' | 'value'>[];
+  readonly records: readonly Pick<StepRecord, 'name' | 'no' | 'kind' | 'state' | 'value' | 'compensates'>[];
   /**
    * The current state of each batch whose record has failed. `maxFailures` is -1 if the batch was stopped before all of
    * its jobs were enqueued, because that batch can never succeed.
@@ -395,6 +395,18 @@ export interface FailedWorkflows {
   readonly workflows: readonly FailedWorkflow[];
   /** Undefined on the last page. An earlier page can be empty. */
   readonly next: string | undefined;
+}
+
+/**
+ * The jobs of one batch that are failed now.
+ *
+ * @inline
+ */
+export interface FailedInBatch {
+  readonly batchId: string;
+  readonly count: number;
+  /** Lists the jobs, unless there are more than `maxIds`. */
+  readonly ids?: readonly string[] | undefined;
 }
 
 /** The result of one call of `JobRecords.discard`. */

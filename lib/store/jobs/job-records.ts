@@ -13,6 +13,7 @@ import type {
   DiscardStep,
   EndedAnswer,
   ExecutionView,
+  FailedInBatch,
   FailedWorkflows,
   FoundJobs,
   JobQuery,
@@ -111,6 +112,15 @@ export interface JobRecords<Tx = unknown> {
    * Lists the next few hundred failed jobs that match and have steps, in the order of their ids.
    */
   failedWorkflows(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows>;
+  /**
+   * Counts the failed jobs in each of a few hundred batches. A batch without such jobs is left out. With `tenant`, only
+   * that tenant's jobs count.
+   */
+  failedInBatches(
+    batchIds: readonly string[],
+    maxIds: number,
+    tenant?: string,
+  ): Promise<readonly FailedInBatch[]>;
   /**
    * Deletes the next few hundred ended jobs that match, each with its payload, executions, steps, logs and failure jobs.
    * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must

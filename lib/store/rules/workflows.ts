@@ -11,7 +11,7 @@ import type { JobState } from './job-state.js';
 import { keptOnce } from './once-work.js';
 import type { StoredBatch } from './waits.js';
 
-type Records = readonly StepRecord[];
+type Records = FailedWorkflow['records'];
 
 /** Builds one of the records in `NOTES`, which a store writes itself. */
 export function noteRecord(name: string, value?: string): StepRecord {
@@ -37,7 +37,7 @@ export function openBatchesOf(records: Records): string[] {
   return batchesOf(records, ({ state }) => state === 'open');
 }
 
-export function batchesOf(records: Records, test: (record: StepRecord) => boolean): string[] {
+export function batchesOf(records: Records, test: (record: Records[number]) => boolean): string[] {
   return records.flatMap((record) => (test(record) ? (batchIdIn(record) ?? []) : []));
 }
 
@@ -54,20 +54,26 @@ export function failedWorkflowOf(
 ): FailedWorkflow {
   return {
     ...defined({ id: job.id, businessKey: job.businessKey }),
-    records: records.map(({ name, no, kind, state, value }) =>
-      defined({
-        name,
-        no,
-        kind,
-        state,
-        value: kind === 'batch' || name === NOTES.escaped ? value : undefined,
-      }),
-    ),
+    records: withoutResults(records),
     batches: failedBatchesOf(records).flatMap((id) => {
       const [batch, progress] = batchOf(id);
       return batch && progress ? { ...progress, maxFailures: batch.isWhole ? batch.maxFailures : -1 } : [];
     }),
   };
+}
+
+/** Keeps only what the rules in this file and `planRedrive` read. */
+export function withoutResults(records: Records): Records {
+  return records.map(({ name, no, kind, state, value, compensates }) =>
+    defined({
+      name,
+      no,
+      kind,
+      state,
+      compensates,
+      value: kind === 'batch' || name === NOTES.escaped ? value : undefined,
+    }),
+  );
 }
 
 export function failedBatchesOf(records: Records): string[] {

@@ -2,28 +2,34 @@
  * Finds the failed children that must be redriven before their parent, at any depth, and predicts whether that repairs
  * the parent. `JobControl` calls this file for a redrive and its preview, and `explain` calls it for its advice, so that
  * the three agree. The file only reads. The store of `forTenant` shows no other tenant's jobs, so those are never listed.
+ * The store is asked about a page of jobs at a time, and never about each parent.
  */
 import { batchIdOf } from '../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
-import type { FailedWorkflow, JobQuery, WorkflowPage } from '../jobs/job-control.js';
+import { withoutSupersededMark } from '../../jobs/rules/superseded-keys.js';
+import type { FailedInBatch, FailedWorkflow, JobQuery, WorkflowPage } from '../jobs/job-control.js';
 import type { JobRecords } from '../jobs/job-records.js';
 import type { StepOutline } from '../rules/once-work.js';
-import { planRedrive, type RedrivePlan } from '../rules/redrive-plan.js';
+import { planRedrive } from '../rules/redrive-plan.js';
 import { batchIdIn } from '../rules/workflows.js';
 import { STARTED } from './step-store.js';
 import { defined } from '../../support/collections/defined.js';
+import { throwIfAborted } from '../../support/input/values.js';
 
 export type WorkflowStore = Pick<
   JobRecords,
-  'failedWorkflows' | 'get' | 'count' | 'countControllable' | 'countWorkflows'
+  'failedWorkflows' | 'failedInBatches' | 'get' | 'find' | 'count' | 'countControllable' | 'countWorkflows'
 >;
 
-type BatchQuery = JobQuery & { readonly batchId: string };
+/** The number of jobs or batches that one request names. */
+const PAGE_SIZE = 500;
+/** A batch with more failed jobs than this gets requests of its own. Smaller batches share their requests. */
+const MAX_LISTED_CHILDREN = 100;
 
 /** Describes how one parent's redrive repairs the batches that made the parent fail. */
 export interface Repair {
-  /** The batches whose failed jobs are redriven. A nested batch comes before the outer one. */
+  /** The batches whose failed jobs are redriven. */
   readonly batches: readonly RepairedBatch[];
   /** Set if the parent will fail again. `step` is the parent's own batch, and the cause may lie in a nested batch. */
   readonly failsAgain?: ({ readonly step: string } & Obstacle) | undefined;
@@ -37,17 +43,40 @@ export interface OnceWork {
   readonly step?: StepOutline;
 }
 
-/** The batches that a parent's redrive repairs, and the `atMostOnce` work that it runs again. */
-interface Found {
-  readonly batches: RepairedBatch[];
-  readonly onceAgain: OnceWork[];
+interface RepairedBatch extends FailedInBatch {
+  readonly canceled: number;
+  /** The number of generations below the batch's jobs that are redriven too. */
+  readonly height: number;
 }
 
-interface RepairedBatch {
-  readonly jobs: BatchQuery;
+/** Failed children that one request can redrive, because none of them waits for another. */
+export interface ChildGroup {
+  readonly jobs: JobQuery;
   readonly failed: number;
-  readonly canceled: number;
 }
+
+/** What the redrive of one failed job does by itself. */
+interface ExaminedJob extends Pick<Repair, 'failsAgain' | 'onceAgain'> {
+  readonly batches: readonly ExaminedBatch[];
+}
+
+interface ExaminedBatch {
+  /** Undefined if the batch can succeed. */
+  readonly obstacle: Obstacle | undefined;
+  readonly height: number;
+  /** Is deleted once a repair has listed the batch. Undefined if the batch has no job to redrive. */
+  unlisted?: { readonly batch: RepairedBatch; readonly children: readonly ExaminedJob[] } | undefined;
+}
+
+/** What the failed children of a batch add up to, while they are being read. */
+interface Tally {
+  /** The number of children that will fail again. */
+  lost: number;
+  cause?: Obstacle | undefined;
+  readonly children: ExaminedJob[];
+}
+
+type FailedBatch = FailedWorkflow['batches'][number];
 
 /** Why a batch will fail again. The cause may be neither of these, for example if the jobs belong to another tenant. */
 interface Obstacle {
@@ -60,14 +89,17 @@ interface Obstacle {
 export class ChildRedrives {
   /** True if `maxExamined` has ended the search, so that a repair may have more batches than it lists. */
   isCut = false;
-  /** Has an entry for each examined batch. The value is undefined if the batch can succeed. */
-  readonly #obstacles = new Map<string, Obstacle | undefined>();
+  readonly #batches = new Map<string, ExaminedBatch>();
   #examinedCount = 0;
   #scope: Pick<JobQuery, 'tenant'> = {};
 
+  /** @param options - A method throws the reason of `signal` before its next page. */
   constructor(
     private readonly store: WorkflowStore,
-    private readonly maxExamined = Infinity,
+    private readonly options: {
+      readonly maxExamined?: number;
+      readonly signal?: AbortSignal | undefined;
+    } = {},
   ) {}
 
   /** Keeps the later calls from reaching the children of other tenants, if the query names a tenant. */
@@ -81,22 +113,26 @@ export class ChildRedrives {
     return (await this.store.failedWorkflows({ ids: [id] }, {})).workflows[0];
   }
 
-  /** Yields the repair of each parent that a redrive by this filter would redrive. `alsoOnce` adds the jobs with `atMostOnce`. */
-  async *repairsOf(query: JobQuery, alsoOnce = false): AsyncGenerator<Repair> {
+  /**
+   * Yields, page by page, the repairs of the parents that a redrive by this filter would redrive. `alsoOnce` adds the jobs
+   * with `atMostOnce`.
+   */
+  async *repairsOf(query: JobQuery, alsoOnce = false): AsyncGenerator<readonly Repair[]> {
     this.within(query);
     const keys = new Set<string | undefined>();
+    // A job without failed batches is only counted, whoever holds its key.
+    const isOnlyCounted = ({ batches }: FailedWorkflow): boolean => alsoOnce && batches.length === 0;
     for await (const page of this.#pages(query, { onlyParents: true, alsoOnce })) {
-      const hasLeftOut = await this.#leavesOut(page);
-      for (const parent of page) {
-        const { businessKey } = parent;
-        if (hasLeftOut && (await this.#leavesOut([parent]))) continue;
+      const parents = (await this.#withoutLeftOut(page)).filter(({ businessKey }) => {
         // If several failed jobs share a business key, only the first one is redriven.
-        if (businessKey !== undefined && keys.has(businessKey)) continue;
+        const isFirst = businessKey === undefined || !keys.has(businessKey);
         keys.add(businessKey);
-        // A job without failed batches is only counted, which is not worth a query for each job.
-        const isOnlyCounted = alsoOnce && parent.batches.length === 0;
-        if (isOnlyCounted || !(await this.isKeyHeld(parent))) yield await this.repairOf(parent);
-      }
+        return isFirst;
+      });
+      const held = await this.#withHeldKeys(parents.filter((parent) => !isOnlyCounted(parent)));
+      const redriven = parents.filter((parent) => !held.has(parent));
+      await this.#examineBatchesOf(redriven);
+      yield redriven.map((parent) => listRepair(this.#examine(parent)));
     }
   }
 
@@ -104,11 +140,13 @@ export class ChildRedrives {
   async count(query: JobQuery): Promise<Pick<WorkflowCounts, 'children' | 'failAgain' | 'atMostOnce'>> {
     let [children, failAgain] = [0, 0];
     const onceIds = new Set<string>();
-    for await (const { batches, failsAgain, onceAgain } of this.repairsOf(query, true)) {
-      for (const { jobId } of onceAgain) onceIds.add(jobId);
-      for (const { jobs, failed } of batches)
+    for await (const repairs of this.repairsOf(query, true)) {
+      for (const { failsAgain, onceAgain } of repairs) {
+        for (const { jobId } of onceAgain) onceIds.add(jobId);
+        if (failsAgain) failAgain += 1;
+      }
+      for (const { jobs, failed } of this.childrenOf(repairs))
         children += Math.max(0, failed - (await this.countMatching(query, jobs)));
-      if (failsAgain) failAgain += 1;
     }
     return {
       ...(children > 0 && { children }),
@@ -117,21 +155,36 @@ export class ChildRedrives {
     };
   }
 
-  /** Counts the failed jobs of the batch that match the filter themselves. */
-  async countMatching(query: JobQuery, { batchId }: BatchQuery): Promise<number> {
-    if ((query.batchId?.toLowerCase() ?? batchId) !== batchId) return 0;
-    return await this.store.countControllable('redrive', { ...query, batchId });
+  /** Returns the children to redrive. The jobs of a nested batch come before those of the outer batch. */
+  childrenOf(repairs: readonly Repair[]): ChildGroup[] {
+    const generations = Map.groupBy(
+      repairs.flatMap(({ batches }) => batches),
+      ({ height }) => height,
+    );
+    return [...generations]
+      .sort(([one], [other]) => one - other)
+      .flatMap(([, batches]) => this.#groupsOf(batches));
+  }
+
+  /** Counts the failed jobs of a `ChildGroup` that match the filter themselves. */
+  async countMatching(query: JobQuery, { batchId, ids }: JobQuery): Promise<number> {
+    throwIfAborted(this.options.signal);
+    if (batchId !== undefined && (query.batchId?.toLowerCase() ?? batchId) !== batchId) return 0;
+    const named = query.ids && new Set(query.ids.map((id) => id.toLowerCase()));
+    const inGroup = defined({ batchId, ids: ids?.filter((id) => named?.has(id) ?? true) });
+    return inGroup.ids?.length === 0
+      ? 0
+      : await this.store.countControllable('redrive', { ...query, ...inGroup });
   }
 
   /** True if a live job holds the business key, so that the redrive of the job will be refused. */
-  async isKeyHeld({ businessKey }: FailedWorkflow): Promise<boolean> {
-    if (businessKey === undefined) return false;
-    return (await this.store.count({ businessKeys: [businessKey], statuses: LIVE_STATUSES })) > 0;
+  async isKeyHeld(job: FailedWorkflow): Promise<boolean> {
+    return (await this.#withHeldKeys([job])).size > 0;
   }
 
   async repairOf(parent: FailedWorkflow): Promise<Repair> {
-    const found: Found = { batches: [], onceAgain: [] };
-    return { ...found, failsAgain: await this.#examine(parent, planRedrive(parent.records), found) };
+    await this.#examineBatchesOf([parent]);
+    return listRepair(this.#examine(parent));
   }
 
   /**
@@ -151,63 +204,159 @@ export class ChildRedrives {
     return { id: higher?.id ?? parent.id, replaces: replaces || higher?.replaces === true };
   }
 
-  /** Adds the parent's batches and its work with `atMostOnce` to `found`, and returns the first batch that will fail again. */
-  async #examine(
-    parent: FailedWorkflow,
-    { toRepair, onceAgain }: RedrivePlan<StepOutline>,
-    found: Found,
-  ): Promise<Repair['failsAgain']> {
-    if (parent.records.some(({ name }) => name === STARTED)) found.onceAgain.push({ jobId: parent.id });
-    for (const step of onceAgain) found.onceAgain.push({ jobId: parent.id, step });
+  /** The job's batches must have been examined. */
+  #examine({ id: jobId, records }: FailedWorkflow): ExaminedJob {
+    const { toRepair, onceAgain } = planRedrive(records);
+    const batches: ExaminedBatch[] = [];
     let failsAgain: Repair['failsAgain'];
     for (const record of toRepair) {
-      const batch = parent.batches.find(({ id }) => id === batchIdIn(record));
-      const obstacle = batch ? await this.#obstacleOf(batch, found) : {};
-      if (obstacle) failsAgain ??= { ...obstacle, step: record.name };
+      const batch = this.#batches.get(batchIdIn(record) ?? '');
+      if (batch) batches.push(batch);
+      if (!batch || batch.obstacle) failsAgain ??= { ...batch?.obstacle, step: record.name };
     }
-    return failsAgain;
+    const own = records.some(({ name }) => name === STARTED) ? [{ jobId }] : [];
+    return { batches, failsAgain, onceAgain: [...own, ...onceAgain.map((step) => ({ jobId, step }))] };
   }
 
-  async #obstacleOf(
-    { id: batchId, status, failed, canceled, maxFailures = Infinity }: FailedWorkflow['batches'][number],
-    found: Found,
-  ): Promise<Obstacle | undefined> {
-    if (this.#obstacles.has(batchId)) return this.#obstacles.get(batchId);
-    const jobs = { ...this.#scope, batchId };
-    const redriven = await this.store.count({ ...jobs, statuses: ['failed'] });
-    // A child stays failed if it belongs to another tenant, only continues its undo, or has a batch that fails again.
-    let lost = canceled + Math.max(0, failed - redriven);
-    let cause: Obstacle | undefined = canceled > maxFailures ? { canceled } : undefined;
-    for await (const page of redriven > 0 ? this.#pages(jobs, { onlyParents: false }) : []) {
-      for (const child of page) {
-        this.isCut ||= (this.#examinedCount += 1) > this.maxExamined;
+  /** Examines the batches that the redrives of these jobs repair, at any depth. */
+  async #examineBatchesOf(jobs: readonly FailedWorkflow[]): Promise<void> {
+    const toRepair = jobs.flatMap(({ records, batches }) => {
+      const ids = new Set(planRedrive(records).toRepair.map(batchIdIn));
+      return batches.filter(({ id }) => ids.has(id) && !this.#batches.has(id));
+    });
+    for (let start = 0; start < toRepair.length; start += PAGE_SIZE) {
+      throwIfAborted(this.options.signal);
+      const batches = toRepair.slice(start, start + PAGE_SIZE);
+      const ids = batches.map(({ id }) => id);
+      const found = await this.store.failedInBatches(ids, MAX_LISTED_CHILDREN, this.#scope.tenant);
+      const failedById = new Map(found.map((failed) => [failed.batchId, failed]));
+      const tallies = await this.#tallyChildren(found);
+      // A batch that is nested in another one of these batches has been examined meanwhile.
+      for (const batch of batches.filter(({ id }) => !this.#batches.has(id)))
+        this.#batches.set(batch.id, judgeBatch(batch, failedById.get(batch.id), tallies.get(batch.id)));
+    }
+  }
+
+  /** Examines the failed jobs with steps in these batches, and returns the results by batch id. */
+  async #tallyChildren(batches: readonly FailedInBatch[]): Promise<Map<string | undefined, Tally>> {
+    const { maxExamined = Infinity } = this.options;
+    const tallies = new Map<string | undefined, Tally>();
+    for (const { jobs } of this.#groupsOf(batches)) {
+      for await (const page of this.isCut ? [] : this.#pages(jobs, { onlyParents: false })) {
+        const children = page.slice(0, maxExamined - this.#examinedCount);
+        this.#examinedCount += children.length;
+        this.isCut ||= children.length < page.length;
+        await this.#examineBatchesOf(children);
+        for (const child of children) {
+          const tally = tallies.getOrInsert(batchIdOf(child.id), { lost: 0, children: [] });
+          const examined = planRedrive(child.records).continuesUndo ? undefined : this.#examine(child);
+          const obstacle = examined ? examined.failsAgain : { undoingId: child.id };
+          if (obstacle) tally.lost += 1;
+          tally.cause ??= obstacle;
+          if (examined && examined.batches.length + examined.onceAgain.length > 0)
+            tally.children.push(examined);
+        }
         if (this.isCut) break;
-        const plan = planRedrive(child.records);
-        const nested = plan.continuesUndo ? { undoingId: child.id } : await this.#examine(child, plan, found);
-        if (nested) lost += 1;
-        cause ??= nested;
       }
-      if (this.isCut) break;
     }
-    if (redriven > 0) found.batches.push({ jobs, failed: redriven, canceled });
-    // Only the redrive of a child reopens a batch that has ended.
-    const willFail = lost > maxFailures || (status === 'failed' && redriven === 0);
-    const obstacle = willFail ? (cause ?? { canceled }) : undefined;
-    this.#obstacles.set(batchId, obstacle);
-    return obstacle;
+    return tallies;
   }
 
-  async #leavesOut(parents: readonly FailedWorkflow[]): Promise<boolean> {
-    const counts = await this.store.countWorkflows('redrive', { ids: parents.map(({ id }) => id) });
-    return counts.leftOut !== undefined;
+  #groupsOf(batches: readonly FailedInBatch[]): ChildGroup[] {
+    const groups: ChildGroup[] = batches.flatMap(({ batchId, count, ids }) =>
+      ids ? [] : { jobs: { ...this.#scope, batchId }, failed: count },
+    );
+    const listed = batches.flatMap(({ ids = [] }) => ids).sort();
+    for (let start = 0; start < listed.length; start += PAGE_SIZE) {
+      const ids = listed.slice(start, start + PAGE_SIZE);
+      groups.push({ jobs: { ...this.#scope, ids }, failed: ids.length });
+    }
+    return groups;
   }
 
-  async *#pages(query: JobQuery, which: WorkflowPage): AsyncGenerator<readonly FailedWorkflow[]> {
-    let after: string | undefined;
+  /** Returns the jobs whose business keys are held by live jobs. */
+  async #withHeldKeys(jobs: readonly FailedWorkflow[]): Promise<Set<FailedWorkflow>> {
+    const businessKeys = jobs.flatMap(({ businessKey }) => businessKey ?? []);
+    const query = { businessKeys, statuses: LIVE_STATUSES };
+    // Usually no key is held, and a count loads no payloads.
+    if (businessKeys.length === 0 || (await this.store.count(query)) === 0) return new Set();
+    const held = new Set<string>();
+    let before: string | undefined;
     do {
-      const page = await this.store.failedWorkflows(query, { ...which, after });
-      if (page.workflows.length > 0) yield page.workflows;
-      after = page.next;
-    } while (after !== undefined);
+      const { jobs: holders, more } = await this.store.find(query, defined({ limit: PAGE_SIZE, before }));
+      for (const { businessKey } of holders) if (businessKey) held.add(withoutSupersededMark(businessKey));
+      before = more ? holders.at(-1)?.id : undefined;
+    } while (before !== undefined);
+    return new Set(jobs.filter(({ businessKey = '' }) => held.has(businessKey)));
   }
+
+  /** The store only counts the jobs that it leaves out. Those jobs mostly lie side by side, so halving finds them quickly. */
+  async #withoutLeftOut(jobs: readonly FailedWorkflow[]): Promise<readonly FailedWorkflow[]> {
+    throwIfAborted(this.options.signal);
+    const { leftOut = 0 } = await this.store.countWorkflows('redrive', { ids: jobs.map(({ id }) => id) });
+    if (leftOut === 0) return jobs;
+    if (leftOut >= jobs.length) return [];
+    const half = Math.ceil(jobs.length / 2);
+    return [
+      ...(await this.#withoutLeftOut(jobs.slice(0, half))),
+      ...(await this.#withoutLeftOut(jobs.slice(half))),
+    ];
+  }
+
+  #pages(query: JobQuery, which: WorkflowPage): AsyncGenerator<readonly FailedWorkflow[]> {
+    return failedWorkflowPages(this.store, query, which, this.options.signal);
+  }
+}
+
+/** Yields the pages of `JobRecords.failedWorkflows` that are not empty. */
+export async function* failedWorkflowPages(
+  store: Pick<JobRecords, 'failedWorkflows'>,
+  query: JobQuery,
+  which: WorkflowPage = {},
+  signal?: AbortSignal,
+): AsyncGenerator<readonly FailedWorkflow[]> {
+  let after: string | undefined;
+  do {
+    throwIfAborted(signal);
+    const page = await store.failedWorkflows(query, { ...which, after });
+    if (page.workflows.length > 0) yield page.workflows;
+    after = page.next;
+  } while (after !== undefined);
+}
+
+/** Predicts whether a batch succeeds after the redrive of its failed jobs. */
+function judgeBatch(
+  { status, failed, canceled, maxFailures = Infinity }: FailedBatch,
+  redriven: FailedInBatch | undefined,
+  { lost: lostChildren, cause, children }: Tally = { lost: 0, children: [] },
+): ExaminedBatch {
+  // A child stays failed if it belongs to another tenant, only continues its undo, or has a batch that fails again.
+  const lost = canceled + Math.max(0, failed - (redriven?.count ?? 0)) + lostChildren;
+  // Only the redrive of a child reopens a batch that has ended.
+  const willFail = lost > maxFailures || (status === 'failed' && !redriven);
+  const height = children
+    .flatMap(({ batches }) => batches)
+    .reduce((max, nested) => Math.max(max, nested.height + 1), 0);
+  return {
+    obstacle: willFail ? (canceled > maxFailures || !cause ? { canceled } : cause) : undefined,
+    height,
+    unlisted: redriven && { batch: { ...redriven, canceled, height }, children },
+  };
+}
+
+/** Collects the batches and the work with `atMostOnce` of a parent and its descendants, except what an earlier repair has. */
+function listRepair(parent: ExaminedJob): Repair {
+  const batches: RepairedBatch[] = [];
+  const onceAgain: OnceWork[] = [];
+  const visit = (job: ExaminedJob): void => {
+    onceAgain.push(...job.onceAgain);
+    for (const examined of job.batches) {
+      const { unlisted } = examined;
+      delete examined.unlisted;
+      unlisted?.children.forEach(visit);
+      if (unlisted) batches.push(unlisted.batch);
+    }
+  };
+  visit(parent);
+  return { batches, onceAgain, failsAgain: parent.failsAgain };
 }

@@ -14,6 +14,7 @@ import type {
   DiscardStep,
   EndedAnswer,
   ExecutionView,
+  FailedInBatch,
   FailedWorkflows,
   FoundJobs,
   JobQuery,
@@ -230,6 +231,19 @@ export class MemoryJobRecords implements JobRecords {
   failedWorkflows(query: JobQuery, page: WorkflowPage): Promise<FailedWorkflows> {
     return this.session.run((now) =>
       failedWorkflows(this.session.data, this.#controllable('redrive', query, now), page),
+    );
+  }
+
+  failedInBatches(
+    batchIds: readonly string[],
+    maxIds: number,
+    tenant?: string,
+  ): Promise<readonly FailedInBatch[]> {
+    return this.session.run((now) =>
+      batchIds.flatMap((batchId) => {
+        const ids = this.#controllable('redrive', { batchId, tenant }, now).map(({ id }) => id);
+        return ids.length > 0 ? { batchId, count: ids.length, ...(ids.length <= maxIds && { ids }) } : [];
+      }),
     );
   }
 

@@ -13,7 +13,7 @@ import { discardStep } from './control/discard.js';
 import { insertInterrupting } from './control/interrupts.js';
 import { BulkStep, cancelWithin, countControllable, holdersWithin } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
-import { failedWorkflows } from './control/failed-workflows.js';
+import { failedInBatches, failedWorkflows } from './control/failed-workflows.js';
 import { countWorkflows } from './control/workflows.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
 import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
@@ -81,6 +81,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
     failedWorkflows: (query, page) => failedWorkflows(session, query, page),
+    failedInBatches: (...request) => failedInBatches(session, ...request),
     discard: (query, cursor, signal) => discardStep(session, query, cursor, signal),
     addTags: (jobs, purpose) => addTags(session, jobs, purpose),
     pinPayloads: (jobs) => pinPayloads(session, jobs),

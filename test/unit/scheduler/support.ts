@@ -66,6 +66,7 @@ export function listScheduler(
       find: unasked,
       count: unasked,
       countControllable: unasked,
+      failedInBatches: unasked,
       control: unasked,
       now: unasked,
       discard: unasked,

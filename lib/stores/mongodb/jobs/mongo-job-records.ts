@@ -13,7 +13,7 @@ import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
-import { countWorkflows, failedWorkflows } from '../steps/workflows.js';
+import { countWorkflows, failedInBatches, failedWorkflows } from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
 import { deleteRecords, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
@@ -86,6 +86,7 @@ export function mongoJobRecords(database: Database): JobRecords<MongoTransaction
     countWorkflows: (action, query) =>
       app(() => countWorkflows(database, action, controllableFilterOf(action, query, database.now))),
     failedWorkflows: (query, page) => app(() => failedWorkflows(database, query, page)),
+    failedInBatches: (...request) => app(() => failedInBatches(database, ...request)),
     countControllable: (action, query) => app(() => count(controllableFilterOf(action, query, database.now))),
     async discard(query, cursor, signal) {
       const step = await app(() => discardStep(database, query, cursor));

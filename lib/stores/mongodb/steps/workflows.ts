@@ -7,6 +7,7 @@ import { batchIdOf } from '../../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import {
   type ControlAction,
+  type FailedInBatch,
   type FailedWorkflow,
   type FailedWorkflows,
   type JobQuery,
@@ -29,12 +30,13 @@ import {
   owesUndo,
   startsOver,
   undoAfterRedrive,
+  withoutResults,
 } from '../../../store/rules/workflows.js';
 import { RETRY_WAIT, type StepRecord } from '../../../store/steps/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
 import { realTime } from '../../../support/timing/clock.js';
-import { findByIds } from '../commands.js';
+import { findByIds, ONE_BATCH } from '../commands.js';
 import { type Database, MAX_READ_MS } from '../database.js';
 import type { JobHead } from '../documents.js';
 import {
@@ -54,9 +56,9 @@ import { dormantAmong } from '../schedules/dormant-document.js';
 import { LIVE, progressOfBatches } from './batches.js';
 import { firstTimerOf } from './job-changes.js';
 import { batchesOf } from './step-documents.js';
-import { LOGGED_JOB, readRecords, recordsOf } from './step-log.js';
+import { LOGGED_JOB, readRecords } from './step-log.js';
 
-const WORKFLOW_PAGE = 200;
+const WORKFLOW_PAGE = 500;
 const HAS_STEPS: JobFilter = { versionMark: { $gt: 0 } };
 const IN_BATCH: JobFilter = { 'batch.id': { $exists: true } };
 
@@ -146,14 +148,12 @@ async function redriveChildren(database: Database, children: readonly ChangedJob
     await updateAllWithin(database, session, children);
     const revision = newRevision();
     const ids = [...new Set(children.flatMap(({ before }) => before.batch?.id ?? []))];
-    for (const batch of await findByIds(batchesOf(database), ids, { session })) {
+    const operations = (await findByIds(batchesOf(database), ids, { session })).map((batch) => {
       const next = batchAfterRedrive(batch);
-      await batchesOf(database).replaceOne(
-        { _id: batch._id },
-        { ...batch, ...next, revision, isOpen: next.end ? undefined : true },
-        { session },
-      );
-    }
+      const replacement = { ...batch, ...next, revision, isOpen: next.end ? undefined : (true as const) };
+      return { replaceOne: { filter: { _id: batch._id }, replacement } };
+    });
+    if (operations.length > 0) await batchesOf(database).bulkWrite(operations, { session });
     return true;
   };
   try {
@@ -169,9 +169,7 @@ async function redriveChildren(database: Database, children: readonly ChangedJob
  * the work that they belong to. A job that has unfinished compensations of its own is never skipped.
  */
 export async function leftOutAmong(database: Database, ids: readonly string[]): Promise<Set<string>> {
-  const isBelowSuperseded = supersededTest(database);
-  const leftOut = new Set<string>();
-  for (const id of ids) if (await isBelowSuperseded(id)) leftOut.add(id);
+  const leftOut = await belowSuperseded(database, ids);
   if (leftOut.size === 0) return leftOut;
   for await (const [{ _id }, records] of eachWithRecords(database, {
     _id: { $in: [...leftOut] },
@@ -200,16 +198,24 @@ export async function countWorkflows(
   const superseded = action === 'redrive' ? await supersededAmong(database, filter) : new Set<string>();
   const counts = { startOver: 0, toUndo: 0, leftOut: superseded.size };
   if (action === 'redrive') {
-    const isBelowSuperseded = supersededTest(database);
+    const startsOverById = new Map<string, boolean>();
+    const countPage = async (): Promise<void> => {
+      const leftOut = await belowSuperseded(database, [...startsOverById.keys()]);
+      counts.leftOut += leftOut.size;
+      for (const [id, isStartingOver] of startsOverById)
+        if (isStartingOver && !leftOut.has(id)) counts.startOver += 1;
+      startsOverById.clear();
+    };
     for await (const [{ _id }, records] of eachWithRecords(
       database,
       allOf(filter, { $or: [HAS_STEPS, IN_BATCH] }),
     )) {
       if (superseded.has(_id)) continue;
       if (hasUnfinishedUndo(records)) counts.toUndo += 1;
-      else if (await isBelowSuperseded(_id)) counts.leftOut += 1;
-      else if (startsOver(records)) counts.startOver += 1;
+      else startsOverById.set(_id, startsOver(records));
+      if (startsOverById.size === WORKFLOW_PAGE) await countPage();
     }
+    await countPage();
   } else {
     // Undoing a parent cancels its live children, which are then undone too.
     const seen = new Set<string>();
@@ -250,37 +256,79 @@ export async function failedWorkflows(
     cursor: after,
     limit: WORKFLOW_PAGE,
   });
-  const workflows: FailedWorkflow[] = [];
-  const options = { projection: { ...LOGGED_JOB, businessKey: 1 }, sort: { _id: 1 }, batchSize: 20 } as const;
+  const listed: Omit<FailedWorkflow, 'batches'>[] = [];
+  const options = { projection: { ...LOGGED_JOB, businessKey: 1 }, sort: { _id: 1 } } as const;
   for await (const job of ids.length > 0 ? database.jobs.find({ _id: { $in: ids } }, options) : []) {
-    const records = await readRecords(database, job);
-    const batchIds = failedBatchesOf(records);
-    if (onlyParents && batchIds.length === 0 && !(alsoOnce && hasOnceWork(records))) continue;
-    const stored = await findByIds(batchesOf(database), batchIds);
-    const progress = batchIds.length > 0 ? await progressOfBatches(database, batchIds) : [];
-    const batchOf = (id: string) =>
-      [stored.find(({ _id }) => _id === id), progress.find((batch) => batch.id === id)] as const;
-    workflows.push(failedWorkflowOf({ id: job._id, businessKey: job.businessKey }, records, batchOf));
+    const records = withoutResults(await readRecords(database, job));
+    if (!onlyParents || failedBatchesOf(records).length > 0 || (alsoOnce && hasOnceWork(records)))
+      listed.push({ id: job._id, businessKey: job.businessKey, records });
   }
-  return { workflows, next };
+  const batchIds = listed.flatMap(({ records }) => failedBatchesOf(records));
+  const stored = new Map((await findByIds(batchesOf(database), batchIds)).map((batch) => [batch._id, batch]));
+  const progress = new Map(
+    (batchIds.length > 0 ? await progressOfBatches(database, batchIds) : []).map((batch) => [
+      batch.id,
+      batch,
+    ]),
+  );
+  const batchOf = (id: string) => [stored.get(id), progress.get(id)] as const;
+  return { workflows: listed.map((job) => failedWorkflowOf(job, job.records, batchOf)), next };
 }
 
-/** Returns a test for whether a job descends from a batch that its parent replaces. The test reads each batch once. */
-function supersededTest(database: Database): (jobId: string) => Promise<boolean> {
-  const known = new Map<string, boolean>();
-  const isSuperseded = async (_id: string): Promise<boolean> => {
-    const { parentId, isSuperseded: isMarked } = (await batchesOf(database).findOne({ _id })) ?? {};
-    if (parentId === undefined) return false;
-    if (isMarked ?? batchesToSendAgain(await recordsOf(database, parentId)).includes(_id)) return true;
-    // The mark is read again, because a parent that was redriven meanwhile may have deleted its records.
-    return (await batchesOf(database).findOne({ _id }))?.isSuperseded ?? (await isBelow(parentId));
-  };
-  const isBelow = async (jobId: string): Promise<boolean> => {
-    const id = batchIdOf(jobId);
-    if (id !== undefined && !known.has(id)) known.set(id, await isSuperseded(id));
-    return known.get(id ?? '') ?? false;
-  };
-  return isBelow;
+/** Implements `JobRecords.failedInBatches`. */
+export async function failedInBatches(
+  database: Database,
+  batchIds: readonly string[],
+  maxIds: number,
+  tenant?: string,
+): Promise<FailedInBatch[]> {
+  const options = { ...ONE_BATCH, hint: 'batch.id' };
+  const failedIn = (ids: readonly string[]) => ({
+    $match: allOf({ 'batch.id': { $in: ids }, status: 'failed' }, filterOf({ tenant }, database.now)),
+  });
+  // The jobs are counted first, because a count can read the index alone, however large a batch is.
+  const counted = await database.jobs
+    .aggregate<{ _id: string; count: number }>(
+      [failedIn(batchIds), { $group: { _id: '$batch.id', count: { $sum: 1 } } }],
+      options,
+    )
+    .toArray();
+  const large = counted.filter(({ count }) => count > maxIds);
+  const smallIds = counted.flatMap(({ _id, count }) => (count > maxIds ? [] : _id));
+  const listing = [failedIn(smallIds), { $group: { _id: '$batch.id', ids: { $push: '$_id' } } }];
+  const small =
+    smallIds.length > 0
+      ? await database.jobs.aggregate<{ _id: string; ids: string[] }>(listing, options).toArray()
+      : [];
+  return [
+    ...large.map(({ _id, count }) => ({ batchId: _id, count })),
+    ...small.map(({ _id, ids }) => ({
+      batchId: _id,
+      count: ids.length,
+      ...(ids.length <= maxIds && { ids }),
+    })),
+  ];
+}
+
+/** Returns those of the jobs that descend from a batch which its parent replaces. Each generation is read together. */
+async function belowSuperseded(database: Database, jobIds: readonly string[]): Promise<Set<string>> {
+  const readBatches = async (ids: readonly string[]) =>
+    (await findByIds(batchesOf(database), ids, { projection: { parentId: 1, isSuperseded: 1 } })).flatMap(
+      ({ _id, parentId, isSuperseded }) => (parentId === undefined ? [] : { _id, parentId, isSuperseded }),
+    );
+  const batches = await readBatches([...new Set(jobIds.flatMap((id) => batchIdOf(id) ?? []))]);
+  if (batches.length === 0) return new Set();
+  const superseded = new Set(batches.flatMap(({ _id, isSuperseded }) => (isSuperseded ? _id : [])));
+  const undecided = () => batches.filter(({ _id }) => !superseded.has(_id));
+  const parentIds = () => undecided().map(({ parentId }) => parentId);
+  for await (const [, records] of eachWithRecords(database, { _id: { $in: parentIds() } }))
+    for (const id of batchesToSendAgain(records)) superseded.add(id);
+  // The marks are read again, because a parent that was redriven meanwhile may have deleted its records.
+  for (const { _id, isSuperseded } of await readBatches(undecided().map(({ _id }) => _id)))
+    if (isSuperseded) superseded.add(_id);
+  const parentsBelow = await belowSuperseded(database, parentIds());
+  for (const { _id, parentId } of batches) if (parentsBelow.has(parentId)) superseded.add(_id);
+  return new Set(jobIds.filter((id) => superseded.has(batchIdOf(id) ?? '')));
 }
 
 /** Gives up when its request has timed out, because the caller no longer waits for the result. */

@@ -3,6 +3,7 @@
  * or too many crashes, such a job stays live until a worker has run its undo.
  */
 import { HELD_PREFIX } from '../../../../errors/step-errors.js';
+import { EXTRAS_KEY } from '../../../../jobs/values/job-extras.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import { NOTES, ONCE, STARTED } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../jobs/bench.js';
@@ -258,6 +259,7 @@ export function describeUndo({ it, expect }: Cases): void {
     const list = async (onlyParents: boolean) =>
       (await scene.jobs.failedWorkflows({}, { onlyParents })).workflows;
     expect(idsOf(await list(false))).toEqual([other.id, parent.id]);
+    expect((await list(false))[0]?.records).toMatchObject([{ name: CHARGE.name, compensates: true }]);
     const [found, ...others] = await list(true);
     expect(others).toEqual([]);
     expect(found?.batches).toMatchObject([{ id, failed: 0, canceled: 0, maxFailures: -1 }]);
@@ -267,6 +269,25 @@ export function describeUndo({ it, expect }: Cases): void {
     expect(values).toEqual([{ batchId: id }, ['all']]);
     await scene.steps.closeBatch(id, 'sent');
     expect(await list(true)).toMatchObject([{ batches: [{ maxFailures: 2 }] }]);
+  });
+
+  it('failedInBatches counts the failed jobs of each batch, and lists them if they are few', async (scene) => {
+    const failIn = async (count: number, failed: number, overrides = {}) => {
+      const { id } = await scene.steps.openBatch(newBatch());
+      await scene.jobs.insert(batchJobs(scene, id, 0, count, overrides));
+      const jobs = (await scene.node.claim(count)).slice(0, failed);
+      for (const job of jobs) await scene.node.settle(job, FINAL);
+      return { batchId: id, count: failed, ids: idsOf(jobs).sort() };
+    };
+    const ofTenant = await failIn(3, 2, { metadata: JSON.stringify({ [EXTRAS_KEY]: { tenant: 'acme' } }) });
+    const [large, running] = [await failIn(3, 3), await failIn(1, 0)];
+    await failIn(1, 1);
+    const read = async (tenant?: string) =>
+      (await scene.jobs.failedInBatches([ofTenant.batchId, large.batchId, running.batchId], 2, tenant))
+        .map(({ batchId, count, ids }) => ({ batchId, count, ids: ids?.toSorted() ?? 'unlisted' }))
+        .sort((one, other) => one.count - other.count);
+    expect(await read()).toEqual([ofTenant, { ...large, ids: 'unlisted' }]);
+    expect(await read('acme')).toEqual([ofTenant]);
   });
 
   it('the reasons list the jobs that are held because of changed steps', async (scene) => {
