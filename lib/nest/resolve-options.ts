@@ -37,7 +37,11 @@ import { type ArchiveSettings, readArchive } from './archive-option.js';
 import { refuseGenerator } from './await-work.js';
 import type { RatchetOptionsInput } from './root-options.js';
 import { EXTRAS, isStoreProvider } from './ports.js';
-import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
+import {
+  type EnhancerSettings,
+  MAX_HEARTBEAT_GRACE,
+  type WorkerSettings,
+} from '../settings/worker-settings.js';
 import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/rules/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
@@ -395,7 +399,7 @@ function readHeartbeat(heartbeat: OptionSection): WorkerSettings['heartbeat'] {
   return {
     baseMs: heartbeat.duration('interval', DEFAULTS.heartbeat.interval, '100ms', '10m'),
     ...(heartbeat.has('interval') && { baseIsGiven: true }),
-    graceMs: heartbeat.duration('grace', DEFAULTS.heartbeat.grace, '1s', '1h'),
+    graceMs: heartbeat.duration('grace', DEFAULTS.heartbeat.grace, '1s', MAX_HEARTBEAT_GRACE),
     stallMs: heartbeat.duration('stallLimit', DEFAULTS.heartbeat.stallLimit, '1s', '1d'),
   };
 }

@@ -11,6 +11,8 @@ import type { FaultLog } from '../store/faults/fault-log.js';
 import type { LockStore } from '../store/locks/lock-store.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
+import { durationMs } from '../support/input/values.js';
+import { MAX_HEARTBEAT_GRACE } from '../settings/worker-settings.js';
 
 /** The dependencies of the classes that fire recurring schedules. */
 export interface RecurringParts {
@@ -35,7 +37,9 @@ export const RECURRING_LANE = '#recurring';
  * schedule is due. If that time is unknown, leave it out, and nodes check immediately.
  */
 export function notifyScheduleDue(messages: ClusterMessages, dueInMs = 0): void {
-  messages.newWork(RECURRING_LANE, rankOf('normal'), dueInMs > 0 ? { dueInMs } : {});
+  // Other nodes need no message about a distant time, because each heartbeat reply has the next due time.
+  const reached = dueInMs > (durationMs(MAX_HEARTBEAT_GRACE) ?? Infinity) ? messages.local : messages;
+  reached.newWork(RECURRING_LANE, rankOf('normal'), dueInMs > 0 ? { dueInMs } : {});
 }
 
 /**

@@ -6,6 +6,9 @@ import type { ResolvedBackoff } from '../jobs/definition/backoff.js';
 import type { JobContextOptions, JobErrorHook } from '../jobs/definition/job-hooks.js';
 import type { JobPriority } from '../jobs/definition/priority.js';
 
+/** The largest value of the option `heartbeat.grace`. Every live node sends several heartbeats in this time. */
+export const MAX_HEARTBEAT_GRACE = '1h';
+
 /** The module options that the worker needs, with defaults filled in and durations in milliseconds. */
 export interface WorkerSettings {
   /** The name of the instance. Absent for the default instance. */

@@ -77,7 +77,7 @@ export async function schedulesByIds(
   ids: readonly string[],
   transaction?: StoreTransaction,
 ): Promise<{ readonly now: Date; readonly schedules: readonly ScheduleRow[] }> {
-  const rows = await session.app(selectByIds, [session.offsetMs, ids], transaction);
+  const rows = await session.planned(selectByIds, [session.offsetMs, ids], transaction);
   const now = rows.find((row) => row['id'] === null);
   return {
     now: new Date(Number(now?.['row'])),

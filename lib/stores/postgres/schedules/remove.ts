@@ -10,6 +10,7 @@ import { writeInside } from '../callers-transaction.js';
 import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retryOnRollback } from '../session.js';
+import { hasLiveJob } from '../sql/next-due.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { updateDormancy } from './dormancy.js';
 import { cancelLeftJobs, holdingLeftJobs } from './left-jobs.js';
@@ -36,7 +37,7 @@ select s.id from ${schema}.schedule s
  where s.id = any ($2::text[]) and s.origin = 'annotation' and s.removed_at is null and not ${isDormant(schema, storeClock('$1'))}`,
 });
 
-/** Deletes one chunk of the occurrences of the schedules with the ids in `$1`. */
+/** Deletes one chunk of the occurrences of the schedules with the ids in `$1`, and says whether they have live jobs. */
 export const deleteOccurrencesOf: MakeStatement = (schema) => ({
   text: `
 with gone as (
@@ -44,7 +45,7 @@ with gone as (
    where ctid = any (array(select ctid from ${schema}.occurrence where schedule_id = any ($1::text[]) limit ${String(DELETE_CHUNK)}))
   returning 1
 )
-select count(*)::text as deleted from gone`,
+select count(*)::text as deleted, ${hasLiveJob(schema, 'any ($1::text[])')}::text as has_jobs from gone`,
 });
 
 /**
@@ -276,10 +277,14 @@ export class ScheduleRemoval {
         : [];
     const isGoing = (id: string): boolean => !kept.includes(id);
     const ids = givenIds.filter(isGoing);
-    const canceled = decodeCanceledJobs(
-      await writeInside(session, cancelJobsOf, [session.offsetMs, ids, sparedJobIds], 2, inside),
-    );
     const [occurrences] = await writeInside(session, deleteOccurrencesOf, [ids], 1, inside);
+    // A schedule rarely has a live job, and planning the cancel costs more than the other statements together.
+    const canceled =
+      occurrences?.['has_jobs'] === 'true'
+        ? decodeCanceledJobs(
+            await writeInside(session, cancelJobsOf, [session.offsetMs, ids, sparedJobIds], 2, inside),
+          )
+        : { jobs: [], complete: true };
     const complete = canceled.complete && Number(occurrences?.['deleted']) < DELETE_CHUNK;
     if (complete) await writeInside(session, deleteSchedules, [ids, sparedJobIds], 1, inside);
     return { found: idsOf(locked).filter(isGoing), kept, jobs: canceled.jobs, complete };

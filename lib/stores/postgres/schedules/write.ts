@@ -209,7 +209,7 @@ async function send(
   const parameters = [session.offsetMs, `[${writes.map(writeRow).join(',')}]`];
   const rows = transaction
     ? await writeInside(session, upsertSchedules, parameters, 2, transaction)
-    : await retryOnRollback(() => session.app(upsertSchedules, parameters));
+    : await retryOnRollback(() => session.planned(upsertSchedules, parameters));
   return decodeWritten(writes, rows);
 }
 
@@ -254,7 +254,7 @@ export async function writeMark(
   const send = (): Promise<readonly unknown[]> =>
     mark.kind === 'broken'
       ? session.service(markSchedule, parameters)
-      : session.app(markSchedule, parameters);
+      : session.planned(markSchedule, parameters);
   return (await retryOnRollback(send)).length > 0;
 }
 
