@@ -244,6 +244,8 @@ export function nearest(word: unknown, candidates: readonly string[]): string | 
   const limit = Math.min(4, Math.max(1, Math.floor(word.length / 3)));
   let best: { candidate: string; distance: number } | undefined;
   for (const candidate of candidates) {
+    // Each edit changes the length by at most one. This check keeps a huge word from being read at all.
+    if (Math.abs(word.length - candidate.length) > limit) continue;
     const distance = editDistance(word.toLowerCase(), candidate.toLowerCase());
     if (distance <= limit && (!best || distance < best.distance)) best = { candidate, distance };
   }

@@ -103,7 +103,7 @@ function cronFields(text: string, owner: string): string[] {
   const isAlias = Object.hasOwn(ALIASES, alias);
   if (text.startsWith('@') && !isAlias) {
     const names = [...Object.keys(ALIASES), '@every'];
-    const near = nearest(alias.slice(0, 50), names);
+    const near = nearest(alias, names);
     throw refuse(
       'is not a known alias. ' +
         (near

@@ -78,7 +78,7 @@ function offsetProblem(value: string): string {
 }
 
 function hint(value: string): string {
-  // No zone name has more than 50 characters, and comparing a long string with every name could take seconds.
+  // No zone name has more than 50 characters, and a longer string would be copied once for each name.
   if (value.length > 50) return EXAMPLE;
   const word = value.trim().replaceAll(' ', '_').toLowerCase();
   const names = Intl.supportedValuesOf('timeZone');

@@ -1,5 +1,5 @@
-import { describe, expect, it } from '@jest/globals';
-import { unknownKey, wrongValue } from '../../../lib/errors/wording.js';
+import { describe, expect, it, jest } from '@jest/globals';
+import { nearest, unknownKey, wrongValue } from '../../../lib/errors/wording.js';
 import { defineJob } from '../../../lib/index.js';
 
 class Login {
@@ -60,5 +60,20 @@ describe('the message for a rejected value', () => {
     expect(() => defineJob('mail', { 'a\n\u202eb': 1 } as object)).toThrow(
       'a\\u000a\\u202eb is not a known key.',
     );
+  });
+});
+
+describe('a "did you mean" suggestion', () => {
+  it('finds a name that is four letters longer or shorter', () => {
+    expect(nearest('maxCrashRedelive', ['maxCrashRedeliveries'])).toBe('maxCrashRedeliveries');
+    expect(nearest('concurrencyOfIt', ['concurrency'])).toBe('concurrency');
+  });
+
+  it('does not read a value that is much longer than every name', () => {
+    const lowerCase = jest.spyOn(String.prototype, 'toLowerCase');
+    const near = nearest('x'.repeat(5_000_000), ['skip', 'queue', 'allow']);
+    const reads = lowerCase.mock.calls.length;
+    lowerCase.mockRestore();
+    expect([near, reads]).toEqual([undefined, 0]);
   });
 });
