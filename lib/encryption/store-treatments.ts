@@ -76,6 +76,7 @@ export const STORE_TREATMENTS = {
   nodes: {
     registerNode: 'has no values',
     updateNode: 'has no values',
+    declareFailureHandlers: 'has no values',
     returnNode: 'has no values',
     beat: 'has no values',
     nodes: 'has no values',

@@ -122,6 +122,7 @@ export type {
   BucketStatus,
   DeadLetteredJob,
   DeadNode,
+  DeclaredFailureHandler,
   DrainedBucket,
   FeatureState,
   LostReport,

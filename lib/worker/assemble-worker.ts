@@ -147,6 +147,7 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
     drainTimeoutMs: settings.drainTimeoutMs,
     served,
     source,
+    nodes: input.store.nodes,
     registration,
     retries,
     limits,

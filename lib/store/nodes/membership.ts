@@ -28,7 +28,7 @@ export interface NodeRegistration {
    * The jobs for which the node has a failure handler. A failure handler runs as a separate job named `<name>#failed`,
    * and `lane` is the lane of that job.
    */
-  readonly failureHandlers?: readonly { readonly jobName: string; readonly lane: string }[];
+  readonly failureHandlers?: readonly DeclaredFailureHandler[];
   /** The ids of the node's `@Recurring` schedules. A schedule that no live node declares is dormant. */
   readonly schedules?: readonly string[];
   /** The priorities that the node has disabled, by lane. */
@@ -323,4 +323,10 @@ export interface LostReport {
   readonly drained: readonly DrainedBucket[];
   /** The parts of the rescue that failed. The next rescue tries them again. */
   readonly faults: readonly { readonly what: string; readonly error: unknown }[];
+}
+
+/** Says that a failed job with this name gets a job for its failure handler, in this lane. */
+export interface DeclaredFailureHandler {
+  readonly jobName: string;
+  readonly lane: string;
 }

@@ -8,6 +8,7 @@ import type {
   BeatRequest,
   BucketRef,
   BucketStatus,
+  DeclaredFailureHandler,
   FeatureState,
   LostReport,
   NodeRef,
@@ -37,6 +38,8 @@ export interface NodeRegistry {
    * The node keeps its epoch, state and buckets. Does not change a node whose epoch differs.
    */
   updateNode(ref: NodeRef, node: NodeRegistration): Promise<void>;
+  /** Declares failure handlers as `updateNode` does, before any node lists them in its `handlers`. */
+  declareFailureHandlers(handlers: readonly DeclaredFailureHandler[]): Promise<void>;
   /**
    * Records a heartbeat of a node. The reply says which of the node's jobs were canceled, and describes the state of
    * the cluster. Should take only one round trip.

@@ -12,6 +12,7 @@ import type {
   BeatRequest,
   BucketRef,
   BucketStatus,
+  DeclaredFailureHandler,
   DrainedBucket,
   FeatureState,
   LostReport,
@@ -70,11 +71,15 @@ export class MemoryNodes implements NodeRegistry {
       if (!node) return;
       const { lanes, handlers, disabled, profile } = registration;
       node.registration = defined({ ...node.registration, lanes, handlers, disabled, profile });
-      this.#declareFailureHandlers(registration, now);
+      this.#declareFailureHandlers(registration.failureHandlers, now);
       // Rivals must not leave permits to a handler that is gone. The bucket's next admission reports its slots again.
       for (const { contender } of this.#cluster.bucketsWhere((bucket) => isSameNode(bucket.node, ref)))
         if (contender) contender.slots = 0;
     });
+  }
+
+  declareFailureHandlers(handlers: readonly DeclaredFailureHandler[]): Promise<void> {
+    return this.session.run((now) => this.#declareFailureHandlers(handlers, now));
   }
 
   beat(request: BeatRequest): Promise<BeatAnswer> {
@@ -295,8 +300,8 @@ export class MemoryNodes implements NodeRegistry {
     return this.session.run(() => ({ buckets: 0, recovered: 0, failed: 0 }));
   }
 
-  #declareFailureHandlers({ failureHandlers = [] }: NodeRegistration, now: Date): void {
-    for (const { jobName, lane } of failureHandlers)
+  #declareFailureHandlers(handlers: readonly DeclaredFailureHandler[] | undefined, now: Date): void {
+    for (const { jobName, lane } of handlers ?? [])
       this.#cluster.failureHandlers.set(jobName, { lane, seenAt: now });
   }
 
@@ -307,7 +312,7 @@ export class MemoryNodes implements NodeRegistry {
     checkFeatures(registration, needed);
     cluster.lastEpoch += 1;
     const ref = { id: registration.id, epoch: String(cluster.lastEpoch) };
-    this.#declareFailureHandlers(registration, now);
+    this.#declareFailureHandlers(registration.failureHandlers, now);
     // Delete any earlier registration first, so that a node that registers again moves to the end of the list.
     cluster.deleteNode(ref.id, now);
     cluster.nodes.set(ref.id, {

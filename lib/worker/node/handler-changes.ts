@@ -6,7 +6,8 @@
  * knows its failure handler never gets that handler's call.
  *
  * A declaration lists all handlers, so its cost grows with their number. A node with many handlers therefore pauses after
- * each declaration. During the pause, a call waits only for the limits of its own handler, and the rest follows afterwards.
+ * each declaration. During the pause, a call waits only until the store knows its own limits or failure handler, and the rest
+ * follows afterwards.
  *
  * Hung handlers stop the claims of their name in the same way. That is not declared, because the node still has the handler.
  */
@@ -14,8 +15,10 @@ import { setImmediate } from 'node:timers';
 import { counted } from '../../errors/wording.js';
 import { currentJob } from '../../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
+import { failureHandlersOf } from '../../jobs/definition/job-failure.js';
 import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { ClaimSource } from '../../store/wrappers/claimed-jobs.js';
 import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timing/clock.js';
 import type { NodeSlots } from '../buckets/slots.js';
@@ -44,6 +47,7 @@ export interface HandlerChangesParts extends Pick<NodeBasics, 'clock' | 'logger'
   readonly drainTimeoutMs: number;
   readonly served: ServedHandlers;
   readonly source: ClaimSource;
+  readonly nodes: Pick<NodeRegistry, 'declareFailureHandlers'>;
   readonly registration: Registration;
   readonly retries: StoreRetries;
   readonly limits: NodeLimits;
@@ -87,8 +91,8 @@ export class HandlerChanges implements HandlerWatcher {
     if (this.#state === 'closed') logger.warn('HANDLER_ADDED_LATE', { handler: owner });
     else this.#added.push(handler);
     if (failureOf && this.#state === 'open') served.stopClaiming(failureOf.name);
-    // A job on another node may fail at any time, and the caller may expect the new lane to be open.
-    if (failureOf || !this.#lanes.has(definition.lane)) this.#isUrgent = true;
+    // The caller may expect the new lane to be open.
+    if (!this.#lanes.has(definition.lane)) this.#isUrgent = true;
     return this.#changed();
   }
 
@@ -139,7 +143,7 @@ export class HandlerChanges implements HandlerWatcher {
       const added = this.#added.splice(0);
       const declaration = retries.logFailure(
         DECLARATION,
-        this.#isPostponed ? this.#declareLimits(added) : this.#declare(),
+        this.#isPostponed ? this.#declareOnly(added) : this.#declare(),
       );
       this.#isOverdue = !(await within(clock, MAX_WAIT_MS, declaration));
       waiters.notify();
@@ -168,10 +172,7 @@ export class HandlerChanges implements HandlerWatcher {
     limits.setHandlers(served.all);
     slots.setLanes(served.lanes);
     await retries.until(DECLARATION, async () => {
-      await registration.update().catch((error: unknown) => {
-        this.#repeat.set(REPEAT_AFTER_FAULT_MS, () => this.restore());
-        throw error;
-      });
+      await this.#repeatAfterFault(registration.update());
       // The limits come second, because the store keeps a limit's job names while some node lists those names.
       const added = served.all.filter((handler) => !this.#declared.has(handler));
       if (added.length > 0) await limits.declare(added);
@@ -179,15 +180,29 @@ export class HandlerChanges implements HandlerWatcher {
     await buckets.followLanes();
   }
 
-  async #declareLimits(added: readonly RegisteredHandler[]): Promise<void> {
-    const { registry, limits, retries } = this.parts;
+  /** Declares what must not wait for the end of the pause. The cost does not depend on the node's other handlers. */
+  async #declareOnly(added: readonly RegisteredHandler[]): Promise<void> {
+    const { registry, limits, retries, nodes } = this.parts;
     const handlers = added.filter((handler) => registry.find(handler.definition.name) === handler);
+    // A job on another node may fail at any time.
+    const failureHandlers = failureHandlersOf(handlers);
+    if (failureHandlers.length > 0)
+      await retries.until(DECLARATION, () =>
+        this.#repeatAfterFault(nodes.declareFailureHandlers(failureHandlers)),
+      );
     // An earlier user of a shared limit has declared that limit, whose cost grows with the number of its users.
     const names = new Set(handlers.map(({ definition }) => definition.name));
     const own = declaredLimits(handlers).filter(({ name }) =>
       names.has(registry.firstUserOf?.(name)?.definition.name ?? ''),
     );
     if (names.size > 0) await retries.until(DECLARATION, () => limits.declare(handlers, own));
+  }
+
+  #repeatAfterFault(request: Promise<void>): Promise<void> {
+    return request.catch((error: unknown) => {
+      this.#repeat.set(REPEAT_AFTER_FAULT_MS, () => this.restore());
+      throw error;
+    });
   }
 
   #withdraw(name: string): void {

@@ -208,10 +208,36 @@ describe('a node with many handlers', () => {
     await until(async () => (await limits.get('shared')).jobs.join() === 'first,second');
   });
 
-  it('declares a failure handler and a new lane at once, also during a pause', async () => {
-    const { handlers, lanes, listed } = await bootWith(COUNT);
-    await handlers.registerFailureHandler('queue-1', () => {});
-    expect(await listed()).toHaveLength(COUNT + 2);
+  it('sends the store none of its other names while a loop registers failure handlers', async () => {
+    const { app, handlers, listed } = await bootWith(COUNT);
+    const updates = jest.spyOn(connectionOf(app).nodes, 'updateNode');
+    const passes = jest.spyOn(app.get(HandlerRegistry), 'all');
+    for (const { payload } of numbers(20))
+      await handlers.registerFailureHandler(`queue-${payload}`, () => {});
+    expect(updates).not.toHaveBeenCalled();
+    expect(passes).not.toHaveBeenCalled();
+    clock.endPause();
+    await until(async () => (await listed()).length === COUNT + 21);
+    expect(updates).toHaveBeenCalledTimes(1);
+  });
+
+  it('calls a failure handler from a pause for a job that has failed on another node during that pause', async () => {
+    const Failing = defineJob('failing', { lane: 'other' });
+    const fail = () => Promise.reject(new UnrecoverableError('broken'));
+    const { scheduler } = await apps.boot({ failing: [Failing, fail] });
+    const { handlers } = await bootWith(COUNT);
+    const called = Promise.withResolvers<string>();
+    await handlers.registerFailureHandler(Failing, (_, error) => called.resolve(error.jobId), {
+      lane: 'default',
+    });
+    const job = await scheduler.enqueue(Failing);
+    await expect(job.result()).rejects.toThrow('broken');
+    clock.endPause();
+    expect(await called.promise).toBe(job.id);
+  });
+
+  it('opens a new lane at once, also during a pause', async () => {
+    const { handlers, lanes } = await bootWith(COUNT);
     await handlers.register(Late, () => 1);
     expect(await lanes()).toEqual(['default', 'late']);
   });

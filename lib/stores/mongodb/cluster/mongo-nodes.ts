@@ -12,6 +12,7 @@ import { activateFeatures, findReservations } from './cluster-state.js';
 import type { Heartbeats } from './heartbeats.js';
 import { findFallbackNeed, findStarving, findUnservedLanes } from './lanes.js';
 import {
+  declareFailureHandlers,
   deleteNode,
   filterOfNode,
   forgetFailureHandlers,
@@ -29,6 +30,7 @@ export function mongoNodes(database: Database, heartbeats: Heartbeats): NodeRegi
     registerNode: (node) => service(() => registerNode(database, node)),
     returnNode: (node) => service(() => returnNode(database, node)),
     updateNode: (ref, node) => service(() => updateNode(database, ref, node)),
+    declareFailureHandlers: (handlers) => service(() => declareFailureHandlers(database, handlers)),
     beat: (request) => heartbeats.send(request),
     nodes: () => database.request('app', () => listNodes(database)),
     setNodeState: (node, state) =>

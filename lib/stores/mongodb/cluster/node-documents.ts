@@ -5,7 +5,13 @@
 import type { Filter } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import { ENCRYPTION_FEATURE } from '../../../jobs/rules/features.js';
-import type { NodeProfile, NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
+import type {
+  DeclaredFailureHandler,
+  NodeProfile,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+} from '../../../store/nodes/membership.js';
 import { type Departure, MAX_COUNTED } from '../../../store/operations/reason-store.js';
 import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';
 import { defined } from '../../../support/collections/defined.js';
@@ -58,7 +64,7 @@ export async function updateNode(database: Database, ref: NodeRef, node: NodeReg
     $set: changeableFieldsOf(node),
   });
   if (matchedCount === 0) return;
-  await declareFailureHandlers(database, node);
+  await declareFailureHandlers(database, node.failureHandlers);
   // Rivals must not leave permits to a handler that is gone. A bucket's next admission writes its document again.
   await database.collection('contender').deleteMany({ 'request.bucket.node.epoch': ref.epoch });
 }
@@ -73,8 +79,11 @@ function changeableFieldsOf({ lanes, handlers, profile, disabled = {} }: NodeReg
   };
 }
 
-async function declareFailureHandlers(database: Database, node: NodeRegistration): Promise<void> {
-  const handlers = (node.failureHandlers ?? []).map(({ jobName, lane }) => ({
+export async function declareFailureHandlers(
+  database: Database,
+  declared: readonly DeclaredFailureHandler[] = [],
+): Promise<void> {
+  const handlers = declared.map(({ jobName, lane }) => ({
     updateOne: { filter: { _id: jobName }, update: { $set: { lane, seenAt: database.now } }, upsert: true },
   }));
   if (handlers.length > 0) await failureHandlers(database).bulkWrite(handlers);
@@ -88,7 +97,7 @@ async function prepare(database: Database, node: NodeRegistration): Promise<Node
     database.collection('data_key').findOne({}, { projection: { _id: 1 } }),
   ]);
   checkFeatures(node, [...activeFeatures, ...(dataKey ? [ENCRYPTION_FEATURE] : [])]);
-  await declareFailureHandlers(database, node);
+  await declareFailureHandlers(database, node.failureHandlers);
   const { now } = database;
   return {
     ...others,

@@ -3,7 +3,12 @@
  * its id and an epoch. Epochs come from a sequence, and must never repeat.
  */
 import { jsonText } from '../../../jobs/values/json-writer.js';
-import type { NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
+import type {
+  DeclaredFailureHandler,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+} from '../../../store/nodes/membership.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';
@@ -52,7 +57,7 @@ export function returnNode(session: PostgresSession, node: NodeRegistration): Pr
  * node and keeps the schedule, or the node later sees that the schedule was removed.
  */
 const registerText = (schema: string, onConflict: string): string => `
-with failure_handlers as (${declareFailureHandlers(schema)}
+with failure_handlers as (${upsertFailureHandlers(schema, 8)}
 ),
 kept_schedules as (
   update ${schema}.schedule set orphaned_at = null
@@ -94,11 +99,24 @@ async function register(session: PostgresSession, make: MakeStatement, node: Nod
 
 const profileOf = ({ profile }: NodeRegistration): string | null => (profile ? jsonText(profile) : null);
 
-/** Declares failure handlers for the job names `$8`, in the lanes `$9`. `$1` is the clock offset. */
-const declareFailureHandlers = (schema: string, where = ''): string => `
+/** Declares failure handlers. The parameter number `at` has the job names, and the next one their lanes. `$1` is the clock offset. */
+const upsertFailureHandlers = (schema: string, at: number, where = ''): string => `
   insert into ${schema}.failure_handler as h (job_name, lane, seen_at)
-  select f.name, f.lane, ${storeClock('$1')} from unnest($8::text[], $9::text[]) as f (name, lane)${where} order by f.name
+  select f.name, f.lane, ${storeClock('$1')} from unnest($${at}::text[], $${at + 1}::text[]) as f (name, lane)${where} order by f.name
   on conflict (job_name) do update set lane = excluded.lane, seen_at = excluded.seen_at`;
+
+const insertFailureHandlers: MakeStatement = (schema) => ({ text: upsertFailureHandlers(schema, 2) });
+
+export async function declareFailureHandlers(
+  session: PostgresSession,
+  handlers: readonly DeclaredFailureHandler[],
+): Promise<void> {
+  await session.service(insertFailureHandlers, [
+    session.offsetMs,
+    handlers.map(({ jobName }) => jobName),
+    handlers.map(({ lane }) => lane),
+  ]);
+}
 
 /**
  * Leaves `epoch` out of the update, because a trigger would record a departure.
@@ -116,7 +134,7 @@ outdated as (
   delete from ${schema}.contender where bucket = any (array(
     select c.bucket from ${schema}.contender c join ${schema}.bucket b on b.id = c.bucket
      where b.node_id = $2 and b.node_epoch = $3::bigint for update of c skip locked))
-)${declareFailureHandlers(schema, ' where exists (select from updated)')}`,
+)${upsertFailureHandlers(schema, 8, ' where exists (select from updated)')}`,
 });
 
 export async function updateNode(

@@ -7,7 +7,15 @@ import { fallbackNeeded, openFallback, starving } from './fallback.js';
 import { activateFeatures, reservations } from './features.js';
 import { sendBeat } from './heartbeat.js';
 import { findUnservedLanes } from './lanes.js';
-import { listNodes, registerNode, removeNode, returnNode, setNodeState, updateNode } from './nodes.js';
+import {
+  declareFailureHandlers,
+  listNodes,
+  registerNode,
+  removeNode,
+  returnNode,
+  setNodeState,
+  updateNode,
+} from './nodes.js';
 import { Rescue } from './rescue.js';
 import { forgetFailureHandlers } from './failure-handlers.js';
 
@@ -20,6 +28,7 @@ export function postgresNodes(session: PostgresSession, failovers: FailoverCheck
     registerNode: (node) => failovers.register(() => registerNode(session, node)),
     returnNode: (node) => failovers.register(() => returnNode(session, node)),
     updateNode: (ref, node) => updateNode(session, ref, node),
+    declareFailureHandlers: (handlers) => declareFailureHandlers(session, handlers),
     beat: (request) => sendBeat(session, request),
     nodes: () => listNodes(session),
     setNodeState: (node, state) => setNodeState(session, node, state),

@@ -40,6 +40,12 @@ export function describeNodeUpdates({ it, expect }: Cases): void {
     }
   });
 
+  it('declareFailureHandlers gives a failed job the job of its handler, before any node lists that handler', async (scene) => {
+    await scene.connection.nodes.declareFailureHandlers([{ jobName: JOB_NAME, lane: 'earlier' }]);
+    await scene.connection.nodes.declareFailureHandlers(CHANGED.failureHandlers);
+    expect(await scene.jobs.count({ parentId: (await scene.failOne()).id, lanes: ['late'] })).toBe(1);
+  });
+
   it('updateNode changes nothing for an earlier epoch', async (scene) => {
     const successor = await scene.peer({ id: 'first' });
     await update(scene, CHANGED);
