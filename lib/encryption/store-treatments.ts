@@ -70,6 +70,7 @@ export const STORE_TREATMENTS = {
     recordLate: 'worker uses',
     insertClaimed: 'worker uses',
     probe: 'has no values',
+    peek: 'has no values',
     foreign: 'has no values',
     watchFailovers: 'has no values',
   },

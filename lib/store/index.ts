@@ -44,6 +44,7 @@ export type {
   ForeignRequest,
   ForeignStream,
   HandlerFilter,
+  PeekAnswer,
   ProbeAnswer,
   ProbeRequest,
   ProgressReport,

@@ -305,6 +305,16 @@ export interface ClaimedJob extends JobAttributes {
   readonly unreadable?: Error;
 }
 
+/** Says what a claim for a bucket would find. */
+export interface PeekAnswer extends Pick<ExchangeAnswer, 'owned' | 'completing' | 'paused'> {
+  /**
+   * The milliseconds until the first pending job of the bucket's lane and priority is due. The value is 0 or less if
+   * that job is due already, and `undefined` if there is no pending job. Every pending job counts, whatever its name,
+   * its crashes or its limits.
+   */
+  readonly firstDueInMs: number | undefined;
+}
+
 /**
  * Asks for the oldest pending jobs that a node can run, so that the node knows where its claims should start to search.
  */

@@ -8,6 +8,7 @@ import type {
   ExchangeRequest,
   ForeignRequest,
   ForeignStream,
+  PeekAnswer,
   ProbeAnswer,
   ProbeRequest,
   ReconcileAnswer,
@@ -51,6 +52,11 @@ export interface JobQueue {
    * lost.
    */
   insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]>;
+  /**
+   * Reads what a claim would find for each of the buckets, and returns the answers in their order. The worker polls its
+   * idle buckets with this method, so the call should take one round trip. It must not write or lock anything.
+   */
+  peek(buckets: readonly BucketRef[]): Promise<readonly PeekAnswer[]>;
   /**
    * Finds the oldest job that a node could claim, so that later claims can start their scan there. This is only an
    * optimization.

@@ -11,6 +11,7 @@ import type {
   ExchangeRequest,
   ForeignRequest,
   ForeignStream,
+  PeekAnswer,
   ReconcileAnswer,
   ReconcileRequest,
 } from '../../store/queue/exchange.js';
@@ -61,6 +62,22 @@ export class MemoryQueue implements JobQueue {
         return [];
       return given.map((job) => jobs.claim(jobs.add(job, now), bucket, now));
     });
+  }
+
+  peek(buckets: readonly BucketRef[]): Promise<readonly PeekAnswer[]> {
+    return this.session.run((now) =>
+      buckets.map((bucket) => {
+        const { cluster, jobs } = this.session.data;
+        const { owned, completing, paused } = cluster.ownershipOf(bucket);
+        let firstMs = Infinity;
+        for (const stream of jobs.streams(bucket.lane, bucket.priority)) {
+          const [first] = stream.jobs;
+          if (first && stream.kind !== 'paused') firstMs = Math.min(firstMs, first.scheduledAt.getTime());
+        }
+        const firstDueInMs = firstMs === Infinity ? undefined : firstMs - now.getTime();
+        return { owned, completing, paused, firstDueInMs };
+      }),
+    );
   }
 
   /**

@@ -9,7 +9,7 @@ const MIN_PART_SIZE = 32;
 /** After this many writes that ran out of time without writing anything, transactions probably hold many of the documents. */
 const MAX_BLOCKED_WRITES = 3;
 /** The server accepts at most 1 000 pipelines in one command. */
-const PIPELINES_PER_COMMAND = 200;
+export const PIPELINES_PER_COMMAND = 200;
 /** The free and Flex tiers of Atlas allow 50 stages in a pipeline. The other stages are left for the caller. */
 const UNIONS_PER_PIPELINE = 30;
 

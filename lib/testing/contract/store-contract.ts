@@ -23,6 +23,7 @@ import { describeKeyNumbers } from './store/limits/key-numbers.js';
 import { describeDebounce } from './store/limits/debounce.js';
 import { describeMove } from './store/move.js';
 import { describeNodeUpdates } from './store/node-updates.js';
+import { describePeek } from './store/peek.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeCoordinator, describeLocks } from './store/replaceable-parts.js';
 import { describeRetention } from './store/retention.js';
@@ -86,6 +87,7 @@ export function describeStoreContract(
     describe('schedules', () => describeScheduleCases(suite));
     describe('coordinator', () => describeCoordinator(suite));
     describeCases(suite, 'jobs and nodes: further cases', describeJobs);
+    describeCases(suite, 'polls of idle buckets', describePeek);
     describeCases(suite, 'changed handlers', describeNodeUpdates);
     describeCases(suite, 'keys of other names and tenants', describeTakenKeys);
     describeCases(suite, 'attributes', describeAttributes);

@@ -44,6 +44,8 @@ const MAX_POSTPONE_MS = 2_000;
  * often while it gets wakeups.
  */
 const FULL_CLAIM_EVERY_MS = 10_000;
+/** A claim for a known job waits this much longer, because a claim that comes slightly too early would find nothing. */
+const EARLY_CLAIM_MARGIN_MS = 1;
 
 /**
  * Returns the poll state and interval after `quietMs` without activity. A longer quiet time never gives a shorter
@@ -120,6 +122,17 @@ export class PollPace {
       : Math.max(0, this.#lastPollMs + waitMs * this.#jitterFactor - nowMs);
   }
 
+  /** Returns true if at least half of the poll interval is over. */
+  isHalfOver(nowMs: number, situation: PollSituation): boolean {
+    const { waitMs = Infinity } = this.peek(situation);
+    return nowMs - this.#lastPollMs >= waitMs / 2;
+  }
+
+  /** Moves the next poll to the very end of its interval. */
+  dropJitter(): void {
+    this.#jitterFactor = 1;
+  }
+
   /** Returns how long there had been no activity at the time of the last poll, or 0 if there was activity since. */
   #quietMs(): number {
     return this.#hadActivity ? 0 : this.#lastPollMs - this.#lastActivityMs;
@@ -169,6 +182,8 @@ export class Poll {
   #needsFullClaim = false;
   readonly #fullClaimEveryMs: number;
   #lastPace: Pace | undefined;
+  /** When the bucket last joined a peek. Undefined if the bucket has sent a claim since. */
+  #peekSentMs: number | undefined;
 
   constructor(settings: PollSettings) {
     this.#pace = new PollPace(settings);
@@ -234,10 +249,40 @@ export class Poll {
     return Math.min(claimInMs, this.dueInMs(nowMs));
   }
 
-  wakeIfDue(nowMs: number, situation: PollSituation): void {
-    if (this.nextInMs(nowMs, situation) > 0) return;
+  /** Returns true if the time for a claim has come. */
+  wakeIfDue(nowMs: number, situation: PollSituation): boolean {
+    if (this.nextInMs(nowMs, situation) > 0) return false;
     this.#mayHaveWork = true;
     if (!this.#postponed) this.#needsFullClaim = true;
+    return true;
+  }
+
+  /**
+   * Takes part in a peek, and returns true, if the bucket only waits for a poll that is at most half an interval away.
+   * That poll gives the peek time to answer, but still happens within its interval if no answer comes.
+   */
+  joinPeek(nowMs: number, situation: PollSituation): boolean {
+    if (this.#mayHaveWork || this.#postponed || !this.#pace.isHalfOver(nowMs, situation)) return false;
+    this.#pace.dropJitter();
+    this.#peekSentMs = nowMs;
+    return true;
+  }
+
+  /**
+   * Counts the peek as a poll if no job is due, and otherwise asks for a full claim. Does nothing if another reason to
+   * claim has come up since `joinPeek`.
+   */
+  peeked(nowMs: number, firstDueInMs = Infinity): void {
+    const sentMs = this.#peekSentMs;
+    if (sentMs === undefined || this.#mayHaveWork || this.#postponed) return;
+    if (firstDueInMs <= 0) {
+      this.#mayHaveWork = this.#needsFullClaim = true;
+      return;
+    }
+    // The peek may not have seen a job that was committed after it was sent, so the next interval starts at that time.
+    this.#pace.polled(sentMs, false);
+    this.#smallUntilMs = sentMs + this.#fullClaimEveryMs;
+    this.dueIn(nowMs, firstDueInMs + EARLY_CLAIM_MARGIN_MS);
   }
 
   /** Notes that a claim is being sent. Returns true if a small claim is enough. */
@@ -247,6 +292,7 @@ export class Poll {
     this.#needsFullClaim = false;
     this.#woken = false;
     this.#postponed = undefined;
+    this.#peekSentMs = undefined;
     this.#reportedDueAtMs = Infinity;
     return this.#isSmall;
   }
@@ -259,8 +305,8 @@ export class Poll {
     else if (!this.#isSmall) this.#smallUntilMs = nowMs + this.#fullClaimEveryMs;
     // A small claim does not look for the next due job, so the known time stays valid.
     const knownDueAtMs = this.#isSmall ? this.#dueAtMs : this.#reportedDueAtMs;
-    // Add one millisecond, because a claim that comes slightly too early would find nothing.
-    if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, knownDueAtMs);
+    if (!more)
+      this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + EARLY_CLAIM_MARGIN_MS, knownDueAtMs);
   }
 
   /** Returns the current poll state and interval for a snapshot, without changing anything. */

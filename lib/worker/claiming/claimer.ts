@@ -26,6 +26,7 @@ import type { FillRequest } from '../buckets/bucket-chunks.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { Suspects } from '../buckets/slots.js';
 import type { OrphanedClaims } from './orphaned-claims.js';
+import { SharedPoll } from './shared-poll.js';
 import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 
@@ -78,6 +79,7 @@ interface Claim {
 export class Claimer extends Loop {
   #unregister: (() => void)[] = [];
   #rounds = 0;
+  readonly #sharedPoll: SharedPoll;
   /**
    * Incremented whenever a limit may have been paused, held or lowered. The claimer compares this counter before and
    * after a request for jobs with limits, to detect that a limit changed in between.
@@ -91,6 +93,7 @@ export class Claimer extends Loop {
     private readonly buckets: ReadonlySet<WorkerBucket>,
   ) {
     super(parts.clock, (error) => void parts.faults.failed('worker loop', error));
+    this.#sharedPoll = new SharedPoll(parts, buckets, this.trigger);
     this.followHandlers();
   }
 
@@ -231,7 +234,8 @@ export class Claimer extends Loop {
   #serve(bucket: WorkerBucket): Promise<void> | number {
     const { poll, buffer, chunks, outbox, claimFailures } = bucket;
     const nowMs = this.parts.clock.monotonicMs();
-    if (!poll.mayHaveWork && !bucket.hasRequestInFlight) poll.wakeIfDue(nowMs, bucket.pollSituation);
+    if (!poll.mayHaveWork && !bucket.hasRequestInFlight && poll.wakeIfDue(nowMs, bucket.pollSituation))
+      this.#sharedPoll.start(nowMs);
     bucket.advance();
     if (bucket.hasRequestInFlight) return Infinity;
     if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);

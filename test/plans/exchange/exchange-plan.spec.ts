@@ -6,6 +6,7 @@ import {
   lockBucket,
   smallClaimStatement,
 } from '../../../lib/stores/postgres/exchange/exchange.js';
+import { selectFirstDue } from '../../../lib/stores/postgres/exchange/peek.js';
 import { insertClaimed, insertClaimedChildren } from '../../../lib/stores/postgres/insert/insert-claimed.js';
 import { insertRows, parentParameters } from '../../../lib/stores/postgres/insert/insert-jobs.js';
 import { type Statement } from '../../../lib/stores/postgres/sql/statements.js';
@@ -193,7 +194,13 @@ function smallClaim(): Case {
   return { call: { ...statement, values }, by: ['ctid', 'job_claim'], mostBlocks: 1500 };
 }
 
-const everything = (): Case[] => [...claims(), smallClaim(), ...aboutClaims(LOST)];
+function peek(): Case {
+  const values = [0, [bucket.id, bucket.id], [bucket.epoch, bucket.epoch], [bucket.lane, 'idle'], [null, 2]];
+  const by = ['job_claim', 'job_suspect', 'job_waiting'];
+  return { call: { ...selectFirstDue(SCHEMA), values }, by, mostBlocks: 100 };
+}
+
+const everything = (): Case[] => [...claims(), smallClaim(), peek(), ...aboutClaims(LOST)];
 
 async function expectCheap(cases: readonly Case[], on = client): Promise<void> {
   const faults: string[] = [];

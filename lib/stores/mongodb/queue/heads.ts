@@ -76,6 +76,12 @@ export function nextDuePipeline(request: Pick<HeadsRequest, 'bucket' | 'only'>, 
   return first({ ...streams, scheduledAt: { $gt: after }, ...onlyFilter(request) }, 1);
 }
 
+/** Returns the pipeline for the pending job that is due first, whatever its name, and even if it has limits. */
+export function firstPendingPipeline(bucket: BucketRef): Document[] {
+  const queue = { $in: ['plain', 'suspect', 'limited'] };
+  return first({ queue, lane: bucket.lane, priority: { $in: prioritiesOf(bucket) } }, 1);
+}
+
 export function prioritiesOf({ priority }: Pick<BucketRef, 'priority'>): readonly PriorityRank[] {
   return priority === undefined ? PRIORITY_RANKS : [priority];
 }

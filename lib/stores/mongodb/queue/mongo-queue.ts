@@ -9,6 +9,7 @@ import type {
   ExchangeRequest,
   ForeignRequest,
   ForeignStream,
+  PeekAnswer,
   ProbeAnswer,
   ProbeRequest,
   ReconcileAnswer,
@@ -30,6 +31,7 @@ import type { ClaimWriter } from './claims.js';
 import { foreign, probe } from './cursors.js';
 import { insertClaimed } from './insert-claimed.js';
 import { readWithBucket } from './ownership.js';
+import { peek } from './peek.js';
 import { settle, type Settled } from './settle.js';
 
 const NOTHING_CLAIMED = { claimed: [], nextDueInMs: undefined };
@@ -126,6 +128,10 @@ export class MongoQueue implements JobQueue {
 
   insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
     return this.claims.request(bucket, (attempt) => insertClaimed(this.database, bucket, jobs, attempt));
+  }
+
+  peek(buckets: readonly BucketRef[]): Promise<readonly PeekAnswer[]> {
+    return this.database.request('service', () => peek(this.database, buckets));
   }
 
   probe(request: ProbeRequest): Promise<ProbeAnswer> {

@@ -53,8 +53,13 @@ export async function readWithBucket<Row extends Document>(
   const header = rows[0]?.serverTime ? rows.shift() : undefined;
   if (header?.serverTime) database.clock.observe(header.serverTime, sentAtMs);
   const isLanePaused = rows[0]?.isLanePaused ? Boolean(rows.shift()) : false;
-  const isActive = header?.bucketStatus === 'active';
-  const completing = header?.bucketStatus === 'completing';
-  const ownership = { owned: isActive || completing, completing, paused: isActive && isLanePaused };
-  return { ownership, mayClaim: isActive && !isLanePaused, now: database.now, rows };
+  const ownership = ownershipOf(header?.bucketStatus, isLanePaused);
+  return { ownership, mayClaim: header?.bucketStatus === 'active' && !isLanePaused, now: database.now, rows };
+}
+
+/** @param status - Undefined if no bucket has the id and the epoch. */
+export function ownershipOf(status: BucketStatus | undefined, isLanePaused: boolean): Ownership {
+  const isActive = status === 'active';
+  const completing = status === 'completing';
+  return { owned: isActive || completing, completing, paused: isActive && isLanePaused };
 }

@@ -249,13 +249,29 @@ const yieldingSmallClaimStatement = (schema: string): ExchangeStatement => ({
   ...numbered(smallClaim(schema, NOW, true)),
 });
 
+/** Returns the table and the condition that select a bucket as `b`, if its node still owns that bucket. */
+export const ownedBucket = (schema: string, id: string, epoch: string): string =>
+  `${schema}.bucket b where b.id = ${id} and b.epoch = ${epoch} and b.status in ('active', 'completing')`;
+
+export const isLanePaused = (schema: string, lane: string): string =>
+  `exists (select from ${schema}.lane l where l.name = ${lane} and l.paused_at is not null)`;
+
+/** Computes an `AnswerStatus` from the columns `status` and `paused`. */
+export const ANSWER_STATUS = `case when paused and status = 'active' then 'paused' else status end`;
+
+/** The status of a bucket, or null if this node no longer owns the bucket. */
+export type AnswerStatus = 'active' | 'paused' | 'completing' | null;
+
+export function ownershipOf(status: AnswerStatus): Pick<ExchangeAnswer, 'owned' | 'completing' | 'paused'> {
+  return { owned: status !== null, completing: status === 'completing', paused: status === 'paused' };
+}
+
 export function exchangeStatement(schema: string, shape: ExchangeShape): ExchangeStatement {
   const parts = [
     `bucket_row as materialized (
-  select b.status, exists (select from ${schema}.lane l where l.name = @lane::text and l.paused_at is not null) as paused
+  select b.status, ${isLanePaused(schema, '@lane::text')} as paused
          ${shape.yields ? `, ${nextAdmissionIn(schema)} as admission_in` : ''}
-    from ${schema}.bucket b
-   where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status in ('active', 'completing') ${shape.lock ? BUCKET_LOCK : ''}
+    from ${ownedBucket(schema, '@bucket::uuid', '@epoch::int')} ${shape.lock ? BUCKET_LOCK : ''}
 )`,
     shape.succeed && succeedPart(schema, NOW),
     shape.settle && settlePart(schema, shape, NOW),
@@ -274,7 +290,7 @@ function answer(
   { claim, succeed, settle, failing, check, only, yields }: ExchangeShape,
 ): string {
   const columns = [
-    `(select case when paused and status = 'active' then 'paused' else status end from bucket_row) as status`,
+    `(select ${ANSWER_STATUS} from bucket_row) as status`,
     claim && `(select jobs from answer) as jobs, ${nextDue(schema, NOW, only)} as due`,
     yields && `(select admission_in from bucket_row) as admission_in`,
     (succeed || settle) && `(select json_agg(u) from unrecorded u) as unrecorded`,
@@ -402,8 +418,7 @@ function sparseArray<T>(rows: readonly T[], valueOf: (row: T) => unknown): unkno
 }
 
 interface AnswerRow {
-  /** The status of the bucket, or null if this node no longer owns the bucket. */
-  readonly status: 'active' | 'paused' | 'completing' | null;
+  readonly status: AnswerStatus;
   readonly jobs?: string | null;
   readonly due?: number | null;
   readonly admission_in?: number | null;
@@ -430,9 +445,7 @@ export function decodeExchange(
   const left = new Map(unrecorded?.map(({ id, isHeld }) => [id, isHeld]));
   const sent = settle.map(({ id }) => id);
   return {
-    owned: status !== null,
-    completing: status === 'completing',
-    paused: status === 'paused',
+    ...ownershipOf(status),
     recorded: left.size === 0 ? sent : sent.filter((id) => !left.has(id)),
     skipped: [...left.keys()].filter((id) => left.get(id)),
     lost: [...left.keys()].filter((id) => !left.get(id)),

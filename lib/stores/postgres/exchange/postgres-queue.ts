@@ -4,6 +4,7 @@ import type { FailoverCheck } from '../failover/failover-check.js';
 import { requireStorable } from '../insert/insert-jobs.js';
 import type { PostgresSession } from '../session.js';
 import { HotPath } from './exchange.js';
+import { peek } from './peek.js';
 import { foreign, probe } from './probe.js';
 import { reconcile, recordLate } from './reconcile.js';
 
@@ -21,6 +22,7 @@ export function postgresQueue(session: PostgresSession, failovers: FailoverCheck
       await requireStorable(session, jobs);
       return hotPath.insertClaimed(bucket, jobs);
     },
+    peek: (buckets) => peek(session, buckets),
     probe: (request) => probe(session, request),
     foreign: (request) => foreign(session, request),
     watchFailovers(watcher) {
