@@ -15,7 +15,7 @@ import { typingsOf } from './typings.mjs';
 
 const ROOT = join(import.meta.dirname, '..');
 const [LIB, BUILD, DIST] = ['lib', 'build', 'dist'].map((folder) => join(ROOT, folder));
-/** lib/nest/boot-checks.ts looks for package.json two folders above its own file, so the chunks must be one folder deep. */
+/** lib/support/package-version.ts looks for package.json two folders above its own file, so the chunks must be one folder deep. */
 const CHUNKS = 'chunks';
 /** Each store looks for the script of its heartbeat thread next to its own file, which is a chunk. */
 const HEARTBEAT_THREADS = [
@@ -23,7 +23,7 @@ const HEARTBEAT_THREADS = [
   'lib/stores/mongodb/cluster/mongo-beat-worker.mjs',
 ];
 /** The files that `import()` loads, after the main entry or together with it. */
-const LOADED_ON_DEMAND = ['lib/cli/run.ts', 'lib/stores/postgres/postgres-store.ts'];
+const LOADED_ON_DEMAND = ['lib/cli/execute.ts', 'lib/stores/postgres/postgres-store.ts'];
 /** The entries that programs also use without the main entry. These entries must not load the main entry. */
 const STANDALONE = ['./embedded', './metric-producer', './store'];
 

@@ -25,6 +25,8 @@ const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validato
 const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
 /** Node needs about a millisecond for each module. */
 const MAX_LOADED_FILES = 20;
+/** The engine has about 3 MB of code, which the help must not load. */
+const MAX_HELP_BYTES = 300_000;
 /** The CommonJS copy takes 2.7 MB of this. */
 const MAX_UNPACKED_BYTES = 12_300_000;
 
@@ -243,6 +245,21 @@ async function commandLine() {
     await node('command-line.mjs', bin, join(data, 'bin')),
     '1 0 0',
   );
+  for (const words of [
+    ['--help'],
+    ['--version'],
+    ['cancel', '--help'],
+    ['cancle'],
+    ['jobs', '--x'],
+    ['explain'],
+  ]) {
+    const { packages, bytes } = JSON.parse(await node('--require', './print-loaded.cjs', bin, ...words));
+    checks.equal(
+      `bin: "${words.join(' ')}" loads no other package, and at most ${MAX_HELP_BYTES} bytes (${bytes})`,
+      `${packages} ${bytes <= MAX_HELP_BYTES}`,
+      `${manifest.name} true`,
+    );
+  }
   // Both URLs are invalid, so the command ends without connecting.
   for (const [url, parser] of [
     ['postgres://ann:%e0@localhost/shop', 'pg-connection-string'],

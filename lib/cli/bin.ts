@@ -4,11 +4,12 @@
  * Every crash must be handled here. Node would exit with code 1, and scripts read that code as "migrations are
  * missing".
  */
-import { EXIT, failureOf } from './failure.js';
+import { crashOf, EXIT } from './failure.js';
+import { run } from './run.js';
 import { safeLines } from './text.js';
 
 function crash(error: unknown): never {
-  process.stderr.write(safeLines(failureOf(error).lines));
+  process.stderr.write(safeLines(crashOf(error).lines));
   process.exit(EXIT.crash);
 }
 
@@ -33,9 +34,6 @@ for (const stream of [process.stdout, process.stderr]) {
   });
 }
 
-// Import `run` after the crash handler is installed, so that a missing peer dependency also gets the exit code of a
-// crash.
-const { run } = await import('./run.js');
 const code = await run(process.argv.slice(2), {
   env: process.env,
   out,

@@ -1,23 +1,14 @@
 /**
- * Defines what a command receives and returns. The files in commands/ implement `Command`, and run.ts calls them.
- * A command never prints. It returns its output both as JSON and as lines of text, and run.ts prints one of the two.
+ * Defines what a command receives and returns. The files in commands/ implement `Command`, and execute.ts calls them.
+ * A command never prints. It returns its output both as JSON and as lines of text, and output.ts prints one of the two.
  */
 import type { Exit } from './failure.js';
-import type { Arguments, Flag, FlagName } from './flags.js';
+import type { Arguments } from './flags.js';
 import type { Progress } from './progress.js';
 import type { App, Session } from './session.js';
 
+/** What a command does. syntax.ts has its help and its flags. */
 export interface Command {
-  /** A one-line description of the command, for the help. */
-  readonly summary: string;
-  /** The usage lines for the help. Each has the arguments that follow the command's name, and what that usage does. */
-  readonly usages: readonly (readonly [words: string, meaning: string])[];
-  /** The flags that the command accepts in addition to `COMMON_FLAGS`. */
-  readonly flags?: readonly FlagName[];
-  /** The help texts of flags that have a special meaning in this command. These flags are not used to filter jobs. */
-  readonly ownFlags?: Partial<Record<FlagName, Flag>>;
-  /** The maximum number of positional arguments after the command's name. The default is 0. */
-  readonly maxWords?: number;
   /** True if the positional argument selects data, and is not trimmed. */
   readonly hasExactWord?: boolean;
   /** True if the command runs on the default instance when no instance is chosen. Other commands then ask for a choice. */

@@ -1,5 +1,5 @@
 /**
- * Loads the files that `--env-file` names, for run.ts. If this flag comes after the script's name, Node checks that
+ * Loads the files that `--env-file` names, for execute.ts. If this flag comes after the script's name, Node checks that
  * the file exists, but does not load it.
  * The parser must be that of dotenv, as in @nestjs/config, so that the command gets the same values as the app.
  */

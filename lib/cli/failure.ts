@@ -1,14 +1,10 @@
 /**
- * Defines the exit codes, and turns any thrown value into an exit code and a message. run.ts and bin.ts print the
- * result. Scripts depend on the exit codes and on their names (`error.kind` in JSON), so neither may change.
+ * Defines the exit codes, and the error that ends a command with one of them.
+ * Scripts depend on the exit codes and on their names (`error.kind` in JSON), so neither may change.
  */
-import { isRatchetError } from '../errors/catalogue.js';
 import { errorMessage, errorText } from '../errors/describe-error.js';
-import { RatchetError } from '../errors/ratchet-error.js';
-import { wrongValue } from '../errors/wording.js';
+import type { RatchetError } from '../errors/ratchet-error.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
-import { explainRefusal } from '../nest/store-by-url.js';
-import { kebab } from './text.js';
 
 export const EXIT = {
   done: 0,
@@ -53,18 +49,6 @@ export function incompleteFields(missing: readonly string[] = []): object {
   return missing.length > 0 ? { incomplete: true, missing } : {};
 }
 
-export function failureOf(error: unknown): Failure {
-  if (error instanceof Failure) return error;
-  if (isRatchetError(error, 'INVALID_JOB_FILTER') || isRatchetError(error, 'INVALID_ACTION')) {
-    const name = kebab(error.path.replace(/^options\.|\[\d+\]/g, ''));
-    return new Failure('usage', `${name} ${wrongValue(error.value, error.allowed)}`);
-  }
-  if (!(error instanceof RatchetError)) return new Failure('crash', ...errorText(error).split('\n'));
-  const refusal = explainRefusal(error);
-  if (refusal) return new Failure('database', ...refusal);
-  if (error.code === 'BULK_INTERRUPTED')
-    return new Failure('database', error.message, ...failureOf(error.cause).lines);
-  if (/^(STORE|SCHEMA|DATABASE)_/.test(error.code)) return new Failure('database', error.message);
-  const failure = new Failure(error.code.startsWith('INVALID_') ? 'usage' : 'refused', error);
-  return Object.assign(failure, { isNotFound: error.code.endsWith('_NOT_FOUND') });
+export function crashOf(error: unknown): Failure {
+  return new Failure('crash', ...errorText(error).split('\n'));
 }

@@ -5,8 +5,7 @@
  */
 import { ratchetError } from '../errors/catalogue.js';
 import { accept, type InputRule, readInput } from '../support/input/reader.js';
-import type { JobFilter } from '../jobs/job-filter.js';
-import { type FilterKey, readFilterText } from '../admin/operator/filter-text.js';
+import type { FilterKey } from '../admin/operator/filter-text.js';
 import { kebab, notFoundMessage } from './text.js';
 
 export interface Flag {
@@ -254,15 +253,16 @@ export class Arguments {
   }
 
   /**
-   * Builds a job filter from the filter flags.
+   * Returns the values of the filter flags, for `readFilterText`.
    *
    * @param ids - Job ids from positional arguments. They are treated like values of `--id`.
    */
-  filter(ids: readonly string[]): JobFilter {
-    const given = FILTER_FLAGS.map(
-      (name) => [name, [...this.#values(name), ...(name === 'id' ? ids : [])]] as const,
-    );
-    return readFilterText(Object.fromEntries(given.filter(([, values]) => values.length > 0)));
+  filterTexts(ids: readonly string[]): Record<string, (string | undefined)[]> {
+    const given = FILTER_FLAGS.map((name): [string, (string | undefined)[]] => [
+      name,
+      [...this.#values(name), ...(name === 'id' ? ids : [])],
+    ]);
+    return Object.fromEntries(given.filter(([, values]) => values.length > 0));
   }
 
   #values(name: FlagName): (string | undefined)[] {

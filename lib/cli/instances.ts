@@ -1,5 +1,5 @@
 /**
- * Decides on which instances a command runs, and combines their results. run.ts calls this. Without the export
+ * Decides on which instances a command runs, and combines their results. execute.ts calls this. Without the export
  * `instances` in the `--config` file, a command runs on one database, and its output names no instance.
  * A command that changes something must never guess its instance, and a result that lacks an instance must say so.
  */
@@ -8,12 +8,14 @@ import { DEFAULT_INSTANCE } from '../jobs/rules/instance-route.js';
 import type { Command, CommandContext, CommandResult, Instance, Lookup } from './command.js';
 import { ACTION_APP_OPTIONS } from './commands/actions.js';
 import { type InstanceConfig, loadInstances } from './config-file.js';
-import { type Exit, Failure, failureOf, incompleteFields } from './failure.js';
+import { type Exit, Failure, incompleteFields } from './failure.js';
+import { failureOf } from './failure-of.js';
 import { formatFlag } from './flags.js';
 import { addCounts, checkMembersDiffer, type InstanceResult, mergePages, readCursors } from './groups.js';
 import { hasMatchedNothing } from './padded-values.js';
 import { keyWarnings, pickMember } from './pick.js';
 import type { Session } from './session.js';
+import type { CommandSyntax } from './syntax.js';
 import { findLooseMatch, instanceTitle, notFoundMessage, paragraphs, section } from './text.js';
 
 const INSTANCE_FLAGS = ['all', 'instance', 'pick'] as const;
@@ -29,7 +31,10 @@ const WORST_FIRST: readonly Exit[] = [
   'behind',
 ];
 
-export async function runOnInstances(command: Command, call: CommandContext): Promise<CommandResult> {
+export async function runOnInstances(
+  command: Command & CommandSyntax,
+  call: CommandContext,
+): Promise<CommandResult> {
   const { flags, session, throwUsageError } = call;
   const [instanceFlag] = INSTANCE_FLAGS.filter((flag) => flags.has(flag)).map(formatFlag);
   if (flags.has('all') && flags.has('instance')) throwUsageError('--all cannot be combined with --instance.');

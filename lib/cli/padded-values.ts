@@ -1,7 +1,7 @@
 /**
  * Reports a tenant, key or name that matches nothing, and has white space or a control character at one end. Such a value
  * usually comes from a list with Windows line ends. It must not be trimmed, because the result could be another tenant.
- * run.ts checks the results of all commands. A command that would store such a value checks before it writes.
+ * execute.ts checks the results of all commands. A command that would store such a value checks before it writes.
  */
 import { showValue } from '../errors/wording.js';
 import type { CommandContext, CommandResult } from './command.js';

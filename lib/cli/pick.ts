@@ -7,7 +7,8 @@ import { showValue } from '../errors/wording.js';
 import { pickByKey } from '../nest/instances/rendezvous.js';
 import type { Instance } from './command.js';
 import { ACTION_APP_OPTIONS } from './commands/actions.js';
-import { Failure, failureOf } from './failure.js';
+import { Failure } from './failure.js';
+import { failureOf } from './failure-of.js';
 import type { Arguments } from './flags.js';
 
 const KEY_FLAGS = ['orderKey', 'key', 'businessKey', 'idempotencyKey', 'tenant'] as const;

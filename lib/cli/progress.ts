@@ -1,6 +1,6 @@
 /**
- * Shows on a terminal how far an action on many jobs has come. run.ts creates one instance, which the members of a group
- * share. The line overwrites itself, so run.ts must erase the line before it prints anything else.
+ * Shows on a terminal how far an action on many jobs has come. execute.ts creates one instance, which the members of a group
+ * share. The line overwrites itself, so execute.ts must erase the line before it prints anything else.
  */
 import { counted } from '../errors/wording.js';
 import { EngineEvents } from '../events/engine-events.js';

@@ -1,140 +1,34 @@
 /**
- * Runs one command line: finds the command, validates its flags, prints the result and returns the exit code. This file
- * also lists all commands and builds the help. bin.ts calls `run`.
- * Commands never print, so all of their output is escaped here.
+ * Runs one command line: finds the command, validates its flags, and builds the help. bin.ts calls `run`.
+ * The help, the version and these usage errors must appear at once, so only execute.ts may import Nest or a store.
  */
-import { Logger } from '@nestjs/common';
-import { UNREADABLE } from '../encryption/values.js';
 import { showValue } from '../errors/wording.js';
-import { errorMessage } from '../errors/describe-error.js';
-import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/fixes.js';
-import type { CommandResult, Command } from './command.js';
-import {
-  abandon,
-  cancel,
-  deleteSchedule,
-  discard,
-  drain,
-  move,
-  pause,
-  redrive,
-  resume,
-  runNow,
-  trigger,
-} from './commands/actions.js';
-import { diagnose, status } from './commands/cluster.js';
-import { dashboard } from './commands/dashboard.js';
-import { enqueue } from './commands/enqueue.js';
-import { explain, jobs } from './commands/jobs.js';
-import { LIMIT_ACTIONS, limits } from './commands/limits.js';
-import { migrate, sql } from './commands/migrations.js';
-import { removeTenant } from './commands/remove-tenant.js';
-import { rotateKey } from './commands/rotate-key.js';
-import { schedules } from './commands/schedules.js';
-import { batch, fork, signal, steps } from './commands/steps.js';
-import { stopArchiving } from './commands/stop-archiving.js';
-import { loadEnvFiles, urlWarning } from './env-file.js';
-import { EXIT, Failure, failureOf, incompleteFields } from './failure.js';
+import { PACKAGE_VERSION } from '../support/package-version.js';
+import type { CommandResult } from './command.js';
+import type { Invocation } from './execute.js';
+import { crashOf, EXIT, Failure } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
-import { runOnInstances } from './instances.js';
-import { describePadded, hasMatchedNothing } from './padded-values.js';
-import { Progress } from './progress.js';
-import { Session } from './session.js';
-import { aligned, instanceTitle, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
-
-/**
- * The access to the process that `run` needs, such as its output and environment. Tests pass their own implementation.
- */
-export interface Terminal {
-  readonly env: NodeJS.ProcessEnv;
-  readonly out: (text: string) => void;
-  readonly err: (text: string) => void;
-  /** True if `err` writes to a terminal, on which long commands show their progress. */
-  readonly isTty?: boolean;
-  readonly interruption: () => AbortSignal;
-}
-
-export const COMMANDS: ReadonlyMap<string, Command> = new Map(
-  Object.entries({
-    status,
-    diagnose,
-    jobs,
-    explain,
-    steps,
-    batch,
-    schedules,
-    limits,
-    dashboard,
-    enqueue,
-    trigger,
-    'delete-schedule': deleteSchedule,
-    cancel,
-    abandon,
-    redrive,
-    fork,
-    discard,
-    'run-now': runNow,
-    move,
-    pause,
-    resume,
-    drain,
-    signal,
-    ...LIMIT_ACTIONS,
-    'rotate-key': rotateKey,
-    'remove-tenant': removeTenant,
-    'stop-archiving': stopArchiving,
-    migrate,
-    sql,
-  }),
-);
+import { printFailure, printResult, type Terminal } from './output.js';
+import { type CommandSyntax, isCommandName, SYNTAX } from './syntax.js';
+import { aligned, notFoundMessage, paragraphs, section } from './text.js';
 
 /** Runs the command that `argv` names, and returns the exit code. */
 export async function run(argv: readonly string[], terminal: Terminal): Promise<number> {
-  const { env, out, err } = terminal;
   const flags = new Arguments(argv);
-  const session = new Session(flags, env);
-  const progress = new Progress(terminal.isTty && !flags.has('json') ? err : undefined);
-  const warn = (line: unknown, ...more: unknown[]): void => {
-    // Nest passes the logger's context as the last argument. Ratchet's own log lines are already redacted, but lines
-    // that the `--config` file logs are not.
-    const context = more.at(-1);
-    const isOurs = typeof line === 'string' && typeof context === 'string' && context.startsWith('Ratchet');
-    progress.erase();
-    err(safeLines([`Warning: ${isOurs ? line : errorMessage(line)}`]));
-  };
-  Logger.overrideLogger({ log: () => undefined, warn, error: warn });
   try {
-    const {
-      json,
-      lines,
-      hints = [],
-      exit = 'done',
-      afterwards,
-    } = await runCommand(flags, session, terminal, warn, progress).finally(() => progress.stop());
-    out(flags.has('json') ? safeJson(json) : safeLines(lines));
-    const keyAdvice = lines.some((line) => line.includes(UNREADABLE)) ? session.keyAdvice : undefined;
-    err(safeLines(keyAdvice ? [...hints, `Some values are encrypted. ${keyAdvice}`] : hints));
-    await afterwards?.();
-    return EXIT[exit];
+    const request = readCommandLine(flags);
+    if ('lines' in request) return printResult(request, flags, terminal);
+    // A missing peer dependency makes this import fail, which counts as a crash.
+    const { execute } = await import('./execute.js');
+    return await execute(request, terminal);
   } catch (error) {
-    const { exit, message, lines, instance, missing } = failureOf(error);
-    if (flags.has('json'))
-      out(safeJson({ instance, ...incompleteFields(missing), error: { kind: exit, message } }));
-    err(safeLines(instance === undefined ? lines : section(instanceTitle(instance), lines)));
-    return EXIT[exit];
-  } finally {
-    await session.close();
+    return printFailure(error instanceof Failure ? error : crashOf(error), flags, terminal);
   }
 }
 
-async function runCommand(
-  flags: Arguments,
-  session: Session,
-  { env, interruption }: Terminal,
-  warn: (line: string) => void,
-  progress: Progress,
-): Promise<CommandResult> {
+/** Returns the command to run, or the finished result if the user has asked for the help or the version. */
+function readCommandLine(flags: Arguments): Invocation | CommandResult {
   if (flags.hasMisplacedUrl())
     throw new Failure(
       'usage',
@@ -156,13 +50,13 @@ async function runCommand(
     );
   }
   const name = typed.toLowerCase();
-  const command = COMMANDS.get(name);
-  if (!command)
+  if (!isCommandName(name))
     throw new Failure(
       'usage',
-      notFoundMessage('command', typed, [...COMMANDS.keys()]),
+      notFoundMessage('command', typed, Object.keys(SYNTAX)),
       `For help, run: ${PROGRAM} --help`,
     );
+  const command: CommandSyntax = SYNTAX[name];
   if (wantsHelp) return helpResult(helpOf(name, command));
   const throwUsageError = (mistake: string): never => {
     throw new Failure(
@@ -179,30 +73,12 @@ async function runCommand(
       'There are too many arguments. Put the payload in quotes, so that the shell does not split it.',
     );
   if (surplus !== undefined) throwUsageError(`Unexpected argument ${showValue(surplus)}.`);
-  const inFiles = loadEnvFiles(flags.texts('envFile'), env);
-  const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
-  if (warning && !flags.has('url')) warn(warning);
-  // The members of a group share one signal, so that Ctrl-C also stops a member that connects late.
-  let interrupted: AbortSignal | undefined;
   const exactWords = flags.exactWords.slice(1);
-  const result = await runOnInstances(command, {
-    words,
-    exactWords,
-    flags,
-    cursor: flags.text('cursor'),
-    session,
-    throwUsageError,
-    progress,
-    interruption: () => (interrupted ??= interruption()),
-  });
-  const padded = describePadded([...flags.exactValues, ...(command.hasExactWord ? exactWords : [])]);
-  if (padded.length === 0 || flags.has('cursor') || !hasMatchedNothing(result)) return result;
-  const { hints = [], exit = 'done' } = result;
-  return {
-    ...result,
-    hints: [...hints, 'Nothing matches.', ...padded],
-    exit: exit === 'done' ? 'refused' : exit,
-  };
+  // An empty job id gets the command's own error, because the advice for a missing id says how to select all jobs.
+  const takesFilter = FILTER_FLAGS.every((flag) => command.flags?.includes(flag));
+  const isMissing = takesFilter ? words.length === 0 && !flags.hasFilter : !exactWords[0];
+  if (command.missingWord && isMissing) throwUsageError(command.missingWord);
+  return { name, words, exactWords, flags, throwUsageError };
 }
 
 function helpResult(lines: readonly string[]): CommandResult {
@@ -212,7 +88,7 @@ function helpResult(lines: readonly string[]): CommandResult {
 function overview(): string[] {
   return paragraphs(
     [`Usage: ${PROGRAM} COMMAND [FLAGS]`],
-    section('Commands', aligned([...COMMANDS].map(([name, { summary }]) => [name, summary]))),
+    section('Commands', aligned(Object.entries(SYNTAX).map(([name, { summary }]) => [name, summary]))),
     flagsHelp('Flags', [...COMMON_FLAGS, 'version']),
     section(
       'Exit codes',
@@ -235,7 +111,7 @@ function overview(): string[] {
   );
 }
 
-function helpOf(name: string, command: Command): string[] {
+function helpOf(name: string, command: CommandSyntax): string[] {
   const { summary, flags = [], ownFlags } = command;
   const filters = filtersOf(command);
   return paragraphs(
@@ -246,15 +122,15 @@ function helpOf(name: string, command: Command): string[] {
   );
 }
 
-function filtersOf({ flags = [], ownFlags }: Command): FlagName[] {
+function filtersOf({ flags = [], ownFlags }: CommandSyntax): FlagName[] {
   return flags.filter((flag) => FILTER_FLAGS.includes(flag) && !ownFlags?.[flag]);
 }
 
-function usageOf(name: string, { usages: forms }: Command): string[] {
+function usageOf(name: string, { usages: forms }: CommandSyntax): string[] {
   return section('Usage', aligned(forms.map(([words, meaning]) => [`${PROGRAM} ${name} ${words}`, meaning])));
 }
 
-function flagsHelp(title: string, names: readonly FlagName[], own?: Command['ownFlags']): string[] {
+function flagsHelp(title: string, names: readonly FlagName[], own?: CommandSyntax['ownFlags']): string[] {
   const rows = names.map((name) => {
     const { short, value = '', help } = own?.[name] ?? FLAGS[name];
     return [`${formatFlag(name)}${short ? `, -${short}` : ''} ${value}`, help];

@@ -1,5 +1,5 @@
 /**
- * Gives one command access to the database, and connects on first use. run.ts creates and closes the session.
+ * Gives one command access to the database, and connects on first use. execute.ts creates and closes the session.
  * Commands use the same services as apps do, in a Nest application context. That context must never run jobs, register
  * as a node, run migrations or start encryption.
  */

@@ -15,7 +15,7 @@ import { ratchetError } from '../errors/catalogue.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { DEFAULT_INSTANCE } from '../jobs/rules/instance-route.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import { PACKAGE_VERSION } from '../nest/boot-checks.js';
+import { PACKAGE_VERSION } from '../support/package-version.js';
 import { OPEN_STORE, RESOLVED_OPTIONS } from '../nest/ports.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { EngineEvents } from '../events/engine-events.js';

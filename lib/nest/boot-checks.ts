@@ -1,26 +1,15 @@
 /**
  * Fails the boot if the app loads two copies of this package, or provides one of Ratchet's tokens in its own module.
- * `RatchetModule` and the testing module run these checks. This file also reads the version of the package.
+ * `RatchetModule` and the testing module run these checks.
  */
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import type { ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../errors/catalogue.js';
 import { RatchetEvents } from '../events/ratchet-events.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
+import { PACKAGE_FOLDER } from '../support/package-version.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { PORT_TOKENS } from './ports.js';
-
-/** The folder of this package. In a bundle, the path is `undefined`, points to another folder, or no longer exists. */
-const PACKAGE_FOLDER = findPackageFolder();
-
-/**
- * The version of this package, as stored with the node and logged at boot. The value is `unknown` in a bundle, which
- * does not contain Ratchet's package.json.
- */
-export const PACKAGE_VERSION = (PACKAGE_FOLDER && versionIn(PACKAGE_FOLDER)) ?? 'unknown';
 
 /**
  * The tokens that only the core module may provide. Each comes with the module option that replaces it, if there is
@@ -64,23 +53,4 @@ copies.add(PACKAGE_FOLDER ?? 'in a bundle');
  */
 export function refuseSecondCopy(): void {
   if (copies.size > 1) throw ratchetError('PACKAGE_LOADED_TWICE', [...copies]);
-}
-
-function findPackageFolder(): string | undefined {
-  try {
-    // Do not use `new URL(…, import.meta.url)` here, because bundlers treat that as an import.
-    return join(fileURLToPath(import.meta.url), '../../../');
-  } catch {
-    return undefined;
-  }
-}
-
-function versionIn(folder: string): string | undefined {
-  try {
-    const text = readFileSync(join(folder, 'package.json'), 'utf8');
-    const { name, version } = JSON.parse(text) as { name?: string; version?: string };
-    return name === 'nestjs-ratchet' ? version : undefined;
-  } catch {
-    return undefined;
-  }
 }

@@ -10,7 +10,7 @@ import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/definition/recurr
 import type { ConnectionCounts } from '../store/store.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { servedOnlyLine, warnOfSimilarLanes } from '../settings/lanes.js';
-import { PACKAGE_VERSION } from './boot-checks.js';
+import { PACKAGE_VERSION } from '../support/package-version.js';
 import { overridesLine, reportUnusedOverrides } from './override-report.js';
 import type { Services } from './services.js';
 

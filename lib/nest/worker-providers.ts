@@ -20,7 +20,7 @@ import { HandlerTransactions } from '../worker/execution/handler-transactions.js
 import { assembleWorker } from '../worker/assemble-worker.js';
 import { type LateStore, RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
-import { PACKAGE_VERSION } from './boot-checks.js';
+import { PACKAGE_VERSION } from '../support/package-version.js';
 import { BOOT_SERVICES, BootReport } from './boot-report.js';
 import {
   isCreatedByModule,

@@ -11,7 +11,7 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { featuresOf } from '../jobs/rules/features.js';
 import { failureHandlersOf } from '../jobs/definition/job-failure.js';
-import { PACKAGE_VERSION } from '../nest/boot-checks.js';
+import { PACKAGE_VERSION } from '../support/package-version.js';
 import { ScheduleRegistration } from '../schedules/schedule-registration.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import { lanesOfNode } from '../settings/lanes.js';

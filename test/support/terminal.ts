@@ -1,4 +1,5 @@
-import { run, type Terminal } from '../../lib/cli/run.js';
+import type { Terminal } from '../../lib/cli/output.js';
+import { run } from '../../lib/cli/run.js';
 
 export interface Ran {
   code: number;

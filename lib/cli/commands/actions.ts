@@ -1,6 +1,6 @@
 /**
  * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `move`, `pause`, `resume`, `drain`, `trigger` and
- * `delete-schedule`, which run.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
+ * `delete-schedule`, which execute.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
  * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
  */
 import { showValue } from '../../errors/wording.js';
@@ -18,7 +18,7 @@ import {
   jobActionOf,
   readAction,
 } from '../../admin/operator/action.js';
-import { readPriority } from '../../admin/operator/filter-text.js';
+import { readFilterText, readPriority } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import { readActionFilter } from '../../client/job-arguments.js';
@@ -26,17 +26,17 @@ import { RatchetBuckets } from '../../client/control/ratchet-buckets.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';
-import { FILTER_FLAGS } from '../flags.js';
 import { lookupOf } from '../lookups.js';
 import { refusePadded } from '../padded-values.js';
 import type { App } from '../session.js';
+import { SYNTAX } from '../syntax.js';
 import { notFoundMessage, findLooseMatch, paragraphs, section } from '../text.js';
 import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
 
 type Target = 'lane' | 'node' | 'bucket' | 'schedule';
-/** The targets of a command other than jobs, such as a lane. Each target has an action and a help text. */
-type Targets = Partial<Record<Target, readonly [kind: Action['kind'], meaning: string]>>;
+/** The targets of a command other than jobs, such as a lane. Each target has an action. */
+type Targets = Partial<Record<Target, Action['kind']>>;
 
 /** The number of jobs that a preview lists. */
 const PREVIEW_JOB_COUNT = 5;
@@ -48,13 +48,9 @@ const PREVIEW_JOB_COUNT = 5;
 export const ACTION_APP_OPTIONS = { connections: 1 };
 
 export const trigger: Command = {
-  summary: 'Run a recurring schedule once, now',
-  usages: [['ID', 'add one run, without changing the regular due times']],
-  flags: ['overlap'],
-  maxWords: 1,
   lookup: ({ exactWords: [id] }) => (id ? lookupOf('schedule', id) : undefined),
   async run(call) {
-    const typed = call.exactWords[0] || call.throwUsageError('Specify the id of the schedule.');
+    const [typed = ''] = call.exactWords;
     const overlap = call.flags.read('overlap', accept.oneOf(['skip', 'queue', 'allow']));
     const app = await call.session.app(ACTION_APP_OPTIONS);
     const id = await scheduleIdOf(app, typed);
@@ -69,72 +65,44 @@ export const trigger: Command = {
 };
 
 export const deleteSchedule: Command = {
-  summary: 'Delete a dormant schedule, and cancel its jobs',
-  usages: [['ID', 'delete a @Recurring schedule that no live node declares']],
-  flags: ['yes'],
-  maxWords: 1,
   lookup: ({ exactWords: [id] }) => (id ? lookupOf('schedule', id) : undefined),
   async run(call) {
-    const typed = call.exactWords[0] || call.throwUsageError('Specify the id of the schedule.');
+    const [typed = ''] = call.exactWords;
     const app = await call.session.app(ACTION_APP_OPTIONS);
     return act(call, app, readAction({ kind: 'delete_schedule', id: await scheduleIdOf(app, typed) }));
   },
 };
 
-export const cancel = actionCommand('Cancel jobs, and abort their running handlers', 'cancel');
+export const cancel = actionCommand('cancel');
 
-export const abandon = actionCommand('Cancel jobs without undoing their steps', 'abandon');
+export const abandon = actionCommand('abandon');
 
-export const runNow = actionCommand('Make delayed jobs, job retries and step retries due now', 'run_now');
+export const runNow = actionCommand('run_now');
 
-export const move: Command = {
-  ...actionCommand('Give jobs another lane or priority, with --to-lane or --to-priority', 'move'),
-  flags: [...FILTER_FLAGS, 'toLane', 'toPriority', 'yes'],
-};
+export const move = actionCommand('move');
 
-export const redrive = actionCommand('Run failed jobs again, with a fresh set of retries', 'redrive');
+export const redrive = actionCommand('redrive');
 
-export const discard = actionCommand('Delete ended jobs with their payloads, steps and logs', 'discard');
+export const discard = actionCommand('discard');
 
-export const pause = actionCommand('Pause jobs, a lane or a schedule', 'pause', {
-  lane: ['pause_lane', 'start no jobs in the lane, including jobs that are enqueued later'],
-  schedule: ['pause_schedule', 'stop the schedule from creating jobs'],
+export const pause = actionCommand('pause', { lane: 'pause_lane', schedule: 'pause_schedule' });
+
+export const resume = actionCommand('resume', {
+  lane: 'resume_lane',
+  schedule: 'resume_schedule',
+  node: 'undrain_node',
 });
 
-export const resume = actionCommand('Resume jobs, a lane, a schedule or a node', 'resume', {
-  lane: ['resume_lane', 'resume a paused or drained lane'],
-  schedule: ['resume_schedule', 'resume a paused schedule, starting with its next occurrence'],
-  node: ['undrain_node', 'let a drained node take jobs again'],
+export const drain = actionCommand(undefined, {
+  lane: 'drain_lane',
+  node: 'drain_node',
+  bucket: 'drain_bucket',
 });
-
-export const drain = actionCommand(
-  'Stop a lane, node or bucket from taking jobs, and let its running jobs finish',
-  undefined,
-  {
-    lane: ['drain_lane', 'drain the lane on all nodes, until you resume it'],
-    node: ['drain_node', 'drain the node, until you resume or restart it'],
-    bucket: ['drain_bucket', 'drain the bucket; its node opens a new bucket instead'],
-  },
-);
 
 /** @param verb - The action that the command applies to jobs, or `undefined` if the command does not act on jobs. */
-function actionCommand(summary: string, verb: JobActionKind | undefined, targets: Targets = {}): Command {
+function actionCommand(verb: JobActionKind | undefined, targets: Targets = {}): Command {
   const others = Object.entries(targets);
-  const jobUsages: Command['usages'] = [
-    ['ID', 'apply to one job'],
-    ['FILTER', 'preview the matching jobs, without changing them'],
-    ['FILTER --yes', 'apply to all matching jobs'],
-  ];
   return {
-    summary,
-    usages: [
-      ...(verb ? jobUsages : []),
-      ...others.map(
-        ([target, [, meaning]]) => [`${target} ${target === 'lane' ? 'NAME' : 'ID'}`, meaning] as const,
-      ),
-    ],
-    flags: verb ? [...FILTER_FLAGS, 'yes'] : ['yes'],
-    maxWords: Infinity,
     lookup({ words: [first], exactWords, flags }) {
       if (flags.hasFilter) return undefined;
       if (verb && exactWords.length === 1 && isUuid(first)) return lookupOf('job', first);
@@ -144,10 +112,8 @@ function actionCommand(summary: string, verb: JobActionKind | undefined, targets
     },
     run(call) {
       const other = others.find(([target]) => target === call.words[0]?.toLowerCase());
-      if (other) return actOnTarget(call, other[0] as Target, other[1][0]);
-      return verb
-        ? actOnJobs(call, verb)
-        : call.throwUsageError('Specify the lane, node or bucket to drain.');
+      if (other) return actOnTarget(call, other[0] as Target, other[1]);
+      return verb ? actOnJobs(call, verb) : call.throwUsageError(SYNTAX.drain.missingWord);
     },
   };
 }
@@ -156,12 +122,6 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   const { words, flags, session, throwUsageError: misused } = call;
   const [first] = words;
   const action = jobActionOf(kind);
-  if (first === undefined && !flags.hasFilter) {
-    misused(
-      `Specify which jobs to ${kind.replace('_', ' ')}, with a job id or a filter. ` +
-        `To select all jobs, pass --status ${statusesFor(action).join(',')}`,
-    );
-  }
   if (first?.toLowerCase() === 'limit' && (kind === 'pause' || kind === 'resume'))
     misused(`To ${kind} a limit, use the command "${kind}-limit NAME".`);
   if (first !== undefined && !isUuid(first.split(/[\s,]/, 1)[0]))
@@ -181,7 +141,7 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
     return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first, ...to }));
   }
-  const filter = flags.filter(words);
+  const filter = readFilterText(flags.filterTexts(words));
   readActionFilter(kind, action, filter);
   const app = await session.app(ACTION_APP_OPTIONS);
   call.progress.watch(app);

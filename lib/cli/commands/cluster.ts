@@ -1,5 +1,5 @@
 /**
- * The commands for the whole cluster, which run.ts registers. `status` prints an overview, and `diagnose` lists
+ * The commands for the whole cluster, which execute.ts registers. `status` prints an overview, and `diagnose` lists
  * problems.
  */
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
@@ -17,9 +17,6 @@ const LATEST_ACTIONS = 5;
 const STATES = ['due', 'waiting', 'delayed', 'running', 'paused'] as const;
 
 export const status: Command = {
-  summary: 'Show the schema, lanes, nodes, buckets, recent actions, and paused, held or changed limits',
-  usages: [['', 'print an overview; exits with 1 only if the schema is missing or needs migrations']],
-  flags: ['all'],
   usesDefaultInstance: true,
   async run({ session }) {
     const database = await session.database();
@@ -115,9 +112,6 @@ function age(ms: number | undefined): string | undefined {
 }
 
 export const diagnose: Command = {
-  summary: 'Check the cluster and the database for problems',
-  usages: [['', 'list each problem with its fix, worst first; exits with 6 if a problem is critical']],
-  flags: ['all'],
   usesDefaultInstance: true,
   async run({ session }) {
     const found = await (await session.app({ anySchema: true })).get(Operator).findings();

@@ -1,20 +1,17 @@
 /**
- * The command `dashboard`, which run.ts registers. With several instances, one page shows all of them. An instance whose
+ * The command `dashboard`, which execute.ts registers. With several instances, one page shows all of them. An instance whose
  * database is down must not hide the others, and must appear when its database is back.
  */
 import { once } from 'node:events';
 import { type ServedDashboard, serveLocally } from '../../dashboard/standalone.js';
 import { accept } from '../../support/input/reader.js';
 import type { Command, CommandContext, CommandResult, Instance } from '../command.js';
-import { Failure, failureOf } from '../failure.js';
+import { Failure } from '../failure.js';
+import { failureOf } from '../failure-of.js';
 import type { Arguments } from '../flags.js';
 import { instanceTitle, section } from '../text.js';
 
 export const dashboard: Command = {
-  summary: 'Serve the dashboard on 127.0.0.1',
-  usages: [['', 'print a URL with an access token, and serve the dashboard until you press Ctrl-C']],
-  flags: ['port', 'all'],
-  ownFlags: { all: { help: 'show all instances of --config; this is the default' } },
   async run(call) {
     const port = portOf(call.flags);
     const app = await call.session.app();

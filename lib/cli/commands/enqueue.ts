@@ -1,5 +1,5 @@
 /**
- * The command `enqueue`, which run.ts registers. The command line has no job definitions, so the live nodes say which
+ * The command `enqueue`, which execute.ts registers. The command line has no job definitions, so the live nodes say which
  * names exist, and which lane, priority and version a job gets. The command must never guess those without `--yes`.
  */
 import { createReadStream, existsSync } from 'node:fs';
@@ -24,47 +24,22 @@ import { splitList } from '../../support/input/list-text.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
 import type { Command, CommandContext } from '../command.js';
 import { loadEnqueueOptions } from '../config-file.js';
-import { Failure, failureOf } from '../failure.js';
+import { Failure } from '../failure.js';
+import { failureOf } from '../failure-of.js';
 import { type Arguments, type FlagName, formatFlag } from '../flags.js';
 import { refusePadded } from '../padded-values.js';
+import { SYNTAX } from '../syntax.js';
 import { notFoundMessage } from '../text.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
 import { decodeFile } from '../../support/input/decode-file.js';
 
 const ADD_YES = 'To enqueue the job anyway, add --yes.';
-const OWN_FLAGS = {
-  payload: { value: 'JSON', help: "the job's payload; only the worker validates it against the schema" },
-  lane: { value: 'NAME', help: 'the lane (default: that of the live handlers)' },
-  priority: { value: 'NAME', help: 'lowest, low, normal, high or critical (default: as for --lane)' },
-  businessKey: { value: 'KEY', help: 'create no job while a live job holds this key' },
-  tag: { value: 'LIST', help: "the job's tags, separated by commas" },
-  tenant: { value: 'ID', help: `the job's tenant; 7 is a number, and '"7"' is a string` },
-  tenantField: { value: 'NAME', help: 'the option context.tenant (default: that of the live nodes)' },
-  yes: { short: 'y', help: 'enqueue the job even if no live node would run it' },
-};
 
 export const enqueue: Command = {
-  summary: 'Enqueue a job by its name',
-  usages: [['NAME', 'enqueue one job; for example report.build --payload \'{"month":"2026-11"}\'']],
-  flags: [
-    ...(Object.keys(OWN_FLAGS) as FlagName[]),
-    ...([
-      'payloadFile',
-      'payloadVersion',
-      'delay',
-      'runAt',
-      'idempotencyKey',
-      'onConflict',
-      'orderKey',
-      'pick',
-    ] as const),
-  ],
-  ownFlags: OWN_FLAGS,
-  maxWords: 1,
   needsOneMember: 'The job belongs on the member that pick() returns for its key in your app.',
   async run(call) {
     const { words, flags, session, throwUsageError: misused } = call;
-    const name = words[0] || misused('Specify the name of the job.');
+    const name = words[0] || misused(SYNTAX.enqueue.missingWord);
     if (name.endsWith(RECURRING_SUFFIX))
       misused('This job belongs to a schedule. Use the command "trigger".');
     if (flags.has('delay') && flags.has('runAt')) misused('--delay cannot be combined with --run-at.');

@@ -1,5 +1,5 @@
 /**
- * The commands `jobs`, which lists jobs in a table, and `explain`, which shows everything about one job. run.ts
+ * The commands `jobs`, which lists jobs in a table, and `explain`, which shows everything about one job. execute.ts
  * registers them. Other commands reuse the job table and the helpers in this file.
  */
 import { counted, nearest, showValue } from '../../errors/wording.js';
@@ -7,6 +7,7 @@ import { isUuid } from '../../support/input/values.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { causeText, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
+import { readFilterText } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { streamSummary } from '../../admin/operator/stream-words.js';
@@ -18,7 +19,6 @@ import { explainHeldJob } from '../../client/enqueue/spool/spool-reasons.js';
 import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { CommandResult, CommandContext, Command, List } from '../command.js';
-import { FILTER_FLAGS } from '../flags.js';
 import { lookupOf } from '../lookups.js';
 import type { App } from '../session.js';
 import { timelineLines, waitsText } from '../step-text.js';
@@ -30,12 +30,6 @@ const MAX_SEARCH_MS = 10_000;
 const EXPLAINED_STEPS = 20;
 
 export const jobs: Command = {
-  summary: 'List jobs, or group the failed jobs by error',
-  usages: [
-    ['[FILTER]', 'list jobs, newest first; for example --status failed --lane mail'],
-    ['--errors', 'list the errors of the failed jobs, with a count for each error'],
-  ],
-  flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor', 'all'],
   usesDefaultInstance: true,
   searchesAll: ({ flags }) => flags.has('id') || flags.has('batch') || flags.has('parentId'),
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
@@ -64,7 +58,7 @@ async function listJobs({
 }: CommandContext): Promise<CommandResult> {
   if (/^\p{L}/u.test(flags.text('limit') ?? ''))
     misused('--limit must be the number of rows per page. To list the jobs under a limit, use --under NAME.');
-  const filter = flags.filter([]);
+  const filter = readFilterText(flags.filterTexts([]));
   const options = { limit: flags.limit, cursor: cursor?.trim() };
   const app = await session.app();
   const operator = app.get(Operator);
@@ -122,11 +116,6 @@ async function listErrors({
 }
 
 export const explain: Command = {
-  summary: 'Explain why a job has its current status',
-  usages: [
-    ['ID', "show the reason and what to do, then the job's details, steps, executions, log and stream"],
-  ],
-  maxWords: 1,
   lookup(call) {
     const id = readIdArgument(call, 'job');
     const isKnownTo = async (app: App) => (await explainHeldJob(app.get(JobScheduler), id)) !== undefined;
@@ -185,10 +174,9 @@ export const explain: Command = {
 
 /** Returns the first positional argument. Throws a usage error if that argument is missing or is not a UUID. */
 export function readIdArgument(
-  { words: [id], throwUsageError: misused }: CommandContext,
+  { words: [id = ''], throwUsageError: misused }: CommandContext,
   thing: 'job' | 'batch',
 ): string {
-  if (id === undefined) return misused(`Specify the id of a ${thing}.`);
   return isUuid(id) ? id : misused(`${showValue(id)} is not a valid ${thing} id.`);
 }
 

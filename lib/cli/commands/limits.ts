@@ -1,5 +1,5 @@
 /**
- * The commands for limits, which run.ts registers. `limits` shows the limits of the cluster and their keys. Each
+ * The commands for limits, which execute.ts registers. `limits` shows the limits of the cluster and their keys. Each
  * command that ends in `-limit` changes one limit through the `Operator`.
  */
 import { isRatchetError } from '../../errors/catalogue.js';
@@ -17,20 +17,12 @@ import { asPositional } from '../../store/findings/fixes.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limits/limit-store.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { refusePadded } from '../padded-values.js';
+import { SYNTAX } from '../syntax.js';
 import { type Cell, facts, findLooseMatch, paragraphs, section, table } from '../text.js';
 import { act, ACTION_APP_OPTIONS } from './actions.js';
 
 export const limits: Command = {
-  summary: 'List the limits of the cluster, or show one limit with its keys',
-  usages: [
-    ['', 'list all limits, with their current settings and their running and waiting jobs'],
-    ['NAME', 'show one limit and its busiest keys'],
-    ['NAME --key KEY', 'show one key of the limit'],
-  ],
-  flags: ['key', 'tenant', 'limit', 'all'],
-  ownFlags: { limit: { value: 'N', help: 'the number of keys, 1 to 1000 (default: 20)' } },
   usesDefaultInstance: true,
-  maxWords: 1,
   run: (call) => (call.exactWords[0] === undefined ? listLimits(call) : showLimit(call, call.exactWords[0])),
 };
 
@@ -134,57 +126,28 @@ function keyTable(keys: readonly LimitKeyInfo[]): string[] {
   });
 }
 
-export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
+export const LIMIT_ACTIONS = {
   'pause-limit': {
-    summary: 'Pause a limit, so that no job under it starts',
-    usages: [['NAME', 'pause the limit on all nodes until you resume it; running jobs continue']],
-    flags: ['tenant', 'yes'],
-    ownFlags: { tenant: { value: 'ID', help: 'not supported; use hold-limit to stop one tenant' } },
-    maxWords: 1,
     run: (call) =>
       call.flags.has('tenant')
         ? call.throwUsageError('A pause stops all tenants. Use: hold-limit NAME DURATION --tenant ID')
         : actOnLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
   },
   'resume-limit': {
-    summary: 'Resume a limit that is paused, on hold or stopped by its breaker',
-    usages: [
-      ['NAME', 'end the pause and all holds, and close all circuit breakers of the limit'],
-      ['NAME --key KEY', 'end only the hold on that key, and close its breaker'],
-    ],
-    flags: ['key', 'tenant', 'yes'],
-    maxWords: 1,
     run: (call) => actOnLimit(call, { kind: 'resume_limit', ...targetOf(call.flags) }),
   },
   'hold-limit': {
-    summary: 'Put a limit on hold, so that no job under it starts for a given time',
-    usages: [
-      ['NAME DURATION', 'hold the limit for a duration such as 30s; an existing longer hold is kept'],
-      ['NAME DURATION --key KEY', 'hold only the jobs with that key'],
-    ],
-    flags: ['key', 'tenant', 'yes'],
-    // A duration may be typed as several arguments without quotes, such as `1 hour 30 minutes`.
-    maxWords: Infinity,
     run(call) {
       const duration =
-        call.words.slice(1).join(' ') ||
-        call.throwUsageError('Specify the name of a limit and a duration, such as 30s.');
+        call.words.slice(1).join(' ') || call.throwUsageError(SYNTAX['hold-limit'].missingWord);
       return actOnLimit(call, { kind: 'hold_limit', duration, ...targetOf(call.flags) }, 'resume-limit');
     },
   },
   'set-limit': {
-    summary: 'Change the concurrency or rate of a limit on all nodes',
-    usages: [
-      ['NAME [--concurrency N] [--rate RATE]', 'override the values in your code until you run clear-limit'],
-      ['NAME --key KEY [--concurrency N] [--rate RATE]', 'give that key its own values'],
-    ],
-    flags: ['concurrency', 'rate', 'key', 'tenant', 'yes'],
-    // A rate may be typed as several arguments without quotes, such as `--rate 100 / 1m`.
-    maxWords: Infinity,
     run(call) {
       const { flags, words, throwUsageError: misused } = call;
       if (!flags.has('rate') && (words.length > 1 || !flags.has('concurrency')))
-        misused('Specify exactly one limit, and pass --concurrency, --rate or both.');
+        misused(SYNTAX['set-limit'].missingWord);
       const rate = flags.has('rate') ? [flags.text('rate'), ...words.slice(1)].join(' ') : undefined;
       return actOnLimit(
         call,
@@ -194,26 +157,12 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
     },
   },
   'clear-limit': {
-    summary: 'Remove the values that set-limit has set',
-    usages: [
-      ['NAME', 'use the concurrency and rate from your code again; keys keep their own values'],
-      ['NAME --key KEY', 'remove the own values of that key'],
-    ],
-    flags: ['key', 'tenant', 'yes'],
-    maxWords: 1,
     run: (call) => actOnLimit(call, { kind: 'clear_limit', ...targetOf(call.flags) }),
   },
   'unblock-limit': {
-    summary: 'Unblock the jobs that wait behind a failed job under a limit',
-    usages: [
-      ['NAME --key KEY', 'unblock the jobs with that key; the failed job stays in the dead letter'],
-      ['NAME', 'unblock a limit that has no keys'],
-    ],
-    flags: ['key', 'tenant', 'yes'],
-    maxWords: 1,
     run: (call) => actOnLimit(call, { kind: 'unblock_limit', ...targetOf(call.flags) }),
   },
-};
+} satisfies Record<string, Command>;
 
 /** @param undo - The name of the command that reverses this action. It is suggested in a hint. */
 async function actOnLimit(
@@ -222,8 +171,7 @@ async function actOnLimit(
   undo?: string,
 ): Promise<CommandResult> {
   const { exactWords, session, throwUsageError: misused } = call;
-  const typed =
-    exactWords[0] || misused('Specify the name of a limit. The command "limits" lists all limits.');
+  const [typed = ''] = exactWords;
   // Validate the action first, so that a usage error is reported without connecting to the database.
   readAction({ ...request, limit: typed });
   const app = await session.app(ACTION_APP_OPTIONS);

@@ -1,5 +1,5 @@
 /**
- * The commands `migrate` and `sql`, which run.ts registers. `migrate` is the only command that changes the schema.
+ * The commands `migrate` and `sql`, which execute.ts registers. `migrate` is the only command that changes the schema.
  * `sql` prints the migrations instead of running them.
  */
 import { isRatchetError } from '../../errors/catalogue.js';
@@ -10,9 +10,6 @@ import type { Command } from '../command.js';
 import { Failure } from '../failure.js';
 
 export const migrate: Command = {
-  summary: 'Create the schema, or bring it up to date',
-  usages: [['', 'apply the missing migrations']],
-  flags: ['all'],
   async run({ session }) {
     const database = await session.database();
     const { version: from, needed, role, migrations } = database;
@@ -40,12 +37,6 @@ export const migrate: Command = {
 };
 
 export const sql: Command = {
-  summary: 'Print the migrations as SQL, without connecting to a database',
-  usages: [
-    ['', 'print all migrations, for an empty database'],
-    ['--from N', 'print the migrations after migration N; "status" shows the current N'],
-  ],
-  flags: ['from'],
   usesDefaultInstance: true,
   needsOneMember: 'The SQL names the schema of that member.',
   hasRawOutput: true,

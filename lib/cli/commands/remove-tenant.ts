@@ -1,4 +1,4 @@
-/** The command `remove-tenant`, which run.ts registers. The command must only show a preview unless `--yes` is given. */
+/** The command `remove-tenant`, which execute.ts registers. The command must only show a preview unless `--yes` is given. */
 import { Operator } from '../../admin/operator/operator.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
 import { counted, showValue } from '../../errors/wording.js';
@@ -6,14 +6,8 @@ import type { Command } from '../command.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
 
 export const removeTenant: Command = {
-  summary: "Delete a tenant's schedules, jobs, signals, keys and limit values",
-  usages: [['ID --yes', 'remove the tenant; repeat this until no job is left']],
-  flags: ['yes', 'tenantField'],
-  ownFlags: { yes: { short: 'y', help: 'confirm; without this flag, nothing is changed' } },
-  maxWords: 1,
   hasExactWord: true,
-  async run({ exactWords: [tenant], flags, session, throwUsageError, progress }) {
-    if (!tenant) return throwUsageError('Specify the tenant to remove.');
+  async run({ exactWords: [tenant = ''], flags, session, progress }) {
     const app = await session.app(ACTION_APP_OPTIONS);
     progress.watch(app);
     const field = flags.text('tenantField');

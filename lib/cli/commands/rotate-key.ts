@@ -1,5 +1,5 @@
 /**
- * The command `rotate-key`, which run.ts registers. The output must say that the old key can go only if no data key
+ * The command `rotate-key`, which execute.ts registers. The output must say that the old key can go only if no data key
  * still needs it.
  */
 import { Operator } from '../../admin/operator/operator.js';
@@ -7,9 +7,6 @@ import type { Command } from '../command.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
 
 export const rotateKey: Command = {
-  summary: 'Wrap the data keys with your current encryption key, and start a new data key',
-  usages: [['--config FILE', 'rotate; every process must have the current key before you run this']],
-  flags: ['skipUnreadable'],
   async run({ flags, session }) {
     const app = await session.app({ ...ACTION_APP_OPTIONS, needsKeys: true });
     const by = { actor: await session.actor(), via: 'cli' } as const;

@@ -1,5 +1,5 @@
 /**
- * The command `schedules`, which run.ts registers. It lists the recurring schedules with their last and next
+ * The command `schedules`, which execute.ts registers. It lists the recurring schedules with their last and next
  * occurrence, or shows the outcomes of the recent occurrences of one schedule.
  */
 import { Operator } from '../../admin/operator/operator.js';
@@ -11,13 +11,6 @@ import type { App } from '../session.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 export const schedules: Command = {
-  summary: 'List recurring schedules, or show one schedule with its occurrences',
-  usages: [
-    ['', 'list all schedules, with their last and next occurrence'],
-    ['ID', 'show one schedule and the outcomes of its latest occurrences'],
-  ],
-  flags: ['tenant', 'limit', 'cursor', 'all'],
-  maxWords: 1,
   usesDefaultInstance: true,
   lookup: ({ exactWords: [id] }) => (id === undefined ? undefined : lookupOf('schedule', id)),
   run: (call) =>

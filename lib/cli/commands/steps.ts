@@ -1,5 +1,5 @@
 /**
- * The commands for jobs with steps, which run.ts registers. `steps` shows the steps of a job, `batch` shows the
+ * The commands for jobs with steps, which execute.ts registers. `steps` shows the steps of a job, `batch` shows the
  * progress of a batch, `fork` runs a job again from a step, and `signal` sends a signal to waiting jobs.
  */
 import { type ActionOutcome, readAction } from '../../admin/operator/action.js';
@@ -14,11 +14,6 @@ import { act, ACTION_APP_OPTIONS } from './actions.js';
 import { readIdArgument } from './jobs.js';
 
 export const steps: Command = {
-  summary: 'Show the steps of a job',
-  usages: [['ID', "list the job's steps, waits, batches and undo, in the order in which they started"]],
-  flags: ['limit'],
-  ownFlags: { limit: { value: 'N', help: 'show only the last N steps, 1 to 1000 (default: 200)' } },
-  maxWords: 1,
   lookup: (call) => lookupOf('job', readIdArgument(call, 'job')),
   async run(call) {
     const id = readIdArgument(call, 'job');
@@ -32,9 +27,6 @@ export const steps: Command = {
 };
 
 export const batch: Command = {
-  summary: 'Show the progress of a batch',
-  usages: [['ID', 'show the status and job counts of the batch; "jobs --batch ID" lists its jobs']],
-  maxWords: 1,
   lookup: (call) => lookupOf('batch', readIdArgument(call, 'batch')),
   async run(call) {
     const id = readIdArgument(call, 'batch');
@@ -50,11 +42,6 @@ export const batch: Command = {
 };
 
 export const fork: Command = {
-  summary: 'Run a job again from one of its steps, as a new job',
-  usages: [['ID --from STEP', 'copy the steps before STEP into a new job; the original is not changed']],
-  flags: ['from'],
-  ownFlags: { from: { value: 'STEP', help: 'the first step that runs again' } },
-  maxWords: 1,
   lookup: (call) => lookupOf('job', readIdArgument(call, 'job')),
   async run(call) {
     const { flags, session, throwUsageError: misused } = call;
@@ -72,30 +59,13 @@ export const fork: Command = {
 };
 
 export const signal: Command = {
-  summary: 'Send a signal to the jobs that wait for it',
-  usages: [
-    ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
-  ],
-  flags: ['key', 'id', 'payload', 'tenant', 'pick', 'yes'],
-  ownFlags: {
-    key: {
-      value: 'KEY',
-      help: 'send to the jobs that wait with this key (default: the jobs that wait without a key)',
-    },
-    tenant: { value: 'ID', isExact: true, help: 'the tenant, if the signal is perTenant' },
-    id: { value: 'ID', help: 'an id for deduplication; signals with the same key and id count only once' },
-    yes: { short: 'y', help: 'send even if no job waits, and a value starts or ends with white space' },
-  },
-  maxWords: 1,
   needsOneMember: 'The signal belongs on the member that has the job, which "jobs" shows.',
   async run(call) {
     const {
-      exactWords: [name],
+      exactWords: [name = ''],
       flags,
       session,
-      throwUsageError: misused,
     } = call;
-    if (!name) misused('Specify the name of the signal.');
     const [key, id, payload] = [flags.text('key'), flags.text('id'), flags.text('payload')];
     const action = readAction({
       kind: 'signal',

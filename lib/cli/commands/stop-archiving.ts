@@ -1,5 +1,5 @@
 /**
- * The command `stop-archiving`, which run.ts registers. Retention then deletes jobs that are not archived, so the
+ * The command `stop-archiving`, which execute.ts registers. Retention then deletes jobs that are not archived, so the
  * command must only show a preview unless `--yes` is given.
  */
 import { Operator } from '../../admin/operator/operator.js';
@@ -9,10 +9,6 @@ import { Failure } from '../failure.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
 
 export const stopArchiving: Command = {
-  summary: 'Let retention delete expired jobs without archiving them',
-  usages: [['--yes', 'turn archiving off; first remove the option retention.archive from all nodes']],
-  flags: ['yes'],
-  ownFlags: { yes: { short: 'y', help: 'confirm; without this flag, nothing is changed' } },
   async run({ flags, session }) {
     const operator = (await session.app(ACTION_APP_OPTIONS)).get(Operator);
     const { isOn, nodes } = await operator.archiving();

@@ -1,6 +1,6 @@
 /**
  * Explains PostgreSQL's errors about missing privileges, read-only connections and timeouts to users of the command line.
- * cli/failure.ts prints the result.
+ * cli/failure-of.ts prints the result.
  */
 import { describeError } from '../../errors/describe-error.js';
 import { StoreError } from '../../store/faults/store-fault.js';

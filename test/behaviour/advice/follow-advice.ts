@@ -6,7 +6,7 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, it } from '@jest/globals';
 import type { FindingCode, JobStatus, Reason } from 'nestjs-ratchet';
-import { COMMANDS } from '../../../lib/cli/run.js';
+import { isCommandName } from '../../../lib/cli/syntax.js';
 import { PROGRAM } from '../../../lib/store/findings/fixes.js';
 import { cli, type Ran } from '../../support/terminal.js';
 import { TEST_STORE } from '../../support/test-store.js';
@@ -126,7 +126,7 @@ export function commandsIn(fix = ''): Map<string, string> {
       code
         .slice(PROGRAM.length)
         .split(' ')
-        .find((word) => COMMANDS.has(word)) ?? code;
+        .find((word) => isCommandName(word)) ?? code;
     const count = (counts.get(verb) ?? 0) + 1;
     counts.set(verb, count);
     commands.set(count === 1 ? verb : `${verb}#${count}`, code);

@@ -1,24 +1,23 @@
 /** Builds the tables of docs/command-line.md from the texts that `--help` prints. */
-import type { Command } from '../../../lib/cli/command.js';
 import { COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from '../../../lib/cli/flags.js';
-import { COMMANDS } from '../../../lib/cli/run.js';
+import { type CommandSyntax, SYNTAX } from '../../../lib/cli/syntax.js';
 import { code, codeList, type Table, type Tables } from './markdown.js';
 
-type NamedCommand = Command & { readonly name: string };
+type NamedCommand = CommandSyntax & { readonly name: string };
 
 /** So many commands take these flags that the page lists them with the common flags. */
 const GENERAL_FLAGS: readonly FlagName[] = [...COMMON_FLAGS, 'version', 'all', 'yes'];
 
 export function commandTables(): Tables {
-  const commands = [...COMMANDS].map(([name, command]) => ({ ...command, name }));
+  const commands = Object.entries<CommandSyntax>(SYNTAX).map(([name, command]) => ({ ...command, name }));
   const isForLimits = ({ name }: NamedCommand) => name.includes('limit');
-  const enqueue = COMMANDS.get('enqueue')!;
+  const { enqueue } = SYNTAX;
   return {
     commands: summaryTable(commands.filter((command) => !isForLimits(command))),
     limits: usageTable(commands.filter(isForLimits)),
     flags: flagTable(GENERAL_FLAGS),
     filters: flagTable(FILTER_FLAGS),
-    enqueue: flagTable(enqueue.flags ?? [], enqueue),
+    enqueue: flagTable(enqueue.flags, enqueue),
     'other-flags': otherFlagTable(commands.filter(({ name }) => name !== 'enqueue')),
   };
 }
@@ -39,7 +38,7 @@ function usageTable(commands: readonly NamedCommand[]): Table {
   return [['Command', 'What it does'], ...rows];
 }
 
-function flagTable(flags: readonly FlagName[], command?: Command): Table {
+function flagTable(flags: readonly FlagName[], command?: CommandSyntax): Table {
   return [['Flag', 'Meaning'], ...flags.map((flag) => flagCells(flag, command))];
 }
 
@@ -62,7 +61,7 @@ function otherFlagTable(commands: readonly NamedCommand[]): Table {
   ];
 }
 
-function flagCells(flag: FlagName, command?: Command): string[] {
+function flagCells(flag: FlagName, command?: CommandSyntax): string[] {
   const { value = '', short, help } = command?.ownFlags?.[flag] ?? FLAGS[flag];
   return [
     codeList([`${formatFlag(flag)} ${value}`.trim(), ...(short ? [`-${short}`] : [])]),

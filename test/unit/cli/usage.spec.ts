@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, it } from '@jest/globals';
 import { EXIT } from '../../../lib/cli/failure.js';
-import { COMMANDS } from '../../../lib/cli/run.js';
+import { SYNTAX } from '../../../lib/cli/syntax.js';
 import { safeLines } from '../../../lib/cli/text.js';
 import { shellWord } from '../../../lib/errors/wording.js';
 import { SCHEMA_VERSION } from '../../../lib/stores/postgres/migrations/index.js';
@@ -9,7 +9,7 @@ import { readPage } from '../docs/markdown.js';
 import { cli } from '../../support/terminal.js';
 
 describe('the command line without a database', () => {
-  it.each([...COMMANDS.keys()])('has help for %s', async (name) => {
+  it.each(Object.keys(SYNTAX))('has help for %s', async (name) => {
     const help = await cli(undefined, [name, '--help']);
     expect(help).toEqual({ code: 0, out: expect.stringContaining(`npx nestjs-ratchet ${name}`), err: '' });
     expect(await cli(undefined, ['help', name.toUpperCase()])).toEqual(help);
