@@ -217,6 +217,7 @@ export class WorkerBucket {
       // If the bucket knows of no due jobs, report unlimited slots, so that it keeps polling even when all slots are
       // taken. Such a bucket is not notified when a slot becomes free.
       freeSlots: this.poll.mayHaveWork ? this.freeSlots : Infinity,
+      areSlotsReserved: this.slots.areSomeReserved,
       wakeupsExpected: this.parts.messages.connected,
     };
   }

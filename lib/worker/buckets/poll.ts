@@ -29,6 +29,8 @@ export interface Pace {
 export interface PollSituation {
   readonly claiming: boolean;
   readonly freeSlots: number;
+  /** True while a claim in flight has reserved slots, which it may not need. */
+  readonly areSlotsReserved?: boolean;
   /** True if wakeups from other nodes arrive, so that the bucket can poll less often. */
   readonly wakeupsExpected: boolean;
 }
@@ -100,7 +102,8 @@ export class PollPace {
   now(situation: PollSituation): Pace {
     const saturated = situation.freeSlots === 0;
     if (this.#saturated && !saturated) this.noteActivity();
-    this.#saturated = saturated;
+    // Waiting for another bucket's claim is no sign of work. Otherwise idle buckets would keep each other in a burst.
+    this.#saturated = saturated && (this.#saturated || !situation.areSlotsReserved);
     return this.peek(situation);
   }
 

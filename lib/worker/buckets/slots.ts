@@ -13,6 +13,8 @@ export interface BucketSlots {
    * The number of slots that this bucket may fill now: slots that are not taken, reserved or kept for another bucket.
    */
   readonly free: number;
+  /** True while a claim of any bucket of the node has reserved slots. */
+  readonly areSomeReserved: boolean;
   /** Reserves up to `max` free slots until `unreserve` is called, and returns how many it reserved. */
   reserve(max: number): number;
   unreserve(count: number): void;
@@ -70,6 +72,8 @@ export class NodeSlots {
    */
   readonly #queue: Share[] = [];
   #used = 0;
+  /** The part of `#used` that claims in flight have reserved. */
+  #reservedByClaims = 0;
   /** The number of slots that are reserved for a lane and not in use, summed over all lanes. */
   #unusedReserved = 0;
   /** The number of buckets that hold or want slots. */
@@ -114,18 +118,26 @@ export class NodeSlots {
     const share = new Share(lane, first, onSlotsFree);
     const freeOf = (): number => this.#freeOf(share);
     const hold = (count: number): void => this.#hold(share, count);
+    const areSomeReserved = (): boolean => this.#reservedByClaims > 0;
     return {
       get free() {
         return freeOf();
+      },
+      get areSomeReserved() {
+        return areSomeReserved();
       },
       reserve: (max) => {
         const count = Math.min(max, freeOf());
         if (count <= 0) return 0;
         this.#dequeue(share);
+        this.#reservedByClaims += count;
         hold(count);
         return count;
       },
-      unreserve: (count) => hold(-count),
+      unreserve: (count) => {
+        this.#reservedByClaims -= count;
+        hold(-count);
+      },
       take: () => {
         this.#dequeue(share);
         hold(1);

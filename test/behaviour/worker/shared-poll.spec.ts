@@ -1,7 +1,7 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, NoCoordinator, RatchetHandlers } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
-import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { isVirtualTime, monotonicMs, sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
@@ -14,8 +14,8 @@ const MARGIN_MS = 20;
 const jobIn = (lane: number, policy = {}) => defineJob(`work-${lane}`, { lane: `lane-${lane}`, ...policy });
 
 /** Boots a worker that gets no wakeups from the producer, and waits until the worker's lanes poll together. */
-async function boot(policy = {}) {
-  const options = { coordinator: NoCoordinator, poll: pollOption(POLL_MS) };
+async function boot(policy = {}, poll: Options['poll'] = pollOption(POLL_MS)) {
+  const options = { coordinator: NoCoordinator, poll };
   const producer = await apps.boot({}, { ...options, worker: false });
   const { app } = await apps.boot({}, options);
   const jobs = Array.from({ length: LANES }, (_, lane) => jobIn(lane, policy));
@@ -74,6 +74,21 @@ describe('a node with many idle lanes', () => {
     peek.mockImplementation(answer);
     const lateMs = await latenessMs();
     if (isVirtualTime()) expect(Math.max(...lateMs)).toBeLessThan(POLL_MS + MARGIN_MS);
+  });
+
+  it('slows its polls down, although each slow claim makes the other lanes wait for the slots', async () => {
+    const { queue, peek } = await boot({}, { ...pollOption(POLL_MS), burst: 50, min: 100 });
+    const exchange = queue.exchange.bind(queue);
+    const claims = jest
+      .spyOn(queue, 'exchange')
+      .mockImplementation((request) => sleep(20).then(() => exchange(request)));
+    peek.mockImplementation(() => new Promise(() => {}));
+    await sleep(3 * POLL_MS);
+    claims.mockClear();
+    await sleep(2 * POLL_MS);
+    expect(claims).toHaveBeenCalled();
+    // The node also serves the default lane.
+    if (isVirtualTime()) expect(claims.mock.calls.length).toBeLessThanOrEqual(3 * (LANES + 1));
   });
 
   it('notices within the poll interval that its lanes were paused without a wakeup', async () => {
