@@ -132,7 +132,8 @@ export class StreamReaders {
         return;
       }
       const ageMs = history.nowMs - startMs;
-      const pauseMs = ageMs > EAGER_MS ? ageMs / 2 : choose.one([0, 0, 1, 10]) * unitMs;
+      // A connection that began before `finish` can still time out. A long pause would then outlast the patience.
+      const pauseMs = ageMs > EAGER_MS && !finishing.aborted ? ageMs / 2 : choose.one([0, 0, 1, 10]) * unitMs;
       await sleep(realTime, pauseMs + 1, finishing.aborted ? undefined : finishing);
     }
   }
