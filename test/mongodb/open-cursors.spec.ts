@@ -32,5 +32,5 @@ async function cursorsLeftBy(work: () => Promise<unknown>): Promise<number> {
 it('a probe leaves no cursor open', async () => {
   const streams = [{ priority: 2, upTo: new Date().toISOString() } as const];
   const request = { lane: 'default', handlers: [{ name: 'job', version: 1 }], streams };
-  expect(await cursorsLeftBy(() => scene.connection.queue.probe(request))).toBe(0);
+  expect(await cursorsLeftBy(() => scene.connection.queue.probe!(request))).toBe(0);
 });
