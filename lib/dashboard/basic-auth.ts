@@ -8,7 +8,7 @@ import { isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import type { DashboardGuardFunction } from './guard.js';
 
-/** Matches what a template string or a missing `await` makes of a missing value, and the quotes of an empty value. */
+/** Matches the strings that come from a bug, such as `"undefined"` from a template string or `"[object Promise]"` from a missing `await`. */
 const MISSING_VALUE = /^(?:undefined|null|NaN|false|\[object \w+\]|""|'')$/i;
 /**
  * Matches a variable that a shell, Compose, Kubernetes or a template has not expanded: `$NAME`, `$env:NAME`, `${NAME}`,

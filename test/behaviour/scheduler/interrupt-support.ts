@@ -6,5 +6,5 @@ import { until } from '../../support/until.js';
 export async function isPostponed(scheduler: JobScheduler, { id }: { readonly id: string }): Promise<void> {
   const dueTimes = new Set<number | undefined>();
   // A check that was under way at the call gives the first new due time.
-  await until(async () => dueTimes.add((await scheduler.get(id))?.scheduledAt?.getTime()).size > 2);
+  await until(async () => dueTimes.add((await scheduler.get(id))?.scheduledAt.getTime()).size > 2);
 }

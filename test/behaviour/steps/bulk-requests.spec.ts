@@ -81,7 +81,7 @@ describe('a redrive of many parents', () => {
     expect(await scheduler.redrive({ status: 'failed' }, { preview: true })).toEqual({ matched: 107 });
     expect(await scheduler.redrive({ name: Root })).toMatchObject(counts);
     const results = jest
-      .mocked(jobs.control)
+      .spyOn(jobs, 'control')
       .mock.results.map(({ value }) => value as ReturnType<typeof jobs.control>);
     expect((await Promise.all(results)).map(({ changed }) => changed.length)).toEqual([101, 2, 2, 2]);
   });
@@ -92,7 +92,7 @@ describe('a preview', () => {
     const { scheduler, jobs, requests } = await failTrees([[[]]]);
     const controller = new AbortController();
     const options = { preview: true, signal: controller.signal } as const;
-    jest.mocked(jobs.countWorkflows).mockImplementationOnce(() => {
+    jest.spyOn(jobs, 'countWorkflows').mockImplementationOnce(() => {
       controller.abort(new Error('enough'));
       return Promise.resolve({});
     });

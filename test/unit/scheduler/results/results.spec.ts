@@ -348,14 +348,14 @@ describe('awaited results', () => {
     const { results, shelf, pass } = setUp();
     const transaction = { isOver: false };
     const id = uuidv7();
-    const first = Promise.withResolvers<void>();
+    const first = Promise.withResolvers<undefined>();
     shelf.gate = first.promise;
     const plain = results.result({ id }, undefined);
     const patient = results.result({ id, within: transaction as unknown as TransactionEnd }, undefined);
     await settled();
     let open!: () => void;
     shelf.gate = new Promise((resolve) => (open = resolve));
-    first.resolve();
+    first.resolve(undefined);
     await settled();
     // While the last question is on its way, the transaction commits.
     expect(shelf.questions.at(-1)?.everywhere).toBe(true);
