@@ -9,6 +9,7 @@ import { isRatchetError } from '../../errors/catalogue.js';
 import { endedTransactionError } from '../../errors/inactive-transaction.js';
 import { showValue } from '../../errors/wording.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
+import { at } from '../../support/input/shapes.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/faults/store-fault.js';
@@ -150,9 +151,7 @@ export class PostgresSession {
     parameters: readonly unknown[],
     transaction?: StoreTransaction,
   ): Promise<Row[]> {
-    return transaction
-      ? this.#send(make, parameters, transaction)
-      : retryStalePlan(() => this.#send(make, parameters, undefined, PLANNED_ONCE));
+    return this.#send(make, parameters, transaction, PLANNED_ONCE);
   }
 
   async #send(
@@ -162,12 +161,13 @@ export class PostgresSession {
     setUp?: SetUp,
   ): Promise<Row[]> {
     const statement = typeof make === 'function' ? this.statement(make) : make;
+    const sendAlone = () => this.client.query(statement, parameters, setUp);
     try {
       return transaction
         ? withPlainNames(
             await this.engine.watched('app', this.roles.query(transaction, statement.text, parameters)),
           )
-        : await this.engine.watched('app', this.client.query(statement, parameters, setUp));
+        : await this.engine.watched('app', setUp ? retryStalePlan(sendAlone) : sendAlone());
     } catch (error) {
       if (isRatchetError(error, 'TRANSACTION_NOT_ACTIVE')) throw error;
       const fault = toStoreError(error);
@@ -303,8 +303,8 @@ export class PostgresSession {
  * themselves.
  */
 export function isStalePlan(error: unknown): boolean {
-  const { sourceCode, cause } = error as { sourceCode?: unknown; cause?: { routine?: unknown } };
-  return sourceCode === '42P01' || (sourceCode === 'XX000' && cause?.routine === 'relation_open');
+  const { sourceCode, cause } = toStoreError(error);
+  return sourceCode === '42P01' || (sourceCode === 'XX000' && at(cause, 'routine') === 'relation_open');
 }
 
 /** Runs `work`, and repeats it once after the error that `isStalePlan` describes. */

@@ -21,10 +21,7 @@ export async function sendPipeline(client, setUp, query, nameOf) {
     return { text, values, name, isPrepared: prepared.has(name) };
   });
   try {
-    const result = await new Promise((resolve, reject) => {
-      const onEnd = (error, reply) => (error ? reject(error) : resolve(reply));
-      client.query(new Pipeline(statements, given.indexOf(query), query, onEnd));
-    });
+    const result = await client.query(new Pipeline(statements, given.indexOf(query), query));
     if (nameOf) for (const { name } of statements) prepared.add(name);
     return result;
   } catch (error) {
@@ -44,11 +41,14 @@ class Pipeline extends pg.Query {
   #mainIndex;
   #completed = 0;
 
-  constructor(statements, mainIndex, main, callback) {
+  constructor(statements, mainIndex, main) {
+    const { promise, resolve, reject } = Promise.withResolvers();
     // The query has no name, because pg would take the confirmation of any Parse message for that of the name.
-    super({ ...main, name: undefined }, callback);
+    super({ ...main, name: undefined }, (error, reply) => (error ? reject(error) : resolve(reply)));
     this.#statements = statements;
     this.#mainIndex = mainIndex;
+    // `client.query` returns this object. An app may have wrapped that method with code that expects a promise.
+    for (const method of ['then', 'catch', 'finally']) this[method] = promise[method].bind(promise);
   }
 
   submit(connection) {
