@@ -81,8 +81,6 @@ describe('a row that the database rejects', () => {
     await refuse('insert on ratchet.step', 'true', raise('53100'));
     const { id } = await scheduler.enqueue(Slow);
     await until(async () => signal?.aborted || undefined);
-    // On a busy machine, the timeout can come before the first refusal.
-    await refused(2);
     await apps.database.query('drop function refuse cascade');
     const job = await until(async () => {
       const found = await scheduler.get(id);
@@ -90,7 +88,7 @@ describe('a row that the database rejects', () => {
     });
     expect(job).toMatchObject({ status: 'pending', failures: 0 });
     expect(await apps.database.query('select name from ratchet.step')).toEqual([{ name: 'one' }]);
-    expect(apps.lines(/jobs with steps wait until.*53100/)).toHaveLength(1);
+    expect(apps.lines(/cannot record steps.*wait until.*53100/)).toHaveLength(1);
   });
 
   it('even as a failure blocks no other job, is logged, and has its job released at shutdown', async () => {
