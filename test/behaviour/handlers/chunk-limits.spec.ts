@@ -95,8 +95,12 @@ describe('a chunk that cannot grow', () => {
   });
 
   it('starts if the chunks of other keys hold the other permits', async () => {
-    const { calls, sees, trickle } = await boot(Save, { key: byNo });
+    const mayEnd = deferred();
+    const { calls, sees, trickle } = await boot(Save, { key: byNo }, () => mayEnd.promise);
     await trickle({ no: 0 }, { no: 1 });
+    // A chunk that ended before the other was checked would free a permit, with which that other chunk could grow.
+    await until(() => calls.length === 2);
+    mayEnd.resolve();
     await sees('succeeded', 2);
     expect(calls).toEqual([[0], [1]]);
   });
