@@ -32,7 +32,8 @@ it.each<LimitShape>([
 ])('an admission that has waited for migration 21 works with the new steps: %j', async (shape) => {
   const cluster = { opened, connections: [], offsetMs: 0 };
   const scene = await Scene.begin(cluster, await opened.connect({ migrations: 'off' }), { graceMs: HOUR_MS });
-  const limited = await Limited.declare(scene, shape);
+  // Today's statement that declares limits needs tables that this schema lacks. An admission gets the limits as an argument.
+  const limited = new Limited(scene, [shape]);
   const limits = {
     rules: [{ name: LIMIT, concurrency: shape.concurrency, max: shape.rateLimit?.max, ms: HOUR_MS }],
     uses: [{ job: JOB_NAME, no: 1, shared: false, shared_rate: false }],
