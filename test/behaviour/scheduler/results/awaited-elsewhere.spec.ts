@@ -30,6 +30,8 @@ function awaiting(store: JobRecords, coordinator: MemoryCoordinator) {
     events,
     async pass(ms: number): Promise<void> {
       clock.advance(ms);
+      // The poll for a reported end starts in a microtask.
+      await settled();
       await answered;
       await settled();
     },
