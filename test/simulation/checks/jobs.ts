@@ -2,7 +2,7 @@
 import { whyNotKept } from '../../../lib/jobs/values/result-codec.js';
 import { has } from '../cluster/habits.js';
 import { type Result } from '../cluster/handlers.js';
-import { type RecordedExecution } from '../history.js';
+import { type Call, type RecordedExecution } from '../history.js';
 import { mayBeTrial } from './breaker-states.js';
 import { CLAIM_RULES, type ClaimHistory } from './claims.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
@@ -75,6 +75,7 @@ export const JOB_RULES: Rules = {
             (hasFailed && job.maxRetries > 0 && mayBeTrial(facts, job, call)) ||
             call?.works.at(-1)?.end === 'retryAfter' ||
             isFirstFaultOfDatabase(facts, job, claimSeq) ||
+            (call !== undefined && mayHaveAwaitedStream(facts, job, call)) ||
             job.definition.parts !== undefined ||
             (!call && mayHaveLackedAnswer(facts, job, execution)) ||
             !facts.isVirtual,
@@ -130,6 +131,13 @@ function mayHaveLackedAnswer(facts: Facts, job: Job, { endedMs, node = '' }: Rec
     job.definition.debounce !== undefined ||
     has(job.definition, 'generatesDefault');
   return asks && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
+}
+
+/** A timeout uses no retry if the database cannot store the job's values at that moment, because the job cannot end without them. */
+function mayHaveAwaitedStream(facts: Facts, { definition }: Job, { abort, node }: Call): boolean {
+  return (
+    definition.emits === true && abort?.cause === 'timeout' && !facts.isCalm(abort.atMs, abort.atMs, node)
+  );
 }
 
 /** The time limit begins before the handler. After a slow load of the steps, it can end while the context is restored. */
