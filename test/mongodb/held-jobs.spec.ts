@@ -3,7 +3,7 @@
  * Also checks the calls whose data another process changes between two of their commands.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
-import { Collection, MongoClient, MongoServerError } from 'mongodb';
+import { Collection, FindCursor, MongoClient, MongoServerError } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { FAILURE_SUFFIX } from '../../lib/jobs/definition/define-job.js';
 import { DEBOUNCE_SUFFIX } from '../../lib/jobs/rules/job-rules.js';
@@ -268,18 +268,19 @@ describe('a change between two commands of one call', () => {
   /** Runs `action` once, before or after the next command of this kind on a collection. */
   function interleave(
     when: 'before' | 'after',
-    method: 'findOne' | 'distinct' | 'deleteMany' | 'bulkWrite',
+    method: 'toArray' | 'findOne' | 'distinct' | 'deleteMany' | 'bulkWrite',
     name: string,
     action: () => Promise<unknown>,
   ): void {
-    const methods = Collection.prototype as unknown as Record<
+    const methods = (method === 'toArray' ? FindCursor : Collection).prototype as unknown as Record<
       typeof method,
       (...args: unknown[]) => Promise<unknown>
     >;
     const send = methods[method];
     const spy = jest.spyOn(methods, method);
-    spy.mockImplementation(async function (this: Collection, ...args) {
-      if (this.collectionName !== `ratchet.${name}`) return await send.apply(this, args);
+    spy.mockImplementation(async function (this: Collection | FindCursor, ...args) {
+      const collection = this instanceof FindCursor ? this.namespace.collection : this.collectionName;
+      if (collection !== `ratchet.${name}`) return await send.apply(this, args);
       spy.mockRestore();
       if (when === 'before') await action();
       const reply = await send.apply(this, args);
@@ -318,7 +319,7 @@ describe('a change between two commands of one call', () => {
     const undoing = await claimNext();
     await writeSteps(scene, undoing, { records: [step(NOTES.undone, 9, { kind: 'note' })] });
     await node.settle(undoing, { ...FAILED, steps: 'final' });
-    interleave('after', 'findOne', 'batch', async () => {
+    interleave('after', 'toArray', 'batch', async () => {
       await jobs.redrive(parent.id);
       await writeSteps(scene, await claimNext(), { forget: ['all', NOTES.undo, NOTES.undone] });
     });
