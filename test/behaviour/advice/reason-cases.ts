@@ -378,7 +378,10 @@ export const REASON_CASES: AdviceTable<Reason> = {
         };
         const { enqueue } = await scene.worker(handler, { policy: { backoff: IN_AN_HOUR } });
         const first = await scene.reaches('sleeping', enqueue(null, { businessKey: 'order' }));
-        return { id: await enqueue(null, { businessKey: 'order', onConflict: 'interrupt' }), shows: [first] };
+        const id = await enqueue(null, { businessKey: 'order', onConflict: 'interrupt' });
+        // Only the advice for the compensation's retry names the old job.
+        await until(async () => (await scene.scheduler.executions(first))[1]?.outcome === 'waited');
+        return { id, shows: [first] };
       },
     },
   ],
