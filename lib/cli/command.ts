@@ -7,7 +7,7 @@ import type { Arguments } from './flags.js';
 import type { Progress } from './progress.js';
 import type { App, Session } from './session.js';
 
-/** What a command does. syntax.ts has its help and its flags. */
+/** The code that runs a command. The help text and the flags of each command are in syntax.ts. */
 export interface Command {
   /** True if the positional argument selects data, and is not trimmed. */
   readonly hasExactWord?: boolean;

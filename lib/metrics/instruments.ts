@@ -135,7 +135,7 @@ export function makeInstruments() {
     }),
     limitStarts: new Gauge({
       name: 'ratchet.limit.rate_max',
-      help: 'Maximum number of job starts, or sum of costs, that a limit allows per rate window, or 0 if there is no maximum.',
+      help: 'Maximum that a limit allows per rate window, in job starts or in cost. The value is 0 if the limit has no rate.',
       labels: LIMIT_LABELS,
     }),
     limitWindow: new Gauge({

@@ -309,8 +309,8 @@ export interface ClaimedJob extends JobAttributes {
 export interface PeekAnswer extends Pick<ExchangeAnswer, 'owned' | 'completing' | 'paused'> {
   /**
    * The milliseconds until the first pending job of the bucket's lane and priority is due. The value is 0 or less if
-   * that job is due already, and `undefined` if there is no pending job. Every pending job counts, whatever its name,
-   * its crashes or its limits.
+   * that job is due already, and `undefined` if there is no pending job. The search also includes jobs without a
+   * handler on this node, jobs that were running in crashes, and jobs with limits.
    */
   readonly firstDueInMs: number | undefined;
 }

@@ -55,7 +55,7 @@ export interface ChildGroup {
   readonly failed: number;
 }
 
-/** What the redrive of one failed job does by itself. */
+/** The expected result of redriving one failed job, with the failed batches of that job. */
 interface ExaminedJob extends Pick<Repair, 'failsAgain' | 'onceAgain'> {
   readonly batches: readonly ExaminedBatch[];
 }
@@ -68,7 +68,7 @@ interface ExaminedBatch {
   unlisted?: { readonly batch: RepairedBatch; readonly children: readonly ExaminedJob[] } | undefined;
 }
 
-/** What the failed children of a batch add up to, while they are being read. */
+/** Collects the expected results of a batch's failed children, while those children are read page by page. */
 interface Tally {
   /** The number of children that will fail again. */
   lost: number;

@@ -102,7 +102,8 @@ export class PollPace {
   now(situation: PollSituation): Pace {
     const saturated = situation.freeSlots === 0;
     if (this.#saturated && !saturated) this.noteActivity();
-    // Waiting for another bucket's claim is no sign of work. Otherwise idle buckets would keep each other in a burst.
+    // Slots that another bucket's claim has reserved do not mean that this bucket is busy. Otherwise idle buckets would keep
+    // restarting each other's fast polling.
     this.#saturated = saturated && (this.#saturated || !situation.areSlotsReserved);
     return this.peek(situation);
   }

@@ -3,8 +3,8 @@
  * `JobSteps` creates the instance.
  *
  * A record never changes its name, because its compensation, its waits and its idempotency key depend on that name. So a
- * call with the option `formerly` continues under whichever of its names the job has recorded. If there is no record, the
- * call takes its new name, and first stores a note with the former names. That note gives the step the idempotency key
+ * call with the option `formerly` uses the record that the job has under the new name or under a former name. If there is
+ * no record, the call takes its new name, and first stores a note with the former names. That note gives the step the idempotency key
  * of its former name, under which it may have started without a record. The note also lets the code from before the
  * rename find the record, in a rolling deploy or after a rollback.
  */
