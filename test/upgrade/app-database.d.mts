@@ -23,6 +23,8 @@ export interface AppDatabase {
   calls(): Promise<Call[]>;
   /** Moves the stored times of all idempotency keys back. */
   ageKeys(ms: number): Promise<unknown>;
+  /** Returns the number of stored idempotency keys. */
+  countKeys(): Promise<number>;
   /** Returns the numbers of the migrations that the default schema has. */
   migrations(): Promise<number[]>;
   close(): Promise<void>;

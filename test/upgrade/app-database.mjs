@@ -51,6 +51,7 @@ async function openPostgres(url) {
         'update ratchet.idempotency_key set expires_at = expires_at - $1::interval, named_until = named_until - $1::interval',
         [`${ms} milliseconds`],
       ),
+    countKeys: async () => (await source.query('select from ratchet.idempotency_key')).length,
     migrations: async () =>
       (await source.query('select version from ratchet.migration order by 1')).map(({ version }) => version),
     calls: () => source.query('select job, name, key, release from outside.call order by no'),
@@ -93,6 +94,7 @@ async function openMongoDb(url, mongoStore) {
             { $set: { [field]: { $subtract: [`$${field}`, ms] } } },
           ]);
     },
+    countKeys: () => client.db().collection('ratchet.key').countDocuments(),
     migrations: () => client.db().collection('ratchet.migration').distinct('_id'),
     calls: () => calls.find().sort({ _id: 1 }).project({ _id: 0 }).toArray(),
     close: () => client.close(),

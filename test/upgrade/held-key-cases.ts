@@ -66,15 +66,20 @@ export function describeHeldKeysBesideOldNodes(store: string, openEmpty: () => P
           : scheduler.enqueue(Charge, undefined, options);
       }
 
-      /** Lets a day pass for the keys, during whose last minutes a new worker runs, and then runs the old node's retention. */
-      async function passDay(): Promise<{ idempotencyKeysDeleted: number }> {
+      /**
+       * Lets a day pass for the keys, during whose last minutes a new worker runs, and then runs the old node's retention.
+       * The keys are counted in the database, because the retention that each worker runs at its start may delete a key first.
+       */
+      async function passDay(): Promise<{ keysBefore: number; keysAfter: number }> {
+        const keysBefore = await database.countKeys();
         await database.ageKeys(DAY_MS - 2 * MINUTE_MS);
         await bootNew(true);
         // PostgreSQL protects the keys with a trigger, and MongoDB with a task of the new workers.
         if (isMongoUrl(database.url))
           await until(async () => (await database.tablesWith('ratchet', 'periodEndsAt')).length > 0, 30_000);
         await database.ageKeys(3 * MINUTE_MS);
-        return askOld('retain');
+        await askOld('retain');
+        return { keysBefore, keysAfter: await database.countKeys() };
       }
 
       it.each([
@@ -89,7 +94,7 @@ export function describeHeldKeysBesideOldNodes(store: string, openEmpty: () => P
           const ended = await webhook(taker, 'ended');
           if (when === 'before') await bootNew(false);
           await scheduler.cancel(ended.id);
-          expect(await passDay()).toMatchObject({ idempotencyKeysDeleted: 1 });
+          expect(await passDay()).toEqual({ keysBefore: 2, keysAfter: 1 });
           for (const release of RELEASES)
             expect(await webhook(release, 'live')).toMatchObject({ id, created: false });
           await scheduler.cancel(id);
@@ -102,7 +107,7 @@ export function describeHeldKeysBesideOldNodes(store: string, openEmpty: () => P
         await bootNew(false);
         await webhook('new', 'default');
         await webhook('new', { key: 'own', expiresIn: '24h' });
-        expect(await passDay()).toMatchObject({ idempotencyKeysDeleted: 1 });
+        expect(await passDay()).toEqual({ keysBefore: 2, keysAfter: 1 });
         expect(await webhook('old', 'own')).toMatchObject({ created: true });
       }, 120_000);
     },
