@@ -79,8 +79,9 @@ export function isEnvelope(text: string): boolean {
   return id !== undefined && isKeyId(id);
 }
 
+/** Returns an empty string if the prefix was changed, because the id may then be at another position. */
 export function keyIdOf(envelope: string): string {
-  return envelope.slice(ENVELOPE_PREFIX.length, SALT_START - 1);
+  return envelope.startsWith(ENVELOPE_PREFIX) ? envelope.slice(ENVELOPE_PREFIX.length, SALT_START - 1) : '';
 }
 
 /** True if the id has the right check digits. The digits distinguish a changed id from the id of a missing key. */

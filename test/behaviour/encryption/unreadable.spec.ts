@@ -11,6 +11,7 @@ import {
   RatchetEvents,
 } from 'nestjs-ratchet';
 import { lastValueFrom, toArray } from 'rxjs';
+import { DataKey } from '../../../lib/encryption/data-key.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { HAS_TRANSACTIONS } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
@@ -220,6 +221,9 @@ describe('a job with a changed value', () => {
     ['the tag', flipAt(-9)],
     ['a leading space', (text: string) => text.replace('"', '" ')],
   ])('goes to the dead letter if its stored payload has one character changed: %s', async (_, flip) => {
+    // One changed id in 65 536 has the right check digits by chance. This id has them once a space has shifted it.
+    const { secret, groupSecret } = DataKey.generate();
+    jest.spyOn(DataKey, 'generate').mockReturnValue(new DataKey('aaaaaaaac7168c9f', secret, groupSecret));
     const { app, scheduler } = await apps.boot({ echo: [Echo, echo] }, { encryption: new FakeKms() });
     const { jobs } = connectionOf(app);
     const insert = jobs.insert.bind(jobs);
