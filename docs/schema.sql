@@ -1165,7 +1165,8 @@ create index line_change_at on "ratchet".line_change (at);
 -- Where admissions find the live rows while an old snapshot keeps dead ones. The function place_cursors explains the
 -- rules. The table has one row. Without cursors, only no and renew_at are set.
 create table "ratchet".admission_cursor (
-  -- Rises with each update, so that the live version of the row is the last entry of the index.
+  -- Rises with each update, so that the live version of the row is the last entry of the index. A deleted row with a
+  -- negative number is the marker of has_old_snapshot.
   no bigint not null,
   -- From this time on, an admission may read the indexes from their start, and place or drop the cursors.
   renew_at timestamptz not null,
@@ -1764,6 +1765,9 @@ declare
   has_left boolean := false;
   dead_before constant bigint := dead_entries_read();
   has_cursors boolean;
+  wants_cursors boolean;
+  is_renewal_due boolean := false;
+  needs_exclusive_lock boolean := false;
   cursors record;
   -- Null unless this admission uses cursors.
   cursor_snapshot pg_snapshot;
@@ -1806,12 +1810,21 @@ begin
   end if;
 
   a.pending_at := pending_at;
+  -- A check that has met many dead entries is the first sign of an old snapshot.
+  wants_cursors := has_cursors or dead_entries_read() - dead_before >= 2000;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
   if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
-    -- With unapplied changes, next_at is the current time, and the first queue is unknown.
-    shared := admit_in_parallel(a, nullif(next_at, clock));
-    is_done := shared.is_done is true;
-    busy := shared.busy;
+    -- Admissions may overlap for a whole backup, so they also look for an old snapshot. Only the exclusive lock can place cursors.
+    if wants_cursors and not has_cursors then
+      select c.may_renew into is_renewal_due from current_cursors() c;
+      needs_exclusive_lock := case when not found then true when is_renewal_due then has_old_snapshot() else false end;
+    end if;
+    if not needs_exclusive_lock then
+      -- With unapplied changes, next_at is the current time, and the first queue is unknown.
+      shared := admit_in_parallel(a, nullif(next_at, clock));
+      is_done := shared.is_done is true;
+      busy := shared.busy;
+    end if;
     if not is_done and busy is not true then busy := not lock_admissions(); end if;
     if busy then
       next_at := clock + interval '1 second';
@@ -1824,9 +1837,9 @@ begin
     jobs := shared.jobs;
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
+    if is_renewal_due then perform postpone_renewal(null); end if;
   else
-    -- A check that has met many dead entries is the first sign of an old snapshot.
-    cursors := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    cursors := read_cursors(a, wants_cursors);
     a := cursors.a;
     cursor_snapshot := cursors.snapshot;
     shortcut := claim_only_job(a);
@@ -3163,6 +3176,24 @@ returns boolean language sql immutable return true;
 create or replace function "ratchet".has_migration_22("ratchet".job)
 returns boolean language sql immutable return true;
 
+-- True if PostgreSQL still keeps the marker that postpone_renewal has left. Once a renewal is due, that proves a snapshot which
+-- is older than the whole pause. The marker shows every cause, also a standby or a replication slot, and needs no privilege.
+create or replace function "ratchet".has_old_snapshot()
+returns boolean language plpgsql as $ratchet$
+declare
+  -- A marker that another admission is leaving right now lies outside this range.
+  newest_marker constant bigint := (select -c.no from current_cursors() c);
+  read_before bigint;
+begin
+  -- The first scan tells the index which entries no snapshot needs, so the second scan reads only the others.
+  for scan in 1 .. 2 loop
+    read_before := pg_stat_get_xact_tuples_returned(to_regclass('admission_cursor_pkey'));
+    perform from admission_cursor c where c.no between newest_marker and -1 order by c.no;
+  end loop;
+  return coalesce(pg_stat_get_xact_tuples_returned(to_regclass('admission_cursor_pkey')) > read_before, false);
+end
+$ratchet$;
+
 -- True if every stream with due jobs starts with an ordered key that needs no other permit. Null if no job is due.
 -- False if there are cursors, if the bucket has rivals, or if a limit is on hold or has just changed.
 create or replace function "ratchet".has_only_ordered_keys(a "ratchet".admission_state)
@@ -4463,28 +4494,43 @@ $ratchet$;
 --    When one of them has ended, the changes are read again from the time at which it began to write.
 -- 3. A reader without the lock reads the cursors and the tables in one snapshot.
 -- The cursors are renewed here from time to time. That notices the end of the old snapshot, and repairs a jump of the clock.
+--
+-- A fast drain also leaves many dead entries, but only for a moment. Cursors would keep its admissions from sharing the lock, so
+-- they need the proof of has_old_snapshot. A single contender shares the lock with nobody, and need not wait for that proof.
 create or replace function "ratchet".place_cursors()
 returns void language plpgsql as $ratchet$
 declare
   min_dead_entries constant integer := 1000;
   began_at constant timestamptz := clock_timestamp();
-  dead_before constant bigint := dead_entries_read();
+  is_proven constant boolean := has_old_snapshot();
+  -- Without the proof, only the second scan counts, because PostgreSQL reads every dead entry once.
+  scans constant integer := case when is_proven then 1 when (select count(*) from contender) < 2 then 2 else 0 end;
+  dead_before bigint := dead_entries_read();
+  is_needed boolean := false;
+  had_cursors boolean;
   placed admission_cursor;
   last_no bigint;
 begin
-  perform skip_gaps(q.key::bigint, q.value::timestamptz) from current_cursors() c, jsonb_each_text(c.queues) q;
-  select coalesce(jsonb_object_agg(l.stream, l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
-         array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
-    into placed.queues, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
-    from first_queue_of_each_stream(null) l;
-  perform from line_change c order by c.at limit 1;
-  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions
-    into last_no, placed.open_transactions;
-  if coalesce(dead_entries_read() - dead_before, 0) < min_dead_entries then placed := null; end if;
+  if is_proven then perform skip_gaps(q.key::bigint, q.value::timestamptz) from current_cursors() c, jsonb_each_text(c.queues) q; end if;
+  for scan in 1 .. scans loop
+    select coalesce(jsonb_object_agg(l.stream, l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
+           array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
+      into placed.queues, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
+      from first_queue_of_each_stream(null) l;
+    perform from line_change c order by c.at limit 1;
+    is_needed := coalesce(dead_entries_read() - dead_before, 0) >= min_dead_entries;
+    exit when not is_needed;
+    dead_before := dead_entries_read();
+  end loop;
+  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions, o.holders is not null
+    into last_no, placed.open_transactions, had_cursors;
+  if not is_needed then placed := null; end if;
   placed.no := coalesce(last_no, 0) + 1;
-  -- The long pause keeps the renewals below about 1 % of the time.
-  placed.renew_at := clock_timestamp() + greatest(interval '1 second', 300 * (clock_timestamp() - began_at));
+  placed.renew_at := '-infinity';
   insert into admission_cursor select placed.*;
+  -- The long pause keeps the renewals below about 1 % of the time. New cursors are checked sooner, because one slow statement
+  -- may have caused them.
+  perform postpone_renewal(case when had_cursors and is_needed then 300 * (clock_timestamp() - began_at) end);
 end
 $ratchet$;
 
@@ -4516,6 +4562,24 @@ begin
                                        when 'limitKey' then coalesce(j.limit_key, '') else '' end as key) l) p)
     from queue_rule q
    where j.id = any (ids) and q.job_name = j.name and j.status <> 1 and right(j.rate_turns[1], 36) = j.id::text;
+end
+$ratchet$;
+
+-- If a renewal of the cursors is due, sets the time of the next one, and leaves a marker for has_old_snapshot. The marker is a
+-- deleted row with a negative number. The function needs the lock of admissions, which may be shared, and it never waits.
+create or replace function "ratchet".postpone_renewal(pause interval)
+returns void language plpgsql as $ratchet$
+declare
+  -- The statements of busy nodes have snapshots too, and an admission may wait half a second for the lock.
+  min_pause constant interval := '2 seconds';
+  due_no constant bigint := (select c.no from current_cursors() c where c.may_renew);
+  marker constant bigint := -(due_no + 1);
+begin
+  perform from admission_cursor c where c.no = due_no for update skip locked;
+  if not found then return; end if;
+  update admission_cursor c set no = due_no + 1, renew_at = clock_timestamp() + greatest(min_pause, pause) where c.no = due_no;
+  insert into admission_cursor (no, renew_at) values (marker, 'infinity');
+  delete from admission_cursor c where c.no = marker;
 end
 $ratchet$;
 

@@ -272,3 +272,75 @@ describe('without an old snapshot', () => {
     expect(await limited.admitAll()).toHaveLength(1);
   });
 });
+
+describe('in a fast drain', () => {
+  const LOCK = `hashtext('nestjs-ratchet admissions'), 'ratchet.line'::regclass::oid::integer`;
+
+  /** The snapshot stands for a statement of a busy node, or for a backup if the test keeps it across a renewal. */
+  const takeNewSnapshot = () =>
+    dump.query('commit; begin isolation level repeatable read; select from ratchet.job');
+
+  async function leaveDeadEntries(): Promise<void> {
+    // PostgreSQL keeps a deleted row until the commit is on disk, and these tests do not wait for the pause between renewals.
+    await client.query('set synchronous_commit = on');
+    await client.query(
+      `insert into ratchet.line_change (line, name, at)
+       select gen_random_uuid(), 'gone', now() - n * interval '1 millisecond' from generate_series(1, ${PAST_JOBS}) n`,
+    );
+    await client.query(`delete from ratchet.line_change where name = 'gone'`);
+  }
+
+  let keys = 0;
+  async function admitAfterDeadEntries(limited: Limited): Promise<number> {
+    await limited.insert(1, `key ${keys++}`);
+    await leaveDeadEntries();
+    await makeRenewalDue();
+    return (await limited.admit()).claimed.length;
+  }
+
+  async function declareOnTwoNodes(): Promise<Limited> {
+    const limited = await Limited.declare(scene, ORDERED);
+    for (const node of [limited, limited.on(await scene.peer({ graceMs: HOUR_MS }))]) {
+      // A single job would take a shortcut, on which the node does not become a contender.
+      await node.insert(2, `key ${keys++}`);
+      await node.admitOne();
+    }
+    return limited;
+  }
+
+  it('two nodes place cursors only for a snapshot that outlasts a renewal, and drop them while newer snapshots are open', async () => {
+    const limited = await declareOnTwoNodes();
+    for (let round = 0; round < 3; round += 1) {
+      await takeNewSnapshot();
+      expect(await admitAfterDeadEntries(limited)).toBe(1);
+      expect(await hasCursors()).toBe(false);
+    }
+
+    for (let round = 0; round < 2; round += 1) {
+      expect(await admitAfterDeadEntries(limited)).toBe(1);
+      expect(await hasCursors()).toBe(true);
+    }
+
+    await takeNewSnapshot();
+    expect(await admitAfterDeadEntries(limited)).toBe(1);
+    expect(await hasCursors()).toBe(false);
+  });
+
+  it('admissions that always overlap share the lock until a snapshot outlasts a renewal', async () => {
+    const limited = await declareOnTwoNodes();
+    await takeNewSnapshot();
+    await admitAfterDeadEntries(limited);
+    // This session stands for a further admission, so no admission gets the exclusive lock.
+    await client.query(`select pg_advisory_lock_shared(${LOCK})`);
+    for (let round = 0; round < 3; round += 1) {
+      await takeNewSnapshot();
+      expect(await admitAfterDeadEntries(limited)).toBe(1);
+    }
+
+    // This admission waits in vain for the exclusive lock, which it needs for the cursors.
+    expect(await admitAfterDeadEntries(limited)).toBe(0);
+    await client.query('select pg_advisory_unlock_all()');
+    expect((await limited.admit()).claimed).toHaveLength(1);
+    expect(await hasCursors()).toBe(true);
+  });
+});

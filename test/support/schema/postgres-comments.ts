@@ -300,7 +300,7 @@ export const SECTIONS: Sections = {
       about:
         'Where admissions find the live rows while an old snapshot keeps dead ones. The function place_cursors explains the rules. The table has one row. Without cursors, only no and renew_at are set.',
       parts: {
-        no: 'Rises with each update, so that the live version of the row is the last entry of the index.',
+        no: 'Rises with each update, so that the live version of the row is the last entry of the index. A deleted row with a negative number is the marker of has_old_snapshot.',
         renew_at:
           'From this time on, an admission may read the indexes from their start, and place or drop the cursors.',
         queues: 'For each stream of the table line that has rows, the first due_at.',

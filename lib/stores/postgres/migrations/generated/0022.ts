@@ -184,6 +184,9 @@ declare
   has_left boolean := false;
   dead_before constant bigint := dead_entries_read();
   has_cursors boolean;
+  wants_cursors boolean;
+  is_renewal_due boolean := false;
+  needs_exclusive_lock boolean := false;
   cursors record;
   -- Null unless this admission uses cursors.
   cursor_snapshot pg_snapshot;
@@ -226,12 +229,21 @@ begin
   end if;
 
   a.pending_at := pending_at;
+  -- A check that has met many dead entries is the first sign of an old snapshot.
+  wants_cursors := has_cursors or dead_entries_read() - dead_before >= 2000;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
   if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
-    -- With unapplied changes, next_at is the current time, and the first queue is unknown.
-    shared := admit_in_parallel(a, nullif(next_at, clock));
-    is_done := shared.is_done is true;
-    busy := shared.busy;
+    -- Admissions may overlap for a whole backup, so they also look for an old snapshot. Only the exclusive lock can place cursors.
+    if wants_cursors and not has_cursors then
+      select c.may_renew into is_renewal_due from current_cursors() c;
+      needs_exclusive_lock := case when not found then true when is_renewal_due then has_old_snapshot() else false end;
+    end if;
+    if not needs_exclusive_lock then
+      -- With unapplied changes, next_at is the current time, and the first queue is unknown.
+      shared := admit_in_parallel(a, nullif(next_at, clock));
+      is_done := shared.is_done is true;
+      busy := shared.busy;
+    end if;
     if not is_done and busy is not true then busy := not lock_admissions(); end if;
     if busy then
       next_at := clock + interval '1 second';
@@ -244,9 +256,9 @@ begin
     jobs := shared.jobs;
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
+    if is_renewal_due then perform postpone_renewal(null); end if;
   else
-    -- A check that has met many dead entries is the first sign of an old snapshot.
-    cursors := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    cursors := read_cursors(a, wants_cursors);
     a := cursors.a;
     cursor_snapshot := cursors.snapshot;
     shortcut := claim_only_job(a);
@@ -829,6 +841,72 @@ begin
 
   -- A queue that was skipped has moved behind the others, where a search may not reach it. A change gives the queue its position back.
   insert into line_change (line, name) select l.id, l.name from line l where l.id = any (overdue_lines) and l.due_at > l.since;
+end
+$ratchet$;
+
+create or replace function $schema$.has_old_snapshot() returns boolean language plpgsql as $ratchet$
+declare
+  -- A marker that another admission is leaving right now lies outside this range.
+  newest_marker constant bigint := (select -c.no from current_cursors() c);
+  read_before bigint;
+begin
+  -- The first scan tells the index which entries no snapshot needs, so the second scan reads only the others.
+  for scan in 1 .. 2 loop
+    read_before := pg_stat_get_xact_tuples_returned(to_regclass('admission_cursor_pkey'));
+    perform from admission_cursor c where c.no between newest_marker and -1 order by c.no;
+  end loop;
+  return coalesce(pg_stat_get_xact_tuples_returned(to_regclass('admission_cursor_pkey')) > read_before, false);
+end
+$ratchet$;
+
+create or replace function $schema$.place_cursors() returns void language plpgsql as $ratchet$
+declare
+  min_dead_entries constant integer := 1000;
+  began_at constant timestamptz := clock_timestamp();
+  is_proven constant boolean := has_old_snapshot();
+  -- Without the proof, only the second scan counts, because PostgreSQL reads every dead entry once.
+  scans constant integer := case when is_proven then 1 when (select count(*) from contender) < 2 then 2 else 0 end;
+  dead_before bigint := dead_entries_read();
+  is_needed boolean := false;
+  had_cursors boolean;
+  placed admission_cursor;
+  last_no bigint;
+begin
+  if is_proven then perform skip_gaps(q.key::bigint, q.value::timestamptz) from current_cursors() c, jsonb_each_text(c.queues) q; end if;
+  for scan in 1 .. scans loop
+    select coalesce(jsonb_object_agg(l.stream, l.due_at), '{}'), '-infinity', array(select j.id from permit_holders(null) j), '{}',
+           array(select s.ctid from limit_start s where s.bucket is not null order by s.bucket)
+      into placed.queues, placed.changes_from, placed.holders, placed.new_holders, placed.unconfirmed_starts
+      from first_queue_of_each_stream(null) l;
+    perform from line_change c order by c.at limit 1;
+    is_needed := coalesce(dead_entries_read() - dead_before, 0) >= min_dead_entries;
+    exit when not is_needed;
+    dead_before := dead_entries_read();
+  end loop;
+  delete from admission_cursor o where o.no = (select c.no from current_cursors() c) returning o.no, o.open_transactions, o.holders is not null
+    into last_no, placed.open_transactions, had_cursors;
+  if not is_needed then placed := null; end if;
+  placed.no := coalesce(last_no, 0) + 1;
+  placed.renew_at := '-infinity';
+  insert into admission_cursor select placed.*;
+  -- The long pause keeps the renewals below about 1 % of the time. New cursors are checked sooner, because one slow statement
+  -- may have caused them.
+  perform postpone_renewal(case when had_cursors and is_needed then 300 * (clock_timestamp() - began_at) end);
+end
+$ratchet$;
+
+create or replace function $schema$.postpone_renewal(pause interval) returns void language plpgsql as $ratchet$
+declare
+  -- The statements of busy nodes have snapshots too, and an admission may wait half a second for the lock.
+  min_pause constant interval := '2 seconds';
+  due_no constant bigint := (select c.no from current_cursors() c where c.may_renew);
+  marker constant bigint := -(due_no + 1);
+begin
+  perform from admission_cursor c where c.no = due_no for update skip locked;
+  if not found then return; end if;
+  update admission_cursor c set no = due_no + 1, renew_at = clock_timestamp() + greatest(min_pause, pause) where c.no = due_no;
+  insert into admission_cursor (no, renew_at) values (marker, 'infinity');
+  delete from admission_cursor c where c.no = marker;
 end
 $ratchet$;
 
@@ -2380,7 +2458,7 @@ begin
        union all
        select coalesce(f.proacl, acldefault('f', f.proowner)) from pg_proc f where f.pronamespace = j.relnamespace and f.proname in ('admit', 'insert_job')
      ) used (acl), aclexplode(used.acl) a
-     where j.oid = 'job'::regclass and p.proname = any ('{choose_in_fair_order,claim_in_fair_order,add_cost,charge_costs,cost_fits_at,cost_slot,current_waiter,used_cost,weigh_costs,rank_against_rivals,is_resumed,_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_awaiting,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,reserve_job,saved_extras,take_key,twin_holder,unstored_tenant,wait_for_job,correct_costs,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
+     where j.oid = 'job'::regclass and p.proname = any ('{choose_in_fair_order,claim_in_fair_order,add_cost,charge_costs,cost_fits_at,cost_slot,current_waiter,used_cost,weigh_costs,has_old_snapshot,postpone_renewal,rank_against_rivals,is_resumed,_enqueue_job,_enqueue_key_order,stated_debounce_key,debounce_lines,declared_tenant,handler_key,has_default_period,has_global_keys,has_tenants,is_awaiting,is_debounced_in_scope,keep_held_key,key_is_held,lock_key_scopes,lock_twins,reserve_job,saved_extras,take_key,twin_holder,unstored_tenant,wait_for_job,correct_costs,follow_nodes,forget_key_orders,hold_new_jobs,hold_redriven_run,hold_schedule_jobs,keep_dormant,update_dormancy}') and not p.prosecdef
        and not has_function_privilege('public', p.oid, 'execute'));
 end
 $ratchet$;

@@ -49,6 +49,9 @@ declare
   has_left boolean := false;
   dead_before constant bigint := dead_entries_read();
   has_cursors boolean;
+  wants_cursors boolean;
+  is_renewal_due boolean := false;
+  needs_exclusive_lock boolean := false;
   cursors record;
   -- Null unless this admission uses cursors.
   cursor_snapshot pg_snapshot;
@@ -91,12 +94,21 @@ begin
   end if;
 
   a.pending_at := pending_at;
+  -- A check that has met many dead entries is the first sign of an old snapshot.
+  wants_cursors := has_cursors or dead_entries_read() - dead_before >= 2000;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
   if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
-    -- With unapplied changes, next_at is the current time, and the first queue is unknown.
-    shared := admit_in_parallel(a, nullif(next_at, clock));
-    is_done := shared.is_done is true;
-    busy := shared.busy;
+    -- Admissions may overlap for a whole backup, so they also look for an old snapshot. Only the exclusive lock can place cursors.
+    if wants_cursors and not has_cursors then
+      select c.may_renew into is_renewal_due from current_cursors() c;
+      needs_exclusive_lock := case when not found then true when is_renewal_due then has_old_snapshot() else false end;
+    end if;
+    if not needs_exclusive_lock then
+      -- With unapplied changes, next_at is the current time, and the first queue is unknown.
+      shared := admit_in_parallel(a, nullif(next_at, clock));
+      is_done := shared.is_done is true;
+      busy := shared.busy;
+    end if;
     if not is_done and busy is not true then busy := not lock_admissions(); end if;
     if busy then
       next_at := clock + interval '1 second';
@@ -109,9 +121,9 @@ begin
     jobs := shared.jobs;
     large_payloads := shared.large_payloads;
     cut_off := shared.cut_off;
+    if is_renewal_due then perform postpone_renewal(null); end if;
   else
-    -- A check that has met many dead entries is the first sign of an old snapshot.
-    cursors := read_cursors(a, has_cursors or dead_entries_read() - dead_before >= 2000);
+    cursors := read_cursors(a, wants_cursors);
     a := cursors.a;
     cursor_snapshot := cursors.snapshot;
     shortcut := claim_only_job(a);
