@@ -16,7 +16,7 @@ import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/faults/sto
 import { realTime } from '../../support/timing/clock.js';
 import { listedDelayMs, retry } from '../../support/timing/retry.js';
 import { toStoreError } from './connections/classify-fault.js';
-import { PLAN_SETTINGS, timeLimitSql, withPlainNames } from './connections/driver.js';
+import { timeLimitSql, withPlainNames } from './connections/driver.js';
 import { EngineConnections } from './connections/engine-connections.js';
 import { forGeneration } from './sql/generation.js';
 import { type AcknowledgedBeat, RecentWrites } from './recent-writes.js';
@@ -147,7 +147,7 @@ export class PostgresSession {
    * connection plans it only once. Planning would otherwise take most of its time, above all with the history's partitions.
    */
   planned(
-    make: MakeStatement,
+    make: MakeStatement | Statement,
     parameters: readonly unknown[],
     transaction?: StoreTransaction,
   ): Promise<Row[]> {
@@ -195,16 +195,18 @@ export class PostgresSession {
     return this.engine.service.isOpen ? this[on](make, parameters) : this.indexed(make, parameters);
   }
 
+  /** Sends one statement with its settings, in a single round trip on the app's connections. */
+  withSetUp(setUp: SetUp, make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
+    return this.#send(make, parameters, undefined, setUp);
+  }
+
   /** Sends one statement as `ownTransaction` would, but in a single round trip. */
-  indexed(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
-    const { text } = this.statement(setForStep);
-    const setUp = {
-      text,
-      values: [KEY_LOCK_TIMEOUT],
-      isTransaction: true,
-      isRepeated: typeof make === 'function',
-    };
-    return retryOnRollback(() => this.#send(make, parameters, undefined, setUp));
+  indexed(
+    make: MakeStatement | Statement,
+    parameters: readonly unknown[],
+    keeps: SetUp['keeps'] = typeof make === 'function' ? 'statement' : undefined,
+  ): Promise<Row[]> {
+    return retryOnRollback(() => this.withSetUp(indexScans(KEY_LOCK_TIMEOUT, keeps), make, parameters));
   }
 
   /**
@@ -234,12 +236,7 @@ export class PostgresSession {
    * more. That needs a transaction, because a pooler or the app may use the session next.
    */
   scan(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
-    return retryStalePlan(() =>
-      this.transaction(async (inside) => {
-        await this.app(limitTime, [], inside);
-        return this.app(make, parameters, inside);
-      }),
-    );
+    return this.withSetUp(TIME_LIMIT, make, parameters);
   }
 
   /**
@@ -260,9 +257,9 @@ export class PostgresSession {
   }
 
   /** Runs `work` in a new transaction on one of the app's connections. */
-  async transaction<T>(work: (transaction: StoreTransaction) => Promise<T>): Promise<T> {
+  async transaction<T>(work: (transaction: StoreTransaction) => Promise<T>, setUp?: SetUp): Promise<T> {
     try {
-      return await this.client.transaction(work);
+      return await this.client.transaction(work, { setUp });
     } catch (error) {
       throw toStoreError(error);
     }
@@ -332,26 +329,21 @@ export function retryOnRollback<T>(work: () => Promise<T>): Promise<T> {
   });
 }
 
-const PLANNED_ONCE: SetUp = {
-  text: `select ${Object.entries(PLAN_SETTINGS)
-    .map(([name, value]) => `set_config('${name}', '${value}', true)`)
-    .join(' || ')} is null`,
-  isRepeated: true,
-};
-
-const limitTime: MakeStatement = () => ({ text: `select ${timeLimitSql()}` });
+const PLANNED_ONCE: SetUp = { keeps: 'plan' };
+const TIME_LIMIT: SetUp = { settings: { text: `select ${timeLimitSql()}`, values: [] } };
 
 /**
  * Sets `lock_timeout` to `$1`, limits the time of statements, and forces index scans for the current transaction. The app's connections do not force
  * index scans by default. On a table without statistics, PostgreSQL might then sort all rows just to return the next
  * few.
  */
-export const setForStep: MakeStatement = () => ({
-  text: `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
-                set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true), ${timeLimitSql()}`,
-});
+export const FORCE_INDEX_SCANS = `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
+  set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true), ${timeLimitSql()}`;
 
-const readCommitted: MakeStatement = () => ({ text: 'set transaction isolation level read committed' });
+/** Returns the set-up that applies `FORCE_INDEX_SCANS`. A `lockTimeout` of `'0'` means no limit. */
+export function indexScans(lockTimeout: string, keeps?: SetUp['keeps']): SetUp {
+  return { settings: { text: FORCE_INDEX_SCANS, values: [lockTimeout] }, keeps };
+}
 
 /**
  * Runs `work` in a new transaction on one of the app's connections, and retries it after a deadlock or serialization
@@ -361,14 +353,9 @@ const readCommitted: MakeStatement = () => ({ text: 'set transaction isolation l
 export function ownTransaction<T>(
   session: PostgresSession,
   work: (inside: StoreTransaction) => Promise<T>,
+  keeps?: SetUp['keeps'],
 ): Promise<T> {
-  return retryOnRollback(() =>
-    session.transaction(async (inside) => {
-      await session.app(readCommitted, [], inside);
-      await session.app(setForStep, [KEY_LOCK_TIMEOUT], inside);
-      return work(inside);
-    }),
-  );
+  return retryOnRollback(() => session.transaction(work, indexScans(KEY_LOCK_TIMEOUT, keeps)));
 }
 
 /**

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
 import { selectBuckets } from '../../../lib/stores/postgres/cluster/buckets.js';
 import { moveLane, selectLanes } from '../../../lib/stores/postgres/cluster/lanes.js';
-import { setForStep } from '../../../lib/stores/postgres/session.js';
+import { FORCE_INDEX_SCANS } from '../../../lib/stores/postgres/session.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
 import { type Plan, prepare, rowsOf } from '../schedules/explain.js';
@@ -42,7 +42,7 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
   /** As the store sends it: on a connection of the application, told to go by the indexes. */
   async function plan(execute: string): Promise<{ nodes: Plan[]; blocks: number; rows: number }> {
     await client.query('begin');
-    await client.query(setForStep(SCHEMA).text, ['2s']);
+    await client.query(FORCE_INDEX_SCANS, ['2s']);
     const { rows } = await client.query<{ 'QUERY PLAN': { Plan: Plan }[] }>(
       `explain (analyze, buffers, format json) execute ${execute}`,
     );

@@ -7,7 +7,7 @@ import {
   controlStatement,
 } from '../../../lib/stores/postgres/control/many-jobs.js';
 import { type ComposedQuery, findJobs } from '../../../lib/stores/postgres/query/find-jobs.js';
-import { setForStep } from '../../../lib/stores/postgres/session.js';
+import { FORCE_INDEX_SCANS } from '../../../lib/stores/postgres/session.js';
 import { type ControlAction, type JobQuery } from '../../../lib/store/jobs/job-control.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
@@ -89,7 +89,7 @@ async function explainStep(
   source: ControlSource,
 ): Promise<Explained> {
   await client.query('begin');
-  await client.query(setForStep(SCHEMA).text, ['2s']);
+  await client.query(FORCE_INDEX_SCANS, ['2s']);
   const explained = await explain(
     controlStatement(SCHEMA, { action, query, source, asOf: undefined, offsetMs: 0, locks: 'skip' }),
   );

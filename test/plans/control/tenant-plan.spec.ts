@@ -3,7 +3,11 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
 import { CONTROL_CHUNK, controlStatement, matching } from '../../../lib/stores/postgres/control/many-jobs.js';
 import { conditionOn, findJobs, Parameters, tableOf } from '../../../lib/stores/postgres/query/find-jobs.js';
-import { type PostgresSession, type RunQuery, setForStep } from '../../../lib/stores/postgres/session.js';
+import {
+  type PostgresSession,
+  type RunQuery,
+  FORCE_INDEX_SCANS,
+} from '../../../lib/stores/postgres/session.js';
 import { FIRST_ID, type Row } from '../../../lib/stores/postgres/sql/statements.js';
 import { estimateCount, searchJobs } from '../../../lib/stores/postgres/statistics/search.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
@@ -40,7 +44,7 @@ async function readBy(work: () => Promise<unknown>, { forcesIndexes = true } = {
   const read = async () => Number((await ask({ text: ROWS_READ }, []))[0]?.['n']);
   await client.query('begin');
   try {
-    if (forcesIndexes) await ask(setForStep(SCHEMA), ['2s']);
+    if (forcesIndexes) await ask({ text: FORCE_INDEX_SCANS }, ['2s']);
     const before = await read();
     await work();
     return (await read()) - before;

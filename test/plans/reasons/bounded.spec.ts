@@ -1,12 +1,12 @@
 import { expect, it } from '@jest/globals';
 import { PostgresReasonStore } from '../../../lib/stores/postgres/reasons/postgres-reason-store.js';
-import { type SqlClient } from '../../../lib/stores/postgres/sql/statements.js';
 import { diagnose, explain } from '../../../lib/diagnosis/examiner.js';
 import { STEPS_MARK } from '../../../lib/jobs/definition/steps.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore, transactionOf } from '../../support/store.js';
+import { clientInside } from '../counting-client.js';
 import { expectFailureWithout } from '../missing-index.js';
 
 /** Counting jobs would read a whole backlog, so only the spare of a spool may do it. */
@@ -15,12 +15,7 @@ const NO_COUNTS = { count: () => Promise.reject(new Error('diagnose has counted 
 /** A store whose reads of rows are counted. */
 async function countingStore(database: TestDatabase) {
   const inside = transactionOf(await database.connect());
-  // All in one transaction, for which the server counts the rows.
-  const client: SqlClient = {
-    query: ({ text }, parameters = []) => inside.query(text, parameters),
-    transaction: (work) => work(inside),
-    close: () => Promise.resolve(),
-  };
+  const client = clientInside(inside);
   const store = new PostgresReasonStore(createStore(database.url, { client }).session, realTime, 30_000);
   const readSoFar = async (): Promise<number> => {
     const [row] = await inside.query(

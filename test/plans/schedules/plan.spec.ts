@@ -10,7 +10,7 @@ import {
   lockSchedules,
   sweepSchedules,
 } from '../../../lib/stores/postgres/schedules/remove.js';
-import { setForStep } from '../../../lib/stores/postgres/session.js';
+import { FORCE_INDEX_SCANS } from '../../../lib/stores/postgres/session.js';
 import { type DueSchedule } from '../../../lib/store/schedules/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { vacuumDeadRows } from '../../support/vacuum.js';
@@ -82,7 +82,7 @@ async function expectCheapDeletion(): Promise<void> {
   const asked: Explained[] = [];
   try {
     await unpinned.query('begin');
-    await unpinned.query(setForStep(SCHEMA).text, ['2s']);
+    await unpinned.query(FORCE_INDEX_SCANS, ['2s']);
     for (const [name, { text }, types, parameters] of [
       ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
       ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[], uuid[]', [0, ['distant 0000010'], `{${uuid(1)}}`]],

@@ -44,14 +44,16 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
     store = createStore(database.url);
     const { session } = store;
     const transaction = session.transaction.bind(session);
-    session.transaction = (work) =>
+    session.transaction = (work, setUp) =>
       transaction(async (inside) => {
         const read = async () => Number((await inside.query(ROWS_READ, []))[0]?.['n']);
         const before = await read();
         const answer = await work(inside);
         rowsRead += (await read()) - before;
         return answer;
-      });
+      }, setUp);
+    session.withSetUp = (setUp, make, parameters) =>
+      session.transaction((inside) => session.app(make, parameters, inside), setUp);
     statistics = new RatchetStatistics(new PostgresStatisticsStore(session), new FakeClock());
   }, 120_000);
 

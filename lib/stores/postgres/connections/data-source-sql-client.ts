@@ -14,8 +14,9 @@ import { realTime, within } from '../../../support/timing/clock.js';
 import type { Row, SetUp, SqlClient, Statement, TransactionOptions } from '../sql/statements.js';
 import { toConnectError } from './classify-fault.js';
 import { guarded, STATEMENT_GUARD_MS, withPlainNames } from './driver.js';
-import { beginOn, type Borrowed, needsSetUp, onPrimary, querySetUp } from './pool-sql-client.js';
+import { beginOn, type Borrowed, onPrimary } from './pool-sql-client.js';
 import { meetSession, type ServerSession } from './server-session.js';
+import { needsSetUp, SetUpConnection } from './set-ups.js';
 
 /**
  * The maximum wait for a connection from the pool. Without a limit, the pool would deadlock when all of its connections
@@ -40,16 +41,12 @@ export class DataSourceSqlClient implements SqlClient {
 
   query(statement: Statement, parameters: readonly unknown[] = [], setUp?: SetUp): Promise<Row[]> {
     const hasPipelines = this.#hasPipelines;
-    if (setUp?.isTransaction && !hasPipelines)
-      return this.transaction(async (inside) => {
-        await inside.query('set transaction isolation level read committed', []);
-        await inside.query(setUp.text, setUp.values ?? []);
-        return inside.query(statement.text, parameters);
-      });
+    if (setUp?.settings && !hasPipelines)
+      return this.transaction((inside) => inside.query(statement.text, parameters), { setUp });
     return this.#use((borrowed) => {
       const { runner, client, session } = borrowed;
       if (hasPipelines && needsSetUp(session, setUp))
-        return querySetUp(borrowed, setUp, statement, parameters, this.guardMs);
+        return new SetUpConnection(borrowed, setUp, this.guardMs).query(statement.text, parameters);
       return guarded(client, this.guardMs, run(runner, statement.text, parameters), parameters).catch(
         rethrow,
       );
@@ -64,16 +61,24 @@ export class DataSourceSqlClient implements SqlClient {
 
   transaction<T>(
     work: (transaction: StoreTransaction) => Promise<T>,
-    { patient = false }: TransactionOptions = {},
+    { patient = false, setUp }: TransactionOptions = {},
   ): Promise<T> {
     return this.#use(async ({ runner, client, session, release }) => {
+      if (setUp && this.#hasPipelines)
+        return new SetUpConnection({ client, session }, setUp, this.guardMs).transaction(work, (begin) =>
+          beginOn(session, begin),
+        );
       const guard = <R>(reply: Promise<R>, parameters?: readonly unknown[]): Promise<R> =>
         (patient ? reply : guarded(client, this.guardMs, reply, parameters)).catch(rethrow);
       await beginOn(session, () => guard(runner.startTransaction()));
       try {
-        const result = await work({
-          query: (text, parameters) => guard(run(runner, text, parameters), parameters),
-        });
+        const query: StoreTransaction['query'] = (text, parameters) =>
+          guard(run(runner, text, parameters), parameters);
+        if (setUp?.settings) {
+          await query('set transaction isolation level read committed', []);
+          await query(setUp.settings.text, setUp.settings.values);
+        }
+        const result = await work({ query });
         await guard(runner.commitTransaction());
         return result;
       } catch (error) {

@@ -1,21 +1,20 @@
 /**
- * Sends a statement together with the settings that it needs, in one socket write. The settings end with the statement, so
+ * Sends a statement together with the settings that it needs, in one socket write. The settings end with the transaction, so
  * nothing changes for the next user of the session. Separate statements would take up to four round trips, and a process that
  * froze before its COMMIT would keep its locks. This file is plain JavaScript, because the heartbeat's worker thread imports
  * it too. The types are in `pipeline.d.ts`.
  */
 import pg from 'pg';
 
-const BEGIN = { text: 'begin isolation level read committed' };
-const COMMIT = { text: 'commit' };
+export const BEGIN = { text: 'begin isolation level read committed' };
+export const COMMIT = { text: 'commit' };
 const MISSING_STATEMENT = '26000';
 
 /** The names that each client has prepared through this file. */
 const preparedNames = new WeakMap();
 
-export async function sendPipeline(client, setUp, query, nameOf) {
+export async function sendPipeline(client, given, query, nameOf) {
   const prepared = preparedNames.getOrInsertComputed(client, () => new Set());
-  const given = setUp.isTransaction ? [BEGIN, setUp, query, COMMIT] : [setUp, query];
   const statements = given.map(({ text, values }) => {
     const name = nameOf?.(text) ?? '';
     return { text, values, name, isPrepared: prepared.has(name) };
@@ -27,11 +26,11 @@ export async function sendPipeline(client, setUp, query, nameOf) {
   } catch (error) {
     // After an error, the server skips the COMMIT, so the transaction needs a rollback. A failed rollback only means
     // that the connection is lost, so the original error is rethrown.
-    if (setUp.isTransaction) await client.query('rollback').catch(() => {});
+    if (given[0] === BEGIN) await client.query('rollback').catch(() => {});
     if (error.code !== MISSING_STATEMENT || !statements.some(({ isPrepared }) => isPrepared)) throw error;
     // The app has run DISCARD ALL or DEALLOCATE on this connection. The failed attempt has changed nothing.
     prepared.clear();
-    return sendPipeline(client, setUp, query, nameOf);
+    return sendPipeline(client, given, query, nameOf);
   }
 }
 

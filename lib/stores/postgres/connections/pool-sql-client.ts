@@ -10,7 +10,6 @@ import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { isLockTimeout, isReadOnlyFault } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import {
-  preparedNameOf,
   type Row,
   type SetUp,
   type SqlClient,
@@ -26,8 +25,8 @@ import {
   READ_ONLY_LIFETIME_MS,
   STATEMENT_GUARD_MS,
 } from './driver.js';
-import { sendPipeline } from './pipeline.js';
 import { meetSession, type ServerSession } from './server-session.js';
+import { needsSetUp, SetUpConnection } from './set-ups.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;
 const CLOSE_TIMEOUT_MS = 2_000;
@@ -57,7 +56,8 @@ export class PoolSqlClient implements SqlClient {
   query(statement: Statement, parameters: readonly unknown[] = [], setUp?: SetUp): Promise<Row[]> {
     const work = async (borrowed: BorrowedClient): Promise<Row[]> => {
       const { client, session } = borrowed;
-      if (needsSetUp(session, setUp)) return querySetUp(borrowed, setUp, statement, parameters, this.guardMs);
+      if (needsSetUp(session, setUp))
+        return new SetUpConnection(borrowed, setUp, this.guardMs).query(statement.text, parameters);
       const reply = session.query({ ...statement, values: [...parameters] });
       return plainRows(await guarded(client, this.guardMs, reply, parameters));
     };
@@ -66,9 +66,13 @@ export class PoolSqlClient implements SqlClient {
 
   transaction<T>(
     work: (transaction: StoreTransaction) => Promise<T>,
-    { patient = false }: TransactionOptions = {},
+    { patient = false, setUp }: TransactionOptions = {},
   ): Promise<T> {
     const transact = async ({ client, session }: BorrowedClient): Promise<T> => {
+      if (setUp)
+        return new SetUpConnection({ client, session }, setUp, this.guardMs).transaction(work, (begin) =>
+          beginOn(session, begin),
+        );
       const send = async (text: string, values: unknown[] = []): Promise<Row[]> => {
         const reply = client.query<Row>({ text, values });
         return plainRows(await (patient ? reply : guarded(client, this.guardMs, reply, values)));
@@ -182,28 +186,6 @@ export interface Borrowed {
 }
 
 type BorrowedClient = Borrowed & { readonly client: pg.PoolClient };
-
-export function needsSetUp(session: ServerSession, setUp: SetUp | undefined): setUp is SetUp {
-  return setUp !== undefined && (setUp.isTransaction === true || !session.pooled);
-}
-
-/** Sends a statement with its settings in one round trip. */
-export async function querySetUp(
-  { client, session }: { readonly client: pg.ClientBase; readonly session: ServerSession },
-  setUp: SetUp,
-  { text }: Statement,
-  parameters: readonly unknown[],
-  guardMs: number,
-): Promise<Row[]> {
-  const query = { text, values: [...parameters], types: plainTypes };
-  const reply = sendPipeline(
-    client,
-    setUp,
-    query,
-    setUp.isRepeated && !session.pooled ? preparedNameOf : undefined,
-  );
-  return plainRows(await guarded(client, guardMs, reply, parameters));
-}
 
 const WRITES = /\b(insert|insert_jobs?|update|delete)\b/i;
 

@@ -4,7 +4,7 @@
  * app after each transaction, so nothing may be left in the session there. This file is plain JavaScript, because the
  * heartbeat's worker thread imports it too. The types are in `server-session.d.ts`.
  */
-import { sendPipeline } from './pipeline.js';
+import { BEGIN, COMMIT, sendPipeline } from './pipeline.js';
 
 /**
  * Reads the server's process id and state. `$1` is the session settings as JSON. `$2` is the process id that the client
@@ -37,8 +37,9 @@ export async function meetSession(client, settings = {}) {
   const { rows } = await client.query(MEET, [json, told]);
   const [pid, , server, standby, readOnly] = Object.values(rows[0]);
   const pooled = pid !== told;
-  const setUp = { text: SET_LOCAL, values: [json], isTransaction: true };
-  const send = (query) => (json === '{}' ? client.query(query) : sendPipeline(client, setUp, query));
+  const setUp = { text: SET_LOCAL, values: [json] };
+  const send = (query) =>
+    json === '{}' ? client.query(query) : sendPipeline(client, [BEGIN, setUp, query, COMMIT], query);
   const query = pooled ? (query) => send({ ...query, name: undefined }) : client.query.bind(client);
   const session = { pooled, server, isReadOnly: false, query };
   followReadOnly(client, session, {

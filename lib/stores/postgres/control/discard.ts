@@ -14,9 +14,17 @@ import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { eraseLeftovers } from '../history/leftovers.js';
 import { batchOf, discardedKey } from '../sql/derived-ids.js';
-import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
+import {
+  ALIASES,
+  conditionOn,
+  type JobTable,
+  keptFor,
+  Parameters,
+  tablesOf,
+  tableOf,
+} from '../query/find-jobs.js';
 import { ownTransaction, type PostgresSession, retryStalePlan } from '../session.js';
-import { idsTagged, type MakeStatement, parseRows, type Row, storeClock } from '../sql/statements.js';
+import { idsTagged, type MakeStatement, parseRows, storeClock } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
 import { matching, MAX_LOCK_WAIT_MS, sourceOf } from './many-jobs.js';
 
@@ -55,7 +63,7 @@ export async function discardStep(
   signal?: AbortSignal,
 ): Promise<DiscardStep> {
   if (endedTablesOf(query).length === 0) return { matched: 0, deleted: 0, leftOut: 0, next: undefined };
-  const { ids, next } = await inTransaction(session, query, (transaction) => transaction.findPage(cursor));
+  const { ids, next } = await findPage(session, query, cursor);
   const deleted = new Set<string>();
   let needed: string[] = [];
   let left = ids;
@@ -64,14 +72,14 @@ export async function discardStep(
   let failure: DiscardStep['failure'];
   try {
     while (left.length > 0) {
-      const round = await inTransaction(session, query, (transaction) => transaction.deleteSome(left));
+      const round = await deleteSome(session, query, left);
       for (const id of round.deleted) deleted.add(id);
       isLimited ||= round.isLimited;
       needed.push(...round.needed);
       left = [...round.locked, ...round.postponed];
       if (round.gone.length > 0) {
         // A node may have saved log lines while the transaction was open. `appendLogs` deletes any later lines itself.
-        await session.app(deleteLogLines, [round.gone]);
+        await session.planned(deleteLogLines, [round.gone]);
         // The jobs of a batch are no longer needed if their failed parent has just been deleted.
         [left, needed] = [[...left, ...needed], []];
       } else if (round.locked.length > 0) {
@@ -95,15 +103,53 @@ export async function discardStep(
   };
 }
 
-/** Runs `work` in a transaction. The transaction is repeated once if retention drops a partition at the same moment. */
-function inTransaction<T>(
+/** Runs one transaction. It is repeated once if retention drops a partition at the same moment. */
+function deleteSome(session: PostgresSession, query: JobQuery, ids: readonly string[]): Promise<Round> {
+  return retryStalePlan(() =>
+    ownTransaction(
+      session,
+      (inside) => new DiscardTransaction(session, inside, query).deleteSome(ids),
+      keptFor(query),
+    ),
+  );
+}
+
+/**
+ * Scans the history and the dead letter from the same id, and keeps the part that both scans have covered. So jobs
+ * are handled in the order of their ids, and a failed parent comes before the jobs of its batches.
+ */
+async function findPage(
   session: PostgresSession,
   query: JobQuery,
-  work: (transaction: DiscardTransaction) => Promise<T>,
-): Promise<T> {
-  return retryStalePlan(() =>
-    ownTransaction(session, (inside) => work(new DiscardTransaction(session, inside, query))),
-  );
+  cursor: ControlCursor | undefined,
+): Promise<{ readonly ids: readonly string[]; readonly next: ControlCursor | undefined }> {
+  const source = sourceOf(query, cursor?.after);
+  const parameters = new Parameters(session.offsetMs);
+  const start = cursor
+    ? parameters.add(cursor.asOf, 'timestamptz')
+    : storeClock(parameters.add(session.offsetMs, 'float8'));
+  const scans = endedTablesOf(query).map((table) => {
+    // Jobs that end after the action has started are ignored, because otherwise the action might never finish.
+    const cutoff = query.ids ? '' : ` and ${ALIASES[table]}.ended_at <= (select as_of from clock)`;
+    const condition = conditionOn(table, query, parameters) + cutoff;
+    const relation = tableOf(session.schema, table);
+    const { matched, last } = matching(table, relation, query, source, condition, parameters);
+    return `(with matched as materialized (${matched})
+  select 'matched', id::text from matched union all select 'last', (${last})::text)`;
+  });
+  const text = `
+with clock as materialized (select ${start} as as_of)
+select 'start' as tag, to_char(as_of at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"') as id from clock
+union all ${scans.join('\nunion all ')}`;
+  const rows = await session.indexed({ text }, parameters.values, keptFor(query));
+  const [asOf = ''] = idsTagged(rows, 'start');
+  const [covered] = idsTagged(rows, 'last').filter(Boolean).sort();
+  const after = 'ids' in source ? source.next : covered;
+  const isDone = after === undefined || (query.batchId && after > childId(query.batchId, MAX_BATCH_JOBS - 1));
+  return {
+    ids: idsTagged(rows, 'matched').filter((id) => after === undefined || id <= after),
+    next: isDone ? undefined : { after, asOf },
+  };
 }
 
 function endedTablesOf(query: JobQuery): JobTable[] {
@@ -130,46 +176,6 @@ class DiscardTransaction {
     private readonly inside: StoreTransaction,
     private readonly query: JobQuery,
   ) {}
-
-  /**
-   * Scans the history and the dead letter from the same id, and keeps the part that both scans have covered. So jobs
-   * are handled in the order of their ids, and a failed parent comes before the jobs of its batches.
-   */
-  async findPage(
-    cursor: ControlCursor | undefined,
-  ): Promise<{ readonly ids: readonly string[]; readonly next: ControlCursor | undefined }> {
-    const { session, query } = this;
-    const source = sourceOf(query, cursor?.after);
-    const parameters = new Parameters(session.offsetMs);
-    const start = cursor
-      ? parameters.add(cursor.asOf, 'timestamptz')
-      : storeClock(parameters.add(session.offsetMs, 'float8'));
-    const scans = endedTablesOf(query).map((table) => {
-      // Jobs that end after the action has started are ignored, because otherwise the action might never finish.
-      const cutoff = query.ids ? '' : ` and ${ALIASES[table]}.ended_at <= (select as_of from clock)`;
-      const condition = conditionOn(table, query, parameters) + cutoff;
-      const relation = tableOf(session.schema, table);
-      const { matched, last } = matching(table, relation, query, source, condition, parameters);
-      return `(with matched as materialized (${matched})
-  select 'matched', id::text from matched union all select 'last', (${last})::text)`;
-    });
-    const rows = await this.#send(
-      `
-with clock as materialized (select ${start} as as_of)
-select 'start' as tag, to_char(as_of at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"') as id from clock
-union all ${scans.join('\nunion all ')}`,
-      parameters,
-    );
-    const [asOf = ''] = idsTagged(rows, 'start');
-    const [covered] = idsTagged(rows, 'last').filter(Boolean).sort();
-    const after = 'ids' in source ? source.next : covered;
-    const isDone =
-      after === undefined || (query.batchId && after > childId(query.batchId, MAX_BATCH_JOBS - 1));
-    return {
-      ids: idsTagged(rows, 'matched').filter((id) => after === undefined || id <= after),
-      next: isDone ? undefined : { after, asOf },
-    };
-  }
 
   /** Deletes the first of the jobs, as many as fit into one short transaction. */
   async deleteSome(given: readonly string[]): Promise<Round> {
@@ -218,13 +224,9 @@ union all ${scans.join('\nunion all ')}`,
       return `(with taken as materialized (${found} for update skip locked)
   select 'taken' as tag, id::text as id from taken union all select 'found', id::text from (${found}) f)`;
     });
-    const rows = await this.#send(parts.join('\nunion all '), parameters);
+    const rows = await this.session.app({ text: parts.join('\nunion all ') }, parameters.values, this.inside);
     const taken = new Set(idsTagged(rows, 'taken'));
     return { taken, skipped: idsTagged(rows, 'found').filter((id) => !taken.has(id)) };
-  }
-
-  #send(text: string, { values }: Parameters): Promise<Row[]> {
-    return this.session.app({ text }, values, this.inside);
   }
 }
 

@@ -12,13 +12,13 @@ import type {
   WorkflowPage,
 } from '../../../store/jobs/job-control.js';
 import { NOTES, ONCE, STARTED } from '../../../store/steps/step-store.js';
-import { conditionOn, Parameters, tableOf, tablesOf } from '../query/find-jobs.js';
-import { type PostgresSession, setForStep } from '../session.js';
+import { conditionOn, keptFor, Parameters, tableOf, tablesOf } from '../query/find-jobs.js';
+import { indexScans, type PostgresSession } from '../session.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { matching, sourceOf } from './many-jobs.js';
 import { batchIn } from './workflows.js';
 import { withTail } from '../sql/derived-ids.js';
-import { parseRows, type Row } from '../sql/statements.js';
+import { parseRows } from '../sql/statements.js';
 import { hasRecord } from '../sql/step-facts.js';
 
 type Found = Omit<FailedWorkflow, 'batches'> & {
@@ -50,7 +50,7 @@ select (${last})::text as last, (select json_strip_nulls(json_agg(w order by w.i
             from ${schema}.step r join ${schema}.batch b on b.id = any (array[${batchIn('r')}])
            where r.job_id = d.id and ${isFailedBatch}) as batches
     from ${schema}.dead_letter d where d.id = any (array(select id from matched))) w)::text as found`;
-  const [row = {}] = await readByIndexes(session, text, parameters);
+  const [row = {}] = await session.withSetUp(indexScans('0', keptFor(query)), { text }, parameters.values);
   const found = JSON.parse((row['found'] as string | null) ?? '[]') as Found[];
   const ids = found.flatMap(({ batches = [] }) => batches.map(({ id }) => id));
   const progress = new Map(
@@ -83,12 +83,5 @@ select json_strip_nulls(json_build_object('batchId', b.id, 'count', c.count,
          'ids', case when c.count <= ${parameters.add(maxIds, 'int')} then array(select d.id from ${failed}) end))::text as row
   from unnest(${parameters.add(batchIds, 'uuid[]')}) b (id) cross join lateral (select count(*) from ${failed}) c
  where c.count > 0`;
-  return parseRows(await readByIndexes(session, text, parameters));
-}
-
-function readByIndexes(session: PostgresSession, text: string, { values }: Parameters): Promise<Row[]> {
-  return session.transaction(async (inside) => {
-    await session.app(setForStep, ['0'], inside);
-    return session.app({ text }, values, inside);
-  });
+  return parseRows(await session.withSetUp(indexScans('0', 'plan'), { text }, parameters.values));
 }

@@ -25,6 +25,7 @@ import {
   type ComposedQuery,
   conditionOn,
   type JobTable,
+  keptFor,
   Parameters,
   readMatches,
   tablesOf,
@@ -32,7 +33,7 @@ import {
 } from '../query/find-jobs.js';
 import { notedKeyQueues } from '../insert/insert-jobs.js';
 import { unorderedQueueIdOf } from '../sql/stored-permits.js';
-import { type PostgresSession, setForStep } from '../session.js';
+import { indexScans, type PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql/statements.js';
 import { canceling, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
@@ -483,11 +484,8 @@ export class BulkStep {
       locks,
       asOf,
     });
-    const rows = await this.session.transaction(async (transaction) => {
-      await this.session.app(setForStep, [`${String(lockWaitMs)}ms`], transaction);
-      return this.session.app({ text }, parameters, transaction);
-    });
-    const acted = decodeActed(rows);
+    const setUp = indexScans(`${String(lockWaitMs)}ms`, keptFor(this.#request.query));
+    const acted = decodeActed(await this.session.withSetUp(setUp, { text }, parameters));
     this.#changed.push(...acted.changed);
     return acted;
   }

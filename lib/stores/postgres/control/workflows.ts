@@ -14,7 +14,7 @@ import { isForDebounce } from '../sql/permit-sql.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 import { tenantIn } from '../sql/job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
-import { type PostgresSession, setForStep } from '../session.js';
+import { indexScans, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql/statements.js';
 import {
   hasWorkToUndo,
@@ -192,10 +192,7 @@ export async function countWorkflows(
     action === 'redrive'
       ? redriveCounts(schema, isUsed, condition)
       : cancelCounts(schema, `${isUsed} and ${condition}`);
-  const [row = {}] = await session.transaction(async (inside) => {
-    await session.app(setForStep, ['0'], inside);
-    return session.app({ text }, parameters.values, inside);
-  });
+  const [row = {}] = await session.withSetUp(indexScans('0'), { text }, parameters.values);
   const count = (column: string): number | undefined => Number(row[column] ?? 0) || undefined;
   return defined({
     startOver: count('start_over'),

@@ -1,7 +1,7 @@
 /**
  * Builds the queries for `find` and `count`. Bulk actions and statistics use the same conditions. The SQL contains only
- * the conditions in the filter, and is not sent as a named prepared statement, so that PostgreSQL plans each query for
- * its actual values.
+ * the conditions in the filter, and PostgreSQL plans it for the actual values, unless `keptFor` says that they do not
+ * matter.
  */
 import { isUuid } from '../../../support/input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
@@ -14,7 +14,7 @@ import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store
 import { bareKeyIn, SHOWN, tenantIn } from '../sql/job-columns.js';
 import { permitText } from '../sql/stored-permits.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, estimatedBytes, type Row } from '../sql/statements.js';
+import { columnsOf, estimatedBytes, type Row, type SetUp } from '../sql/statements.js';
 import { withoutMark } from '../sql/version-marks.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
@@ -352,7 +352,19 @@ export function readMatches(
   query: JobQuery,
   { text, parameters }: ComposedQuery,
 ): Promise<Row[]> {
+  if (keptFor(query)) return session.planned({ text }, parameters);
   return (query.ids ?? query.businessKeys)
     ? session.read({ text }, parameters)
     : session.scan({ text }, parameters);
+}
+
+/** The conditions that an action on a single job adds to its id. They give only a few different SQL texts. */
+const CONDITIONS_BY_ID: ReadonlySet<string> = new Set(['ids', 'tenant', 'statuses']);
+
+/** Returns `plan` if the query looks up one job by its id, because the plan then does not depend on any value. */
+export function keptFor(query: JobQuery): SetUp['keeps'] {
+  const isById = Object.entries(query).every(
+    ([name, value]) => value === undefined || CONDITIONS_BY_ID.has(name),
+  );
+  return query.ids?.length === 1 && isById ? 'plan' : undefined;
 }

@@ -107,7 +107,7 @@ interface StoredFacts
 /**
  * Returns what each job waits for, by job id. A job that has ended in the meantime is left out.
  *
- * @param ask - Sends the query. It must use a transaction that forces index scans (`setForStep`), because a million
+ * @param ask - Sends the query. It must use a transaction that forces index scans (`indexScans`), because a million
  * jobs can be waiting for the same limit key.
  */
 export async function whatJobsWaitFor(
@@ -149,7 +149,8 @@ export async function whatJobsWaitFor(
 export async function withWaitingFor<Job extends Pick<JobView, 'id' | 'status'>>(
   session: PostgresSession,
   jobs: readonly Job[],
-  ask: RunQuery = (statement, parameters) => session.indexed(statement, parameters),
+  ask: RunQuery = (statement, parameters) =>
+    session.indexed(statement, parameters, jobs.length === 1 ? 'plan' : undefined),
 ): Promise<readonly (Job & Pick<JobView, 'waitingFor'>)[]> {
   const ids = jobs.filter(({ status }) => status === 'waiting').map(({ id }) => id);
   if (ids.length === 0) return jobs;

@@ -77,24 +77,28 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   }
 
   override async job(id: string): Promise<JobFacts | undefined> {
-    const facts = await ownTransaction(this.session, async (inside) => {
-      const found = await findById(
-        id,
-        this.session.offsetMs,
-        (bound) => this.#read<Omit<JobFacts, 'cluster'> | undefined>(selectJobFacts, [id, bound], inside),
-        Boolean,
-      );
-      if (!found) return undefined;
-      const { name, endedAt } = found.job;
-      const [job = found.job] = await withWaitingFor(this.session, [found.job], this.session.byApp(inside));
-      return {
-        ...found,
-        job,
-        steps: await this.#steps(inside, job),
-        cycle: await findCycleOf(this.#waitGraph(inside), job),
-        cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
-      };
-    });
+    const facts = await ownTransaction(
+      this.session,
+      async (inside) => {
+        const found = await findById(
+          id,
+          this.session.offsetMs,
+          (bound) => this.#read<Omit<JobFacts, 'cluster'> | undefined>(selectJobFacts, [id, bound], inside),
+          Boolean,
+        );
+        if (!found) return undefined;
+        const { name, endedAt } = found.job;
+        const [job = found.job] = await withWaitingFor(this.session, [found.job], this.session.byApp(inside));
+        return {
+          ...found,
+          job,
+          steps: await this.#steps(inside, job),
+          cycle: await findCycleOf(this.#waitGraph(inside), job),
+          cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
+        };
+      },
+      'plan',
+    );
     if (!facts || !isDue(facts)) return facts;
     const holder = await holderOf(this.session, id);
     return { ...facts, holder, holderAdvice: holder && endSessionAdvice(holder.pid) };
@@ -122,16 +126,20 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   }
 
   nodes(): Promise<NodesFacts> {
-    return ownTransaction(this.session, async (inside) => {
-      const cluster = await this.#cluster(inside, []);
-      const coordinatorAdvice =
-        'LISTEN needs a direct connection to PostgreSQL, or a connection pooler in session mode.';
-      return {
-        cluster: { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, coordinatorAdvice })) },
-        ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
-        archive: await readArchiveState(this.session, this.session.byApp(inside)),
-      };
-    });
+    return ownTransaction(
+      this.session,
+      async (inside) => {
+        const cluster = await this.#cluster(inside, []);
+        const coordinatorAdvice =
+          'LISTEN needs a direct connection to PostgreSQL, or a connection pooler in session mode.';
+        return {
+          cluster: { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, coordinatorAdvice })) },
+          ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
+          archive: await readArchiveState(this.session, this.session.byApp(inside)),
+        };
+      },
+      'plan',
+    );
   }
 
   async jobs(): Promise<JobsFacts> {
@@ -164,6 +172,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
           cluster,
         };
       },
+      'plan',
     );
     const stopped = await readStoppedLimits({
       list: async () => (hasStoppedLimit ? listLimits(this.session) : []),

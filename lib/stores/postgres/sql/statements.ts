@@ -18,17 +18,15 @@ export interface Statement {
   readonly text: string;
 }
 
-/** A statement that changes settings for one other statement, and is sent in the same round trip. */
+/** Says how a statement, or each statement of a transaction, is sent. */
 export interface SetUp {
-  readonly text: string;
-  readonly values?: readonly string[];
+  /** Applies the settings that the work depends on. The work then runs with READ COMMITTED, whatever the app's default is. */
+  readonly settings?: { readonly text: string; readonly values: string[] };
   /**
-   * True if the statement depends on the settings, and needs READ COMMITTED whatever the app's default is. Otherwise the settings
-   * only choose the plan of a prepared statement, and a client that cannot prepare leaves them out.
+   * What a connection without a pooler keeps for the next call. Both values need SQL texts from a limited set. `statement` only saves
+   * the parsing. `plan` is for statements that find their few rows by an index, whatever their parameters are.
    */
-  readonly isTransaction?: boolean;
-  /** True if both statements are sent again and again, so that a connection without a pooler should keep them prepared. */
-  readonly isRepeated?: boolean;
+  readonly keeps?: 'statement' | 'plan' | undefined;
 }
 
 const namesByText = new Map<string, string>();
@@ -80,6 +78,7 @@ export interface TransactionOptions {
    * connection.
    */
   readonly patient?: boolean;
+  readonly setUp?: SetUp | undefined;
 }
 
 /**

@@ -29,6 +29,7 @@ import {
   requireUnlocked,
   reviveTimes,
   type Row,
+  type SetUp,
 } from '../sql/statements.js';
 import { readBacklog } from './backlog.js';
 import { selectDeadLetter, selectDeadLetterOfTenant } from './dead-letter.js';
@@ -48,11 +49,12 @@ const SETTINGS = {
   lock_timeout: KEY_LOCK_TIMEOUT,
 };
 
-const setBounds: MakeStatement = () => ({
+const BOUNDS = {
   text: `select ${Object.entries(SETTINGS)
     .map(([name, value]) => `set_config('${name}', '${value}', true)`)
     .join(', ')}, ${timeLimitSql('10s')}`,
-});
+  values: [],
+};
 
 /** Returns a row if this connection may write to the table `tally`. A standby or a read-only role gets no row. */
 const selectMayWrite: MakeStatement = (schema) => ({
@@ -72,8 +74,9 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   override async backlog(): Promise<readonly BacklogView[]> {
-    const { streams: backlog } = await this.#bounded((runQuery) =>
-      readBacklog(runQuery, this.session, this.declared),
+    const { streams: backlog } = await this.#bounded(
+      (runQuery) => readBacklog(runQuery, this.session, this.declared),
+      'plan',
     );
     // Saving the sample is optional. If that fails, the result is still correct, and the backlog chart only has a gap.
     await this.#saveSampleIfAllowed(backlog).catch(() => undefined);
@@ -164,15 +167,12 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   #read(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
-    return this.#bounded((runQuery) => runQuery(this.session.statement(make), parameters));
+    return this.session.withSetUp({ settings: BOUNDS, keeps: 'statement' }, make, parameters);
   }
 
-  #bounded<T>(work: (runQuery: RunQuery) => Promise<T>): Promise<T> {
+  #bounded<T>(work: (runQuery: RunQuery) => Promise<T>, keeps?: SetUp['keeps']): Promise<T> {
     return retryStalePlan(() =>
-      this.session.transaction(async (inside) => {
-        await this.session.app(setBounds, [], inside);
-        return work(this.session.byApp(inside));
-      }),
+      this.session.transaction((inside) => work(this.session.byApp(inside)), { settings: BOUNDS, keeps }),
     );
   }
 }
