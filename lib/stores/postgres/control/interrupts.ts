@@ -14,10 +14,10 @@ import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isInside, requireInside, withCommitGuard } from '../callers-transaction.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { bareKeyIn, ownKeyIn, SUPERSEDED_MARK_SQL, tenantIn } from '../sql/job-columns.js';
+import { bareKeyIn, ownKeyIn, SUPERSEDED_MARK_SQL } from '../sql/job-columns.js';
 import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { decodeControlled } from './many-jobs.js';
-import { canceling } from './one-job.js';
+import { canceling, CHANGED_COLUMNS } from './one-job.js';
 
 /** A further round is needed only if another call has taken the key meanwhile, so every round lets one call succeed. */
 const MAX_ROUNDS = 100;
@@ -54,9 +54,7 @@ taken as materialized (
   select j.*, h.successor from json_to_recordset($1::text::json) h (id uuid, successor uuid) join ${schema}.job j on j.id = any (array[h.id])
    where ${IS_OPEN} for update of j
 ),${canceling(schema, { isInterrupt: true })}
-select c.id::text as id, c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
-       c.is_undoing::text as undoing, ${tenantIn('t')} as tenant
-  from taken t join changed c on c.id = t.id`,
+select ${CHANGED_COLUMNS} from changed c`,
 });
 
 const linkSuccessors: MakeStatement = (schema) => ({

@@ -34,8 +34,8 @@ import {
 import { notedKeyQueues } from '../insert/insert-jobs.js';
 import { unorderedQueueIdOf } from '../sql/stored-permits.js';
 import { indexScans, type PostgresSession } from '../session.js';
-import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql/statements.js';
-import { canceling, flagsOf, redriving } from './one-job.js';
+import { FIRST_ID, idsTagged, isAmong, type Row, storeClock } from '../sql/statements.js';
+import { canceling, CHANGED_COLUMNS, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../sql/job-codes.js';
 import type { KeyedJob } from '../../../store/jobs/job-records.js';
@@ -175,10 +175,12 @@ ${spared},
 taken as materialized (
   ${taken}
 ),${locks === 'look' ? noChanges() : effects(schema, action, parameters)}
-select case when c.id is not null then 'changed' when t.id is null then coalesce(s.tag, 'skipped') else 'held' end as tag, m.id::text as id,
-       c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
-       c.is_undoing::text as undoing, s.depth::text as depth, ${tenantIn('t')} as tenant
-  from matched m left join changed c on c.id = m.id left join taken t on t.id = m.id left join spared s on s.id = m.id
+select 'changed' as tag, ${CHANGED_COLUMNS}, null as depth from changed c
+union all
+select tag, id::text, null, null, null, null, null, null, null, depth::text from spared
+union all
+select case when ${isAmong('m.id', 'taken')} then 'held' else 'skipped' end, m.id::text, null, null, null, null, null, null, null, null
+  from matched m where not ${isAmong('m.id', 'changed')} and not ${isAmong('m.id', 'spared')}
 union all
 select 'end', (select last from page)::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
        null, null, null, null, null, null, null`,
@@ -234,7 +236,7 @@ export function matching(
 
 /**
  * Returns the CTEs that apply the action to the rows of `taken`. The result is the CTE `changed (id, name, lane,
- * priority, claim_seq, line, is_undoing)`.
+ * priority, claim_seq, line, is_undoing, tenant)`.
  */
 function effects(schema: string, action: ControlAction, parameters: Parameters): string {
   switch (action.kind) {
@@ -282,14 +284,15 @@ function changing(schema: string, assignments: string, condition = 'true'): stri
 changed as (
   update ${schema}.job j set ${assignments}
     from taken t where j.id = any (array[t.id]) and ${condition}
-  returning j.id, j.name, j.lane, j.priority, case when j.status = ${STATUS.running} then j.claim_seq end as claim_seq, j.line, false as is_undoing
+  returning j.id, j.name, j.lane, j.priority, case when j.status = ${STATUS.running} then j.claim_seq end as claim_seq, j.line, false as is_undoing,
+            ${tenantIn('j')} as tenant
 )`;
 }
 
 function noChanges(): string {
   return `
 changed as (
-  select t.id, t.name, t.lane, t.priority, t.claim_seq, t.line, false as is_undoing from taken t
+  select t.id, t.name, t.lane, t.priority, t.claim_seq, t.line, false as is_undoing, null as tenant from taken t
 )`;
 }
 
@@ -508,9 +511,9 @@ with clock as materialized (select ${storeClock(parameters.add(offsetMs, 'float8
 taken as materialized (
   select j.* from ${schema}.job j where ${conditionOn('live', query, parameters)} and ${inside} order by j.id for update of j
 ),${canceling(schema)}
-select c.id::text as id, c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
-       c.is_undoing::text as undoing, ${tenantIn('t')} as tenant
-  from taken t left join changed c on c.id = t.id`;
+select ${CHANGED_COLUMNS} from changed c
+union all
+select null, null, null, null, null, null, null, null from taken t where not ${isAmong('t.id', 'changed')}`;
   const rows = await session.app({ text }, parameters.values, transaction);
   if (rows.length === 0) await requireInside(session, transaction);
   return { matched: rows.length, changed: rows.filter(({ id }) => id !== null).map(decodeControlled) };
@@ -551,11 +554,13 @@ function decodeActed(rows: readonly Row[]): ActionResult {
   const tagged = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
   const [end] = tagged('end');
   return {
-    matched: idsTagged(rows, 'changed', 'skipped', 'held'),
+    matched: idsTagged(rows, 'changed', 'skipped', 'held').sort(),
     leftOut: idsTagged(rows, 'left_out', 'superseded').length,
     superseded: tagged('superseded').length,
     deferred: tagged('deferred').map((row) => ({ id: row['id'] as string, depth: Number(row['depth']) })),
-    changed: tagged('changed').map(decodeControlled),
+    changed: tagged('changed')
+      .map(decodeControlled)
+      .sort((a, b) => (a.id < b.id ? -1 : 1)),
     skipped: idsTagged(rows, 'skipped').sort(),
     last: (end?.['id'] as string | null) ?? undefined,
     asOf: end?.['name'] as string,

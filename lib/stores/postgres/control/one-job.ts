@@ -16,6 +16,7 @@ import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
 import {
   columnsOf,
+  isAmong,
   KEY_LOCK_TIMEOUT,
   type MakeStatement,
   quoteLiteral,
@@ -99,10 +100,14 @@ kept as (
 ),
 changed as (
   select o.id, o.name, o.lane, o.priority, case when o.status = ${STATUS.running} then o.claim_seq end as claim_seq, o.node_id as node, o.line,
-         o.owes = 1 as is_undoing
+         o.owes = 1 as is_undoing, ${tenantIn('o')} as tenant
     from owned o
 )`;
 }
+
+/** The columns of the CTE `changed c` that `decodeControlled` reads. */
+export const CHANGED_COLUMNS = `c.id::text as id, c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq,
+       c.line::text as line, c.is_undoing::text as undoing, c.tenant`;
 
 /**
  * Cancels the job `$2`. `$1` is the clock offset. If the row is locked, the statement waits up to `KEY_LOCK_TIMEOUT`.
@@ -114,7 +119,7 @@ with clock as materialized (
 ),
 taken as materialized (select j.* from ${schema}.job j cross join clock where j.id = $2::uuid for update of j),${canceling(schema)}
 select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node, c.line::text as line,
-       c.is_undoing::text as undoing, (select ${tenantIn('t')} from taken t) as tenant
+       c.is_undoing::text as undoing, c.tenant
   from changed c`,
 });
 
@@ -146,7 +151,7 @@ revived as (
     from (select * from taken order by business_key, id offset 0) d
    where case when d.business_key is null or ${leavesKey} then true else ${schema}.lock_twins(${TAKER}, false) end
   on conflict do nothing
-  returning id, name, version, lane, priority, line
+  returning id, name, version, lane, priority, line, ${tenantIn('job')} as tenant
 ),
 ${notedKeyQueues(schema, 'revived')},
 ${notedSuperseded(schema, 'revived')},
@@ -155,8 +160,8 @@ closed as (
          late_error, late_at)
   select d.id, d.claim_seq, d.executions, d.node, d.outcome, d.error, d.begun_at, d.ended_at, d.late_outcome,
          d.late_error, d.late_at
-    from taken d join revived r on r.id = d.id
-   where d.outcome <> 'crashed'
+    from taken d
+   where ${isAmong('d.id', 'revived')} and d.outcome <> 'crashed'
      and exists (select from pg_inherits i where i.inhrelid = ${partition} and not i.inhdetachpending)
 ),
 gone as (delete from ${schema}.dead_letter d using revived r where d.id = any (array[r.id])),

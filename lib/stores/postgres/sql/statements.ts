@@ -155,6 +155,12 @@ export const selectNow: MakeStatement = () => ({
 export const columnsOf = (row: string, columns: string): string => columns.replaceAll(/\w+/g, `${row}.$&`);
 
 /**
+ * Returns a SQL condition that is true if the CTE has a row with this id. PostgreSQL evaluates it with a hash table. A join would compare
+ * every row with every other row if the planner expects few rows, as it does for a table without statistics.
+ */
+export const isAmong = (id: string, cte: string): string => `(${id} in (select id from ${cte})) is true`;
+
+/**
  * Returns a SQL condition that is true if the node has a handler for the job's name and version. `names` and `versions`
  * are parallel SQL arrays. For a name without a handler the condition is null, not false.
  */
