@@ -27,6 +27,7 @@ interface Plan {
   'Actual Rows'?: number;
   'Actual Loops'?: number;
   'Rows Removed by Filter'?: number;
+  'Rows Removed by Join Filter'?: number;
   'Shared Hit Blocks'?: number;
   'Shared Read Blocks'?: number;
   Plans?: Plan[];
@@ -105,11 +106,12 @@ const daysIn = ({ nodes }: Explained): Set<string> =>
   new Set(nodes.flatMap(({ 'Relation Name': name }) => (name?.startsWith('job_history_') ? [name] : [])));
 
 /**
- * Nothing reads or sorts more than `rows` and the closing row of a step; a table is scanned only where there is nothing in it. What a step
- * has in memory it may compare with itself: that is a chunk at most.
+ * Nothing reads or sorts more than `rows` and the closing row of a step; a table is scanned only where there is nothing in it. No join
+ * compares every row of a chunk with every other row.
  */
 function expectBounded({ nodes, blocks }: Explained, rows: number): void {
   for (const node of nodes) {
+    expect(node['Rows Removed by Join Filter'] ?? 0).toBeLessThanOrEqual(rows);
     const reads = node['Relation Name'] !== undefined && node['Node Type'] !== 'ModifyTable';
     if (!reads && node['Node Type'] !== 'Sort') continue;
     if (node['Node Type'] === 'Seq Scan') expect(readBy(node)).toBe(0);
