@@ -4,13 +4,16 @@
  * schedule's jobs, so firing needs no key.
  */
 import { type JobTemplate, needsDataKey } from '../jobs/definition/recurrence.js';
-import type {
-  OccurrenceOutcome,
-  ScheduleRow,
-  ScheduleSpec,
-  ScheduleStore,
-  SchedulesWithin,
-  TriggerRequest,
+import {
+  mapWrittenRows,
+  type OccurrenceOutcome,
+  type ScheduleSpec,
+  type ScheduleStore,
+  type SchedulesWithin,
+  type ScheduleWrite,
+  type StoredSchedule,
+  type TriggerRequest,
+  type WriteOutcome,
 } from '../store/schedules/schedule-store.js';
 import { withMembers } from '../support/with-members.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
@@ -52,7 +55,8 @@ async function trigger(
   const { cipher, guardsWrites } = parts;
   if (!guardsWrites) return store.trigger(request);
   const { id, payload, derived } = request;
-  const { schedules } = await store.byIds([id]);
+  const found = await store.find({ id });
+  const schedules = found.row ? [found.row] : [];
   await encryptOlder(store, schedules, parts);
   const [row] = await readRows(cipher, schedules);
   if (!row || payload === undefined) return store.trigger(request);
@@ -73,32 +77,52 @@ function valueWrappers(
   parts: EncryptedStoreParts,
   transaction?: unknown,
 ): Omit<WithinWrappers<Wrapped>, 'trigger'> {
-  const { cipher, guardsWrites } = parts;
+  const { cipher } = parts;
   return {
     async byIds(ids) {
       const found = await store.byIds(ids);
       return { ...found, schedules: await readRows(cipher, found.schedules) };
     },
+    async find(key) {
+      const { now, row } = await store.find(key);
+      return { now, row: row && (await readRows(cipher, [row]))[0] };
+    },
     list: async (request) => readRows(cipher, await store.list(request)),
     async write(writes) {
-      // Such a template holds placeholders, which would replace the real payload and context.
-      for (const { spec } of writes) if (spec.template.unreadable) throw spec.template.unreadable;
-      if (!guardsWrites) return store.write(writes);
-      const send = (forAll: ValueWriter) => {
-        const stored = writes.map(({ spec, ...write }) => {
-          const template = storedTemplate(writerFor(spec.template, forAll, parts), spec.template);
-          return { ...write, spec: { ...spec, template } };
-        });
-        return store.write(stored);
-      };
-      return writes.some(({ spec }) => needsDataKey(spec.template))
-        ? cipher.write(send, transaction)
-        : send(PLAIN_WRITER);
+      const outcomes = await write(store, writes, parts, transaction);
+      if (!writes.some(({ wantsRow }) => wantsRow)) return outcomes;
+      return cipher.read((reader) =>
+        mapWrittenRows(outcomes, (row) => ({ ...row, template: readTemplate(reader, row.template) })),
+      );
     },
   };
 }
 
-async function readRows(cipher: Cipher, rows: readonly ScheduleRow[]): Promise<readonly ScheduleRow[]> {
+async function write(
+  store: SchedulesWithin,
+  writes: readonly ScheduleWrite[],
+  parts: EncryptedStoreParts,
+  transaction: unknown,
+): Promise<readonly WriteOutcome[]> {
+  // Such a template holds placeholders, which would replace the real payload and context.
+  for (const { spec } of writes) if (spec.template.unreadable) throw spec.template.unreadable;
+  if (!parts.guardsWrites) return store.write(writes);
+  const send = (forAll: ValueWriter) => {
+    const stored = writes.map(({ spec, ...rest }) => {
+      const template = storedTemplate(writerFor(spec.template, forAll, parts), spec.template);
+      return { ...rest, spec: { ...spec, template } };
+    });
+    return store.write(stored);
+  };
+  return writes.some(({ spec }) => needsDataKey(spec.template))
+    ? parts.cipher.write(send, transaction)
+    : send(PLAIN_WRITER);
+}
+
+async function readRows<Row extends StoredSchedule>(
+  cipher: Cipher,
+  rows: readonly Row[],
+): Promise<readonly Row[]> {
   return cipher.read((reader) =>
     rows.map((row) => ({ ...row, template: readTemplate(reader, row.template) })),
   );

@@ -19,6 +19,7 @@ export type Treatment =
 
 const SCHEDULES_WITHIN = {
   byIds: 'client reads',
+  find: 'client reads',
   list: 'client reads',
   write: 'client writes',
   mark: 'has no values',

@@ -15,7 +15,12 @@ import {
   type ScheduleSpec,
 } from '../jobs/definition/recurrence.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
-import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
+import type {
+  ScheduleRow,
+  ScheduleStore,
+  ScheduleWrite,
+  StoredSchedule,
+} from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
 import { beforeSuspension, warnOfRunsLeftOut } from './schedule-suspension.js';
 import { parseExtras } from './template-extras.js';
@@ -200,7 +205,7 @@ export function shownIds(ids: readonly string[], maxLength?: number): string {
  */
 export function annotatedWrite(
   spec: ScheduleSpec,
-  row: ScheduleRow | undefined,
+  row: StoredSchedule | undefined,
   now: Date,
   rules: RuleCache,
 ): ScheduleWrite | undefined {
@@ -258,7 +263,7 @@ export function resumingWrite(
 /** Warns if a pause or a change has replaced an overdue time with `nextAt`, because no misfire policy applies then. */
 export function warnOfDroppedRuns(
   logger: EngineLogger,
-  row: ScheduleRow | undefined,
+  row: StoredSchedule | undefined,
   nextAt: ScheduleWrite['nextAt'],
   now: Date,
 ): void {

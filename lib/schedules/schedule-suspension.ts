@@ -5,19 +5,24 @@
  * A disabled row cannot keep `nextAt`, because the stores would fire it. The row needs no anchor, so the anchor holds
  * the negated due time. The sign tells a suspension from `enabled: false` in the code, which never catches up.
  */
-import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
+import type {
+  ScheduleRow,
+  ScheduleStore,
+  ScheduleWrite,
+  StoredSchedule,
+} from '../store/schedules/schedule-store.js';
 import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, MAX_EVERY_MS, type RuleCache } from './time/recurrence-rule.js';
 
 /** Adds the row's due time to a write that disables the row. A `from` in the far future needs no such record. */
-export function suspending(write: ScheduleWrite, { nextAt }: ScheduleRow, now: Date): ScheduleWrite {
+export function suspending(write: ScheduleWrite, { nextAt }: StoredSchedule, now: Date): ScheduleWrite {
   const isNear = nextAt && nextAt.getTime() - now.getTime() <= MAX_EVERY_MS;
   return isNear ? { ...write, anchor: new Date(-nextAt.getTime()) } : write;
 }
 
 /** Returns a suspended row with its earlier times. An ordinary anchor is at most one interval before 1970. */
-export function beforeSuspension(row: ScheduleRow, rules: RuleCache): ScheduleRow | undefined {
+export function beforeSuspension<Row extends StoredSchedule>(row: Row, rules: RuleCache): Row | undefined {
   const due = new Date(-row.anchor.getTime());
   if (row.enabled || row.removedAt || row.fault !== undefined || due.getTime() <= MAX_EVERY_MS)
     return undefined;
@@ -26,7 +31,7 @@ export function beforeSuspension(row: ScheduleRow, rules: RuleCache): ScheduleRo
 }
 
 /** Returns the write that drops the overdue runs of a suspended row, because a resumed schedule never catches up. */
-export function droppingOverdue(row: ScheduleRow, now: Date, rules: RuleCache): ScheduleWrite | undefined {
+export function droppingOverdue(row: StoredSchedule, now: Date, rules: RuleCache): ScheduleWrite | undefined {
   const old = beforeSuspension({ ...row, paused: false }, rules);
   if (!old?.nextAt || old.nextAt > now) return undefined;
   const write = { spec: row, revision: row.revision, anchor: now, nextAt: undefined };

@@ -1,6 +1,6 @@
 /** Adapts the rows of schedules for an app under test, whose node is registered late, and does not list its schedules. */
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import type { ScheduleRow, ScheduleStore } from '../store/schedules/schedule-store.js';
+import { mapWrittenRows, type ScheduleRow, type ScheduleStore } from '../store/schedules/schedule-store.js';
 import { type Treatments, withTreatments } from '../support/with-members.js';
 
 /** Makes the store report that the schedules which this app declares are not dormant. */
@@ -17,8 +17,10 @@ export function withMappedRows(store: ScheduleStore, map: (row: ScheduleRow) => 
       const found = await store.byIds(ids);
       return { ...found, schedules: marked(found.schedules) };
     },
+    write: async (writes) => mapWrittenRows(await store.write(writes), map),
     now: 'returns no rows',
-    write: 'returns no rows',
+    // A stored schedule has none of the computed fields that `map` changes.
+    find: 'returns no rows',
     mark: 'returns no rows',
     delete: 'returns no rows',
     within: 'returns no rows',

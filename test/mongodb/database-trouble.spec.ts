@@ -8,6 +8,7 @@ import {
   JobScheduler,
   type JobTransactionContext,
   RatchetModule,
+  RecurringScheduler,
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import {
@@ -127,6 +128,46 @@ it('frees the documents of a transactional handler whose rollback has never reac
   // The server would hold the document for at least a minute.
   const inserted = await entries.insertOne({ _id: 'order' }, { maxTimeMS: 20_000 });
   expect(inserted.insertedId).toBe('order');
+});
+
+it('reports each change of a schedule as done if its time limit has only ended the wait for the confirmation', async () => {
+  const { options } = await openApp({ retryWrites: false });
+  const app = await apps.boot({ imports: [RatchetModule.forRoot({ ...options, worker: false })] });
+  const recurring = app.get(RecurringScheduler);
+  const late = async <T>(name: string, call: () => Promise<T>): Promise<T> => {
+    const writeConcernError = { code: 50, errmsg: 'operation exceeded time limit' };
+    const data = { failCommands: [name], namespace: 'test.ratchet.schedule', writeConcernError };
+    const before = await failPoint({ times: 1 }, data);
+    const result = await call();
+    expect((await failPoint('off')) - before).toBe(1);
+    return result;
+  };
+  const create = () => recurring.create({ id: 'late', every: '2h', job: defineJob('tick') });
+  expect(await late('insert', create)).toMatchObject({ id: 'late' });
+  const update = () => recurring.update('late', { name: 'Late' });
+  expect(await late('findAndModify', update)).toMatchObject({ name: 'Late' });
+  expect(await late('update', () => recurring.pause('late'))).toBe(true);
+  await recurring.delete('late');
+});
+
+it('changes a schedule after a transaction has held that schedule for longer than a single write waits', async () => {
+  const { options } = await openApp({ monitorCommands: true });
+  const app = await apps.boot({ imports: [RatchetModule.forRoot({ ...options, worker: false })] });
+  const recurring = app.get(RecurringScheduler);
+  await recurring.create({ id: 'held', every: '2h', job: defineJob('tick') });
+  await using session = client.startSession();
+  session.startTransaction();
+  const schedules = client.db('test').collection<{ _id: string; writes: number }>('ratchet.schedule');
+  await schedules.updateOne({ _id: 'held' }, { $inc: { writes: 1 } }, { session });
+  const conflicted = deferred();
+  client.on('commandFailed', ({ failure }) => {
+    if ((failure as { code?: number }).code === 112) conflicted.resolve();
+  });
+  const pausing = recurring.pause('held');
+  await conflicted.promise;
+  await session.commitTransaction();
+  expect(await pausing).toBe(true);
+  await recurring.delete('held');
 });
 
 it('recognizes a write conflict on a client with promoteValues: false', async () => {

@@ -46,9 +46,10 @@ import type { JobRecords } from '../../store/jobs/job-records.js';
 import type {
   OccurrenceOutcome,
   ScheduleMark,
-  ScheduleRow,
+  ScheduleSnapshot,
   ScheduleStore,
   SchedulesWithin,
+  StoredSchedule,
   TriggerRequest,
 } from '../../store/schedules/schedule-store.js';
 import { newId } from '../../support/randomness.js';
@@ -109,12 +110,6 @@ const JOIN_HINT = ' If your own open transaction has created or changed the sche
 
 /** The tenant and the context of a call or of a schedule. */
 type Origin = Pick<JobExtras, 'tenant' | 'context'>;
-
-/** A schedule's row, with the store's time at which it was read. */
-interface ScheduleSnapshot {
-  readonly now: Date;
-  readonly row: ScheduleRow;
-}
 
 /**
  * Creates, changes and deletes schedules with optimistic locking. Each write names the revision that it is based on,
@@ -194,12 +189,15 @@ export class ScheduleControl {
       const origin = stored.tenant === undefined ? this.#caller : stored;
       const spec = await this.#completed(label, given, request.job, origin);
       const written = await this.#write(label, spec, row, now, tries > 0);
-      if (!written) continue;
+      if (written === 'unchanged' && row) return { now, row };
+      if (typeof written !== 'object') continue;
       // A schedule whose `@Recurring` decorator was removed keeps its row for a while. A new schedule with the same id
       // must not inherit the paused state from that row.
       if (!row?.removedAt || !written.row.paused) return written;
       await this.resume(id);
-      return await this.#existing('create', id);
+      const resumed = await this.#read(id);
+      if (!resumed) throw await this.notFound('create', id);
+      return resumed;
     }
     throw ratchetError('RECURRING_SCHEDULE_CONTENDED', 'create', id, MAX_TRIES);
   }
@@ -213,7 +211,8 @@ export class ScheduleControl {
       const job = patch.job && this.#parts.maker.overridden(patch.job);
       const spec = await this.#patched(row, { ...patch, job });
       const written = await this.#write(patch.label, spec, row, now, tries > 0);
-      if (written) return written;
+      const result = written === 'unchanged' ? await this.#read(id) : written;
+      if (result) return result;
     }
     throw ratchetError('RECURRING_SCHEDULE_CONTENDED', 'update', id, MAX_TRIES);
   }
@@ -263,7 +262,7 @@ export class ScheduleControl {
     return { occurrence, end };
   }
 
-  #reportTriggered(row: ScheduleRow, occurrence: Decided, ifBusy: ReadTrigger['ifBusy']): void {
+  #reportTriggered(row: StoredSchedule, occurrence: Decided, ifBusy: ReadTrigger['ifBusy']): void {
     // Triggers are logged at debug level, because an app may trigger a schedule very often.
     this.#logger.debug(
       `Recurring schedule ${showValue(row.id, 200)} was triggered, with the outcome "${occurrence.outcome}".`,
@@ -287,7 +286,7 @@ export class ScheduleControl {
     // The store keeps a schedule that a node has declared since the read, so the next read finds the reason.
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { row } = await this.#existing('delete', id);
-      if (row.origin === 'annotation' && !row.dormant)
+      if (row.origin === 'annotation' && (await this.#read(id))?.row.dormant === false)
         throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'delete', id, row.owner ?? id);
       if (row.origin === 'annotation' && this.#caller.tenant !== undefined) {
         const problem =
@@ -306,10 +305,10 @@ export class ScheduleControl {
     const { tenant } = this.#caller;
     if (this.#parts.maker.isForAllTenants) return await this.#deleteInAnyScope(key);
     for (const businessKey of tenant === undefined ? [key] : [scopedKey(tenant, key), key]) {
-      const rows = await store.list({ businessKey, origin: 'api', limit: 1 });
-      const [holder] = rows.filter((row) => !this.#isOfOtherTenant(row));
-      if (holder) this.#requireOwn(label, holder);
-      if (holder && (await this.#delete([holder])).size > 0) return true;
+      const { row } = await store.find({ businessKey });
+      if (row?.origin !== 'api' || row.removedAt || this.#isOfOtherTenant(row)) continue;
+      this.#requireOwn(label, row);
+      if ((await this.#delete([row])).size > 0) return true;
     }
     if (tenant !== undefined || this.#field === undefined) return false;
     const problem = 'the call has no tenant. Use forTenant(id), or forAllTenants() to reach every tenant.';
@@ -325,7 +324,7 @@ export class ScheduleControl {
     return count > 0;
   }
 
-  async *#withKeyInAnyScope(key: string): AsyncGenerator<ScheduleRow[]> {
+  async *#withKeyInAnyScope(key: string): AsyncGenerator<StoredSchedule[]> {
     for await (const rows of schedulePages(this.#target.store, { origin: 'api' }))
       yield rows.filter(({ businessKey = '' }) => unscoped(businessKey).key === key);
   }
@@ -382,19 +381,19 @@ export class ScheduleControl {
     );
   }
 
-  #isOfOtherTenant(row: ScheduleRow): boolean {
+  #isOfOtherTenant(row: StoredSchedule): boolean {
     const { tenant } = this.#caller;
     return tenant !== undefined && areOtherTenants(tenant, certainTenantOf(row, this.#field));
   }
 
-  #mayChange(row: ScheduleRow): boolean {
+  #mayChange(row: StoredSchedule): boolean {
     const { tenant } = this.#caller;
     return (
       tenant === undefined || row.origin === 'annotation' || certainTenantOf(row, this.#field) === tenant
     );
   }
 
-  #requireOwn(call: string, row: ScheduleRow): void {
+  #requireOwn(call: string, row: StoredSchedule): void {
     if (this.#mayChange(row)) return;
     const problem = this.#isOfOtherTenant(row)
       ? 'belongs to another tenant. All tenants share the ids of schedules, so put the tenant into the id.'
@@ -403,11 +402,11 @@ export class ScheduleControl {
     throw ratchetError('TENANT_CONFLICT', `${call}: The schedule ${showValue(row.id, 200)} ${problem}`);
   }
 
-  #requireOwnKey(label: string, [holder]: readonly ScheduleRow[]): void {
+  #requireOwnKey(label: string, holder: StoredSchedule | undefined): void {
     if (holder && this.#isOfOtherTenant(holder)) throw keyConflict(label, holder, 'schedule');
   }
 
-  #originOf(row: ScheduleRow): Origin {
+  #originOf(row: StoredSchedule): Origin {
     const tenant = tenantOfSchedule(row, this.#field);
     const { context } = parseExtras(row.template.extras);
     // The context is missing if it cannot be decrypted.
@@ -463,7 +462,7 @@ export class ScheduleControl {
     return scheduleSpecOf(identity, rule, templateOf(job, payload), options, label);
   }
 
-  async #patched(row: ScheduleRow, patch: ReadPatch): Promise<ScheduleSpec> {
+  async #patched(row: StoredSchedule, patch: ReadPatch): Promise<ScheduleSpec> {
     const { maker } = this.#parts;
     // The patched schedule would lose the stored payload or context.
     if (row.template.unreadable) throw row.template.unreadable;
@@ -500,7 +499,7 @@ export class ScheduleControl {
   }
 
   /** Returns the tags and extras for a triggered run with its own payload, or undefined if the schedule's apply. */
-  async #derivedFrom(payload: string, row: ScheduleRow): Promise<TriggerRequest['derived']> {
+  async #derivedFrom(payload: string, row: StoredSchedule): Promise<TriggerRequest['derived']> {
     const { template } = row;
     const definition = this.#knownDefinition(template);
     if (definition && typeof definition.tags !== 'function') return undefined;
@@ -513,28 +512,30 @@ export class ScheduleControl {
   }
 
   /**
-   * Returns the stored schedule, or `undefined` if a concurrent change came first and the caller must retry.
+   * Returns the written schedule, `unchanged` if `row` needs no write, or `undefined` if a concurrent change came first and
+   * the caller must retry.
    *
    * @param isRetry - True if a concurrent change has already come first.
    */
   async #write(
     label: string,
     spec: ScheduleSpec,
-    row: ScheduleRow | undefined,
+    row: StoredSchedule | undefined,
     now: Date,
     isRetry: boolean,
-  ): Promise<ScheduleSnapshot | undefined> {
+  ): Promise<ScheduleSnapshot | 'unchanged' | undefined> {
     const { store } = this.#target;
     // Concurrent requests that upsert the same schedule differ only in their context, such as a request id. The first
     // write counts for all of them. Otherwise they would use up each other's attempts.
     if (isRetry && row && !annotatedWrite(withContextOf(row, spec), row, now, this.#rules))
-      return { now, row };
+      return 'unchanged';
     const write = annotatedWrite(spec, row, now, this.#rules);
-    if (!write) return row && { now, row };
+    if (!write) return 'unchanged';
     const twin = await this.#holderOfTwin(spec, row);
-    const [outcome] = twin ? [{ heldBy: twin.id }] : await store.write([write]);
-    if (typeof outcome === 'object') {
-      if (this.#caller.tenant) this.#requireOwnKey(label, (await store.byIds([outcome.heldBy])).schedules);
+    const [outcome] = twin ? [{ heldBy: twin.id }] : await store.write([{ ...write, wantsRow: true }]);
+    if (outcome === undefined || outcome === 'conflict') return undefined;
+    if (outcome !== 'written' && 'heldBy' in outcome) {
+      if (this.#caller.tenant) this.#requireOwnKey(label, (await store.find({ id: outcome.heldBy })).row);
       throw ratchetError(
         'RECURRING_BUSINESS_KEY_HELD',
         label,
@@ -542,21 +543,28 @@ export class ScheduleControl {
         outcome.heldBy,
       );
     }
-    if (outcome !== 'written') return undefined;
     this.#logChange(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
     this.#target.afterCommit(() => warnOfDroppedRuns(this.#logger, row, write.nextAt, now));
-    const seen = await store.byIds([spec.id]);
-    const [written] = seen.schedules;
-    if (written?.nextAt) this.#notifyDue(written.nextAt, seen.now);
-    return written && { now: seen.now, row: written };
+    const written = outcome === 'written' ? await this.#read(spec.id) : outcome;
+    if (written?.row.nextAt) this.#notifyDue(written.row.nextAt, written.now);
+    return written;
+  }
+
+  async #read(id: string): Promise<ScheduleSnapshot | undefined> {
+    const { now, schedules } = await this.#target.store.byIds([id]);
+    return schedules[0] && { now, row: schedules[0] };
   }
 
   /** Returns the schedule that has a tenant's new business key in its other form, for example because 0.4.0 has stored it. */
-  async #holderOfTwin(spec: ScheduleSpec, row: ScheduleRow | undefined): Promise<{ id: string } | undefined> {
+  async #holderOfTwin(
+    spec: ScheduleSpec,
+    row: StoredSchedule | undefined,
+  ): Promise<{ id: string } | undefined> {
     if (bareKey(spec.businessKey) === bareKey(row?.businessKey)) return undefined;
     const taker = takerOf(spec);
     const businessKey = twinKeyOf(spec.businessKey, taker.tenant);
-    const [twin] = businessKey ? await this.#target.store.list({ businessKey, limit: 1 }) : [];
+    const found = businessKey ? (await this.#target.store.find({ businessKey })).row : undefined;
+    const twin = found?.removedAt ? undefined : found;
     const holder = twin && {
       id: twin.id,
       name: twin.template.name,
@@ -568,7 +576,7 @@ export class ScheduleControl {
   async #mark(
     call: string,
     id: string,
-    markOf: (seen: ScheduleSnapshot) => ScheduleMark | undefined,
+    markOf: (seen: ScheduleSnapshot<StoredSchedule>) => ScheduleMark | undefined,
   ): Promise<boolean> {
     const { store } = this.#target;
     let hasDropped = false;
@@ -606,7 +614,7 @@ export class ScheduleControl {
     });
   }
 
-  async #delete(rows: readonly ScheduleRow[]): Promise<ReadonlyMap<string, readonly string[]>> {
+  async #delete(rows: readonly StoredSchedule[]): Promise<ReadonlyMap<string, readonly string[]>> {
     const { events } = this.#parts;
     const templates = new Map(rows.map(({ id, template }) => [id, template]));
     const deleted = rows.length > 0 ? await this.#target.store.delete([...templates.keys()], [], true) : [];
@@ -632,9 +640,8 @@ export class ScheduleControl {
     return new Map(deleted.map(({ id, canceled }) => [id, canceled]));
   }
 
-  async #existing(call: string, id: string, hint?: string): Promise<ScheduleSnapshot> {
-    const { now, schedules } = await this.#target.store.byIds([id]);
-    const [row] = schedules;
+  async #existing(call: string, id: string, hint?: string): Promise<ScheduleSnapshot<StoredSchedule>> {
+    const { now, row } = await this.#target.store.find({ id });
     if (!row || row.removedAt) throw await this.notFound(call, id, hint);
     this.#requireOwn(call, row);
     return { now, row };
@@ -664,7 +671,7 @@ function lockedError(id: string, cause: StoreError, hint: string): StoreError {
   return new StoreError('unavailable', message, cause.sourceCode, { cause, reason: 'locked' });
 }
 
-function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'schedule' | 'job'): Error {
+function keyConflict(label: string, { businessKey }: StoredSchedule, holder: 'schedule' | 'job'): Error {
   return ratchetError(
     'TENANT_CONFLICT',
     `${label}: A ${holder} of another tenant holds the businessKey ${showValue(businessKey, 200)}. ` +
@@ -678,7 +685,7 @@ function placeholderFor({ name, version, lane }: JobTemplate): JobDefinition {
 }
 
 /** Returns `spec` with the context of `row`, if both have a context. */
-function withContextOf(row: ScheduleRow, spec: ScheduleSpec): ScheduleSpec {
+function withContextOf(row: StoredSchedule, spec: ScheduleSpec): ScheduleSpec {
   const own = parseExtras(spec.template.extras);
   const { context } = parseExtras(row.template.extras);
   if (own.context === undefined || context === undefined) return spec;

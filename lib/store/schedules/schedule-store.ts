@@ -53,6 +53,11 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract byIds(
     ids: readonly string[],
   ): Promise<{ readonly now: Date; readonly schedules: readonly ScheduleRow[] }>;
+  /**
+   * Returns the schedule with this id or business key, even if it is marked as removed. Unlike `byIds`, this method reads
+   * no jobs and no nodes, because a change of a schedule does not depend on them.
+   */
+  abstract find(key: ScheduleKey): Promise<{ readonly now: Date; readonly row: StoredSchedule | undefined }>;
   /** Returns one page of schedules, sorted by ascending id. */
   abstract list(request: ListSchedules): Promise<readonly ScheduleRow[]>;
 
@@ -126,7 +131,7 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
    */
   abstract cancelLeftJobs(jobIds?: readonly string[]): Promise<readonly LeftJob[]>;
   /**
-   * Marks the schedules that have been dormant for `windowMs` as removed (see {@link ScheduleRow.removedAt}), and treats
+   * Marks the schedules that have been dormant for `windowMs` as removed (see {@link StoredSchedule.removedAt}), and treats
    * their jobs as `delete` does. Also does the work of `updateDormancy` and `cancelLeftJobs`. Returns the ids of the
    * removed schedules.
    */
@@ -142,7 +147,12 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
 export type LeftJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'tenant' | 'undoing'>;
 
 /** The methods that {@link ScheduleStore.within} offers inside a transaction. */
-export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete' | 'trigger'>;
+export type SchedulesWithin = Pick<
+  ScheduleStore,
+  'byIds' | 'find' | 'list' | 'write' | 'mark' | 'delete' | 'trigger'
+>;
+
+export type ScheduleKey = { readonly id: string } | { readonly businessKey: string };
 
 export interface ScheduleWrite {
   readonly spec: ScheduleSpec;
@@ -158,11 +168,23 @@ export interface ScheduleWrite {
    *   schedule may have fired since then, and firing changes the due time but not the revision.
    */
   readonly nextAt: Date | undefined | 'keep';
+  /**
+   * Lets the store answer with the written schedule instead of `written`, exactly as `byIds` would return it. A store may
+   * ignore this field, and the caller then reads the schedule.
+   */
+  readonly wantsRow?: boolean;
 }
 
-export type WriteOutcome = 'written' | 'conflict' | { readonly heldBy: string };
+export type WriteOutcome = 'written' | 'conflict' | { readonly heldBy: string } | ScheduleSnapshot;
 
-export interface ScheduleRow extends ScheduleSpec {
+/** A schedule, with the store's time at which it was read. */
+export interface ScheduleSnapshot<Row = ScheduleRow> {
+  readonly now: Date;
+  readonly row: Row;
+}
+
+/** The fields that are stored for a schedule. */
+export interface StoredSchedule extends ScheduleSpec {
   /** Increases with every change of the schedule. Firing does not change the revision. */
   readonly revision: string;
   readonly anchor: Date;
@@ -170,8 +192,6 @@ export interface ScheduleRow extends ScheduleSpec {
   /** The time of the newest occurrence that became a job. */
   readonly lastAt: Date | undefined;
   readonly paused: boolean;
-  /** True if this is a `@Recurring` schedule that no live node declares. `nextAt` is then the time from which it continues. */
-  readonly dormant: boolean;
   /** When the store marked the schedule as dormant. That happens only while some worker is alive. */
   readonly dormantSince?: Date | undefined;
   /** When this `@Recurring` schedule was removed, because it had been dormant for `recurring.convergence`. */
@@ -180,6 +200,12 @@ export interface ScheduleRow extends ScheduleSpec {
   readonly fault: string | undefined;
   readonly createdAt: Date;
   readonly updatedAt: Date;
+}
+
+/** A stored schedule, with the fields that are computed from its jobs and occurrences, and from the nodes. */
+export interface ScheduleRow extends StoredSchedule {
+  /** True if this is a `@Recurring` schedule that no live node declares. `nextAt` is then the time from which it continues. */
+  readonly dormant: boolean;
   /**
    * The number of the schedule's live jobs, counted up to 1,000. {@link ScheduleStore.list} and
    * {@link ScheduleStore.byIds} set it.
@@ -441,4 +467,14 @@ export interface OccurrenceRow {
    * job.
    */
   readonly jobStatus: string | undefined;
+}
+
+/** Applies `map` to the rows among the outcomes of a write. It is for code that wraps a store. */
+export function mapWrittenRows(
+  outcomes: readonly WriteOutcome[],
+  map: (row: ScheduleRow) => ScheduleRow,
+): WriteOutcome[] {
+  return outcomes.map((outcome) =>
+    typeof outcome === 'object' && 'row' in outcome ? { ...outcome, row: map(outcome.row) } : outcome,
+  );
 }

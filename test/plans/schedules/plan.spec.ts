@@ -6,7 +6,7 @@ import { fire, fireParameters } from '../../../lib/stores/postgres/schedules/fir
 import { promote } from '../../../lib/stores/postgres/schedules/promote.js';
 import {
   cancelJobsOf,
-  deleteOccurrencesOf,
+  deleteSchedules,
   lockSchedules,
   sweepSchedules,
 } from '../../../lib/stores/postgres/schedules/remove.js';
@@ -86,7 +86,8 @@ async function expectCheapDeletion(): Promise<void> {
     for (const [name, { text }, types, parameters] of [
       ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
       ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[], uuid[]', [0, ['distant 0000010'], `{${uuid(1)}}`]],
-      ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
+      ['idle', deleteSchedules(SCHEMA), 'text[], uuid[], boolean', [['distant 0000011'], '{}', false]],
+      ['busy', deleteSchedules(SCHEMA), 'text[], uuid[], boolean', [['distant 0000010'], '{}', true]],
     ] as const) {
       await prepare(unpinned, { name, text }, types);
       asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));

@@ -25,17 +25,19 @@ describe('the calls for one schedule', () => {
     await recurring.get('tick');
     await recurring.pause('tick');
     await recurring.resume('tick');
-    expect([planned.mock.calls.length, unplanned.mock.calls.length]).toEqual([11, 0]);
+    await recurring.list();
+    expect([planned.mock.calls.length, unplanned.mock.calls.length]).toEqual([10, 0]);
 
     await recurring.update('tick', { every: '30m' });
     await until(() => unplanned.mock.calls.length === 1);
   });
 
-  it('delete a schedule without live jobs in five statements, none of which cancels jobs', async () => {
-    const { recurring, unplanned } = await boot();
+  it('delete a schedule without live jobs with one read and one write', async () => {
+    const { recurring, planned, unplanned } = await boot();
     await recurring.create({ id: 'tick', every: '2h', job: Tick });
+    planned.mockClear();
     unplanned.mockClear();
     expect(await recurring.delete('tick')).toEqual({ canceledJobs: 0 });
-    expect(unplanned).toHaveBeenCalledTimes(5);
+    expect([planned.mock.calls.length, unplanned.mock.calls.length]).toEqual([2, 0]);
   });
 });

@@ -40,13 +40,16 @@ import {
   type OccurrencesRequest,
   type OnHeld,
   RECURRING_LEASE,
+  type ScheduleKey,
   type ScheduleMark,
   type ScheduleRow,
   ScheduleStore,
   type ScheduleWrite,
+  type StoredSchedule,
   type TriggerRequest,
   type WriteOutcome,
 } from '../../../store/schedules/schedule-store.js';
+import { pick } from '../../../support/collections/pick.js';
 import { actOn } from '../job-actions.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
@@ -70,6 +73,17 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       now,
       schedules: this.#findByIds(ids).map((one) => this.#row(one, now)),
     }));
+  }
+
+  override find(key: ScheduleKey): ReturnType<ScheduleStore['find']> {
+    const { byId } = this.#table;
+    return this.session.run((now) => {
+      const schedule =
+        'id' in key
+          ? byId.get(key.id)
+          : byId.values().find(({ spec }) => spec.businessKey === key.businessKey);
+      return { now, row: schedule && storedOf(schedule) };
+    });
   }
 
   override list({
@@ -263,13 +277,13 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     });
   }
 
-  #write({ spec, revision, anchor, nextAt }: ScheduleWrite, now: Date): WriteOutcome {
+  #write({ spec, revision, anchor, nextAt, wantsRow }: ScheduleWrite, now: Date): WriteOutcome {
     const { byId } = this.#table;
     for (const [id, other] of spec.businessKey === undefined ? [] : byId)
       if (other.spec.businessKey === spec.businessKey && id !== spec.id) return { heldBy: id };
     const known = byId.get(spec.id);
     if (known?.revision !== revision) return 'conflict';
-    byId.set(spec.id, {
+    const schedule: MemorySchedule = {
       ...(known ?? {
         createdAt: now,
         occurrences: new Map(),
@@ -285,9 +299,10 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       fault: undefined,
       dormantAt: known?.dormantAt,
       removedAt: undefined,
-    });
+    };
+    byId.set(spec.id, schedule);
     if (known) skipOutsideDates(known, spec, now);
-    return 'written';
+    return wantsRow ? { now, row: this.#row(schedule, now) } : 'written';
   }
 
   #fire({ id, revision, nextAt, advanceTo, runs, missed }: Firing, now: Date): FiringOutcome {
@@ -356,28 +371,26 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 
   #row(schedule: MemorySchedule, now: Date): ScheduleRow {
-    const { spec, revision, anchor, nextAt, lastAt, paused, fault, createdAt, updatedAt, removedAt } =
-      schedule;
+    const { spec, removedAt } = schedule;
     const { waiting, isSwitchedOff: switchedOff } = this.#table.stateOf(schedule);
     return {
-      ...spec,
-      revision,
-      anchor,
-      nextAt,
-      lastAt,
-      paused,
-      fault,
-      createdAt,
-      updatedAt,
-      removedAt,
+      ...storedOf(schedule),
       liveJobs: Math.min(this.#table.liveJobs(schedule).size, MAX_LIVE_COUNTED),
       waiting,
       switchedOff,
       served: isServed(spec, this.#nodes()),
       dormant: isDormant({ ...spec, removedAt }, declaringNodes(this.session.data), now),
-      ...(schedule.dormantAt && { dormantSince: schedule.dormantAt }),
     };
   }
+}
+
+function storedOf(schedule: MemorySchedule): StoredSchedule {
+  return {
+    ...schedule.spec,
+    ...pick(schedule, ['revision', 'anchor', 'nextAt', 'lastAt', 'paused', 'fault']),
+    ...pick(schedule, ['createdAt', 'updatedAt', 'removedAt']),
+    ...(schedule.dormantAt && { dormantSince: schedule.dormantAt }),
+  };
 }
 
 /** Skips the waiting runs that the schedule's new dates exclude. */

@@ -38,6 +38,23 @@ export function storedTimes(
   return { ...suspended, awake: { anchor, updatedAt }, ...marks };
 }
 
+/** Matches a schedule that has no trace of a dormancy, so that its stored times are its real times. */
+export const IS_AWAKE = { awake: { $exists: false }, dormantAt: { $exists: false } } as const;
+
+/**
+ * Returns the fields that change some of a schedule's real times.
+ *
+ * @param known - The schedule with its real times. It can be left out for a new schedule, and for one that matches `IS_AWAKE`.
+ */
+export function changedTimes<Changed extends Partial<Times>>(
+  times: Changed,
+  known: ScheduleDocument | undefined,
+) {
+  return known
+    ? storedTimes({ ...known, ...times }, dormantSince(known))
+    : { ...times, orphanedAt: undefined };
+}
+
 /** A node of 0.4.0 that declares the schedule only clears `orphanedAt`, which ends the dormancy too. */
 export function dormantSince({
   dormantAt,

@@ -1,6 +1,6 @@
 /**
  * Implements `ScheduleStore` for MongoDB. `RecurringScheduler` calls this class to manage schedules, and workers fire the
- * due schedules. Each change is one short transaction, or a part of the app's transaction.
+ * due schedules. Each change is one command, one short transaction, or a part of the app's transaction.
  */
 import type { ClientSession } from 'mongodb';
 import {
@@ -19,6 +19,7 @@ import {
   type OccurrencesRequest,
   type OnHeld,
   RECURRING_LEASE,
+  type ScheduleKey,
   type ScheduleMark,
   type ScheduleRow,
   ScheduleStore,
@@ -31,13 +32,15 @@ import { ageMs, ownerOf } from '../../../store/rules/nodes.js';
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import { leases, takeLease } from '../cluster/mongo-locks.js';
 import type { Database, MongoTransaction } from '../database.js';
+import { requireFittingJobs } from '../insert/job-size.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { cancelLeftJobs, updateDormancy } from './dormancy.js';
 import { dormantSince } from './dormant-document.js';
 import { fireSchedules, promoteSchedules, triggerWithin } from './fire-schedules.js';
 import { heartbeatStages, nextDueStages, type NextDueRow } from './next-due.js';
-import { listFilterOf, readOccurrences, readRows } from './read-schedules.js';
+import { findStored, listFilterOf, readOccurrences, readRows, rowsOf } from './read-schedules.js';
 import { faultOf, occurrencesOf, schedulesOf, specOf } from './schedule-documents.js';
+import { markAlone, writeAlone } from './write-alone.js';
 import { deleteSchedules, markSchedule, removeDormant, writeSchedules } from './write-schedules.js';
 
 /** The list of due schedules ends after the schedule with which the payloads exceed this length. */
@@ -65,17 +68,39 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
     });
   }
 
+  override find(key: ScheduleKey): ReturnType<ScheduleStore['find']> {
+    const { database, appSession } = this;
+    return database.request('app', async () => {
+      const row = await findStored(database, key, appSession);
+      return { now: database.now, row };
+    });
+  }
+
   override list(request: ListSchedules): Promise<readonly ScheduleRow[]> {
     const options = { sort: { _id: 1 }, limit: request.limit, session: this.appSession } as const;
     return this.database.request('app', () => readRows(this.database, listFilterOf(request), options));
   }
 
   override write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]> {
-    return this.#write((session) => writeSchedules(this.database, session, writes));
+    const { database, appSession } = this;
+    return database.request('app', async () => {
+      requireFittingJobs(
+        writes.map(({ spec: { template } }) => ({ ...template, metadata: template.extras })),
+      );
+      const only = writes.length === 1 && !appSession ? writes[0] : undefined;
+      const written = only && (await writeAlone(database, only));
+      if (!written) return this.#inTransaction((session) => writeSchedules(database, session, writes));
+      const [row] = only.wantsRow ? await rowsOf(database, [written]) : [];
+      return [row ? { now: database.now, row } : 'written'];
+    });
   }
 
   override mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean> {
-    return this.#write((session) => markSchedule(this.database, session, id, revision, mark));
+    const { database, appSession } = this;
+    return database.request('app', async () => {
+      if (!appSession && (await markAlone(database, id, revision, mark))) return true;
+      return this.#inTransaction((session) => markSchedule(database, session, id, revision, mark));
+    });
   }
 
   override delete(
@@ -216,8 +241,11 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
   }
 
   #write<Result>(work: (session: ClientSession) => Promise<Result>): Promise<Result> {
-    const { database, appSession } = this;
-    return database.request('app', () => (appSession ? work(appSession) : database.transaction(work)));
+    return this.database.request('app', () => this.#inTransaction(work));
+  }
+
+  #inTransaction<Result>(work: (session: ClientSession) => Promise<Result>): Promise<Result> {
+    return this.appSession ? work(this.appSession) : this.database.transaction(work);
   }
 
   async #readDue(

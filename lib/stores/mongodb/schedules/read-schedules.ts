@@ -8,7 +8,9 @@ import type {
   ListSchedules,
   OccurrenceRow,
   OccurrencesRequest,
+  ScheduleKey,
   ScheduleRow,
+  StoredSchedule,
 } from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
 import { pick } from '../../../support/collections/pick.js';
@@ -62,37 +64,59 @@ export async function readRows(
 ): Promise<ScheduleRow[]> {
   const schedules = await schedulesOf(database)
     .find(filter, { ...options, batchSize: 10_000 })
-    .map(withRealTimes)
     .toArray();
+  return rowsOf(database, schedules, options.session);
+}
+
+export async function findStored(
+  database: Database,
+  key: ScheduleKey,
+  session: ClientSession | undefined,
+): Promise<StoredSchedule | undefined> {
+  const schedule = await schedulesOf(database).findOne('id' in key ? { _id: key.id } : key, { session });
+  return schedule ? storedOf(schedule) : undefined;
+}
+
+function storedOf(document: ScheduleDocument): StoredSchedule {
+  const schedule = withRealTimes(document);
+  return {
+    ...specOf(schedule),
+    ...pick(schedule, ['revision', 'anchor', 'nextAt', 'lastAt', 'paused']),
+    ...pick(schedule, ['removedAt', 'createdAt', 'updatedAt']),
+    fault: schedule.fault ?? faultOf(schedule),
+    ...defined({ dormantSince: dormantSince(schedule) }),
+  };
+}
+
+/** Reads the jobs and the nodes that the rows of these schedules describe. */
+export async function rowsOf(
+  database: Database,
+  schedules: readonly ScheduleDocument[],
+  session?: ClientSession,
+): Promise<ScheduleRow[]> {
   if (schedules.length === 0) return [];
-  const specs = schedules.map(specOf);
+  const stored = schedules.map(storedOf);
   const [liveJobs, nodes, nodesThatDisable] = await Promise.all([
     countLiveJobs(
       database,
-      specs.map(({ id }) => id),
-      options.session,
+      stored.map(({ id }) => id),
+      session,
     ),
     readDeclaringNodes(database),
     readDisabled(
       database,
-      specs.map(({ template }) => template),
+      stored.map(({ template }) => template),
     ),
   ]);
-  return schedules.map((schedule) => {
-    const spec = specOf(schedule);
-    return {
-      ...spec,
-      ...pick(schedule, ['revision', 'anchor', 'nextAt', 'lastAt', 'paused']),
-      ...pick(schedule, ['removedAt', 'createdAt', 'updatedAt']),
-      waiting: schedule.waiting ?? 0,
-      fault: schedule.fault ?? faultOf(schedule),
-      liveJobs: liveJobs.get(spec.id) ?? 0,
-      served: isServed(spec, nodes),
-      dormant: isDormant({ ...spec, removedAt: schedule.removedAt }, nodes, database.now),
-      ...defined({ dormantSince: dormantSince(schedule) }),
-      switchedOff: nodesThatDisable(spec.template).length > 0,
-    };
-  });
+  return stored.map((schedule, index) =>
+    Object.assign(schedule, {
+      waiting: schedules[index]?.waiting ?? 0,
+      liveJobs: liveJobs.get(schedule.id) ?? 0,
+      served: isServed(schedule, nodes),
+      dormant: isDormant(schedule, nodes, database.now),
+      switchedOff: nodesThatDisable(schedule.template).length > 0,
+    }),
+  );
 }
 
 /** Reads a bounded part of the index with each command, and continues after the last schedule that it has reached. */

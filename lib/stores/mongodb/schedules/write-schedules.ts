@@ -4,6 +4,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import type { AnyBulkWriteOperation, ClientSession, Filter } from 'mongodb';
+import type { ScheduleDates } from '../../../jobs/definition/recurrence.js';
 import { isOutsideDates, occurrenceOf, type Run } from '../../../store/rules/firings.js';
 import type {
   DeletedSchedule,
@@ -12,12 +13,11 @@ import type {
   WriteOutcome,
 } from '../../../store/schedules/schedule-store.js';
 import type { Database } from '../database.js';
-import { requireFittingJobs } from '../insert/job-size.js';
 import { changeWithin } from '../jobs/change-jobs.js';
 import { ruleOf } from '../jobs/action-rule.js';
 import { HEAD } from '../jobs/job-document.js';
 import { declaredAmong, holdJobsWithin } from './dormancy.js';
-import { dormantSince, storedTimes, withRealTimes } from './dormant-document.js';
+import { changedTimes, dormantSince, storedTimes, withRealTimes } from './dormant-document.js';
 import {
   historyOf,
   nextRevision,
@@ -42,50 +42,25 @@ export async function writeSchedules(
   session: ClientSession,
   writes: readonly ScheduleWrite[],
 ): Promise<WriteOutcome[]> {
-  requireFittingJobs(writes.map(({ spec: { template } }) => ({ ...template, metadata: template.extras })));
-  const keys = writes.flatMap(({ spec }) => spec.businessKey ?? []);
   const stored = await readSchedules(database, session, { _id: { $in: writes.map(({ spec }) => spec.id) } });
-  // The hint makes the read fail if the unique index is missing.
-  const keyed =
-    keys.length > 0
-      ? await readSchedules(database, session, { businessKey: { $in: keys } }, 'businessKey')
-      : [];
   const byId = new Map(stored.map((schedule) => [schedule._id, schedule]));
-  const holders = new Map(keyed.map(({ businessKey, _id }) => [businessKey, _id]));
+  const holders = await readKeyHolders(database, session, writes);
   const { now } = database;
   const operations: AnyBulkWriteOperation<ScheduleDocument>[] = [];
-  const write = async ({ spec, revision, anchor, nextAt }: ScheduleWrite): Promise<WriteOutcome> => {
+  const write = async (one: ScheduleWrite): Promise<WriteOutcome> => {
+    const { spec, revision } = one;
     const { id: _id, businessKey } = spec;
     const heldBy = businessKey === undefined ? undefined : holders.get(businessKey);
     if (heldBy !== undefined && heldBy !== _id) return { heldBy };
     const known = byId.get(_id);
     if (known?.revision !== revision) return 'conflict';
-    const hasDates = (spec.from ?? spec.until) !== undefined;
-    const times = {
-      enabled: spec.enabled,
-      anchor,
-      nextAt: nextAt === 'keep' ? known?.nextAt : nextAt,
-      updatedAt: now,
-    };
     const fields = {
-      ...settingsOf(spec),
-      ...storedTimes(times, known && dormantSince(known)),
+      ...writtenFields(one, known, now),
       ...(known?.waiting &&
-        hasDates &&
+        hasDates(spec) &&
         (await skipWaiting(database, session, known, (run) => isOutsideDates(run, spec)))),
-      revision: nextRevision(known, now),
-      fault: undefined,
-      removedAt: undefined,
     };
-    const fresh = {
-      _id,
-      history: randomBytes(12).toString('base64url'),
-      writes: 0,
-      paused: false,
-      untold: 0,
-      createdAt: now,
-    };
-    const document = { ...(known ?? fresh), ...fields };
+    const document = { ...(known ?? freshFields(_id, now)), ...fields };
     operations.push(
       known
         ? { updateOne: { filter: { _id }, update: scheduleUpdate(fields) } }
@@ -102,6 +77,64 @@ export async function writeSchedules(
   return outcomes;
 }
 
+/** Returns the ids of the schedules that have the business keys of these writes, by key. */
+export async function readKeyHolders(
+  database: Database,
+  session: ClientSession | undefined,
+  writes: readonly ScheduleWrite[],
+): Promise<Map<string | undefined, string>> {
+  const keys = writes.flatMap(({ spec }) => spec.businessKey ?? []);
+  if (keys.length === 0) return new Map();
+  // The hint makes the read fail if the unique index is missing.
+  const keyed = await readSchedules(database, session, { businessKey: { $in: keys } }, 'businessKey');
+  return new Map(keyed.map(({ businessKey, _id }) => [businessKey, _id]));
+}
+
+export const hasDates = ({ from, until }: ScheduleDates): boolean => (from ?? until) !== undefined;
+
+/** Returns the fields that only the insert of a schedule sets. */
+export function freshFields(_id: string, now: Date) {
+  const history = randomBytes(12).toString('base64url');
+  return { _id, history, writes: 0, paused: false, untold: 0, createdAt: now };
+}
+
+/** Returns the fields that a write sets. `known` is only needed if the stored schedule may be dormant. */
+export function writtenFields(
+  { spec, revision, anchor, nextAt }: ScheduleWrite,
+  known: ScheduleDocument | undefined,
+  now: Date,
+) {
+  const times = { enabled: spec.enabled, anchor, ...(nextAt !== 'keep' && { nextAt }), updatedAt: now };
+  return {
+    ...settingsOf(spec),
+    ...changedTimes(times, known),
+    revision: nextRevision(revision === undefined ? undefined : { revision }, now),
+    fault: undefined,
+    removedAt: undefined,
+  };
+}
+
+/** Returns the fields that a mark sets. `known` is only needed if the stored schedule may be dormant. */
+export function markedFields(
+  revision: string,
+  mark: ScheduleMark,
+  known: ScheduleDocument | undefined,
+  now: Date,
+) {
+  return {
+    ...(mark.kind !== 'broken' && { paused: mark.kind === 'paused' }),
+    ...(mark.kind !== 'paused' && { fault: mark.kind === 'broken' ? mark.fault : undefined }),
+    ...changedTimes({ nextAt: mark.kind === 'resumed' ? mark.nextAt : undefined, updatedAt: now }, known),
+    revision: nextRevision({ revision }, now),
+  };
+}
+
+export const markableOf = (_id: string, revision: string) => ({
+  _id,
+  revision,
+  removedAt: { $exists: false },
+});
+
 export async function markSchedule(
   database: Database,
   session: ClientSession,
@@ -109,17 +142,10 @@ export async function markSchedule(
   revision: string,
   mark: ScheduleMark,
 ): Promise<boolean> {
-  const { now } = database;
-  const filter = { _id: id, revision, removedAt: { $exists: false } };
+  const filter = markableOf(id, revision);
   const [schedule] = await readSchedules(database, session, filter);
   if (!schedule) return false;
-  const nextAt = mark.kind === 'resumed' ? mark.nextAt : undefined;
-  const update = scheduleUpdate({
-    ...(mark.kind !== 'broken' && { paused: mark.kind === 'paused' }),
-    ...(mark.kind !== 'paused' && { fault: mark.kind === 'broken' ? mark.fault : undefined }),
-    ...storedTimes({ ...schedule, nextAt, updatedAt: now }, dormantSince(schedule)),
-    revision: nextRevision({ revision }, now),
-  });
+  const update = scheduleUpdate(markedFields(revision, mark, schedule, database.now));
   return (await schedulesOf(database).updateOne(filter, update, { session })).matchedCount > 0;
 }
 
@@ -147,9 +173,10 @@ export async function deleteSchedules(
       const stored = await readSchedules(database, session, { _id: { $in: ids } });
       const declared = keepsDeclared ? await declaredAmong(database, stored) : [];
       const found = stored.filter((schedule) => !declared.includes(schedule));
-      const jobs = await cancelJobs(database, session, found, sparedJobIds);
+      const hasJobs = await haveLiveJobs(database, session, found);
+      const jobs = hasJobs ? await cancelJobs(database, session, found, sparedJobIds) : [];
       const isLast = found.length > 0 && jobs.length < CANCEL_CHUNK;
-      if (isLast) await holdJobsWithin(database, session, found, 'deleted', sparedJobIds);
+      if (isLast && hasJobs) await holdJobsWithin(database, session, found, 'deleted', sparedJobIds);
       return {
         schedules: found,
         kept: declared,
@@ -227,7 +254,7 @@ export async function removeDormant(
 
 function readSchedules(
   database: Database,
-  session: ClientSession,
+  session: ClientSession | undefined,
   filter: Filter<ScheduleDocument>,
   hint = '_id_',
 ): Promise<ScheduleDocument[]> {
@@ -237,6 +264,17 @@ function readSchedules(
     .toArray();
 }
 
+async function haveLiveJobs(
+  database: Database,
+  session: ClientSession,
+  schedules: readonly ScheduleDocument[],
+): Promise<boolean> {
+  if (schedules.length === 0) return false;
+  const filter = { liveScheduleId: { $in: schedules.map(({ _id }) => _id) } };
+  const options = { projection: { _id: 1 }, hint: 'liveScheduleId', session };
+  return (await database.jobs.findOne(filter, options)) !== null;
+}
+
 /** Cancels up to `CANCEL_CHUNK` jobs of the schedules, except those that are running or undoing their steps. */
 async function cancelJobs(
   database: Database,
@@ -244,7 +282,6 @@ async function cancelJobs(
   schedules: readonly ScheduleDocument[],
   sparedJobIds: readonly string[] = [],
 ): Promise<{ readonly id: string; readonly scheduleId: string | undefined }[]> {
-  if (schedules.length === 0) return [];
   const ids = schedules.map(({ _id }) => _id);
   const filter = {
     liveScheduleId: { $in: ids },

@@ -11,7 +11,7 @@ import { dueSchedules } from './due.js';
 import { fireSchedules } from './fire.js';
 import { cancelLeftJobs } from './left-jobs.js';
 import { Promotion } from './promote.js';
-import { listOccurrences, listSchedules, schedulesByIds, selectLiveJob } from './read.js';
+import { findSchedule, listOccurrences, listSchedules, schedulesByIds, selectLiveJob } from './read.js';
 import { ScheduleRemoval } from './remove.js';
 import { triggerOccurrence } from './trigger.js';
 import { writeMark, writeSchedules } from './write.js';
@@ -22,6 +22,7 @@ export function postgresScheduleStore(session: PostgresSession): Required<Schedu
   const removal = new ScheduleRemoval(session);
   const readsAndWrites = (transaction?: StoreTransaction): Omit<SchedulesWithin, 'delete'> => ({
     byIds: (ids) => schedulesByIds(session, ids, transaction),
+    find: (key) => findSchedule(session, key, transaction),
     list: (request) => listSchedules(session, request, transaction),
     write: (writes) => writeSchedules(session, writes, transaction),
     mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),

@@ -13,7 +13,10 @@ import type {
   ListSchedules,
   OccurrenceRow,
   OccurrencesRequest,
+  ScheduleKey,
   ScheduleRow,
+  ScheduleStore,
+  StoredSchedule,
 } from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
 import { templateInOrder } from '../key-order/schedule-orders.js';
@@ -49,7 +52,7 @@ export const isDormant = (schema: string, now: string): string => `
  * Wraps a query for schedules, so that each schedule is returned as a JSON string with its job counts and current
  * status. `offset` is the placeholder of the clock offset.
  */
-const shown = (schema: string, offset: string, schedules: string): string => `
+export const shown = (schema: string, offset: string, schedules: string): string => `
 select v.id, to_json(v)::text as row from (
   select ${SCHEDULE_COLUMNS},
          (select count(*) from (
@@ -83,6 +86,28 @@ export async function schedulesByIds(
     now: new Date(Number(now?.['row'])),
     schedules: rows.filter((row) => row !== now).map(decodeSchedule),
   };
+}
+
+/** Selects the store's time, and the schedule that has the value `$2` in a unique column. `$1` is the clock offset. */
+const selectStored =
+  (column: string): MakeStatement =>
+  (schema) => ({
+    text: `
+select ${epochMs(`date_trunc('milliseconds', ${storeClock('$1')})`)}::text as now,
+       (select to_json(v)::text from (select ${SCHEDULE_COLUMNS} from ${schema}.schedule s where s.${column} = $2::text) v) as row`,
+  });
+const selectById = selectStored('id');
+const selectByBusinessKey = selectStored('business_key');
+
+export async function findSchedule(
+  session: PostgresSession,
+  key: ScheduleKey,
+  transaction?: StoreTransaction,
+): ReturnType<ScheduleStore['find']> {
+  const [select, value] = 'id' in key ? [selectById, key.id] : [selectByBusinessKey, key.businessKey];
+  const [found] = await session.planned(select, [session.offsetMs, value], transaction);
+  const text = found?.['row'] as string | null;
+  return { now: new Date(Number(found?.['now'])), row: text ? readSchedule(text).schedule : undefined };
 }
 
 /**
@@ -123,23 +148,25 @@ export async function listSchedules(
     request.tenant ?? null,
     session.offsetMs,
   ];
-  const rows = await (transaction
-    ? session.app(selectPage, parameters, transaction)
-    : session.scan(selectPage, parameters));
+  // A filter may have to pass over every schedule, but a page without one ends after `limit` entries of the index.
+  const isFiltered = (tag ?? businessKey ?? origin ?? search ?? request.tenant) !== undefined;
+  const rows = await (isFiltered && !transaction
+    ? session.scan(selectPage, parameters)
+    : session.planned(selectPage, parameters, transaction));
   return rows.map(decodeSchedule);
 }
 
-function decodeSchedule(row: Row): ScheduleRow {
-  const text = row['row'] as string;
-  const shown = JSON.parse(text) as {
+/** Decodes a row of `shown`. */
+export function decodeSchedule(row: Row): ScheduleRow {
+  const values = JSON.parse(row['row'] as string) as {
     live_jobs: number;
     waiting: number;
     served: boolean;
     dormant: boolean;
     switched_off: boolean;
   };
-  const { live_jobs: liveJobs, waiting, served, dormant, switched_off: switchedOff } = shown;
-  return { ...readSchedule(text).schedule, liveJobs, waiting, served, dormant, switchedOff };
+  const { live_jobs: liveJobs, waiting, served, dormant, switched_off: switchedOff } = values;
+  return Object.assign(readColumns(values).schedule, { liveJobs, waiting, served, dormant, switchedOff });
 }
 
 /**
@@ -168,7 +195,7 @@ export async function listOccurrences(
   { scheduleId, limit, before, since }: OccurrencesRequest,
 ): Promise<OccurrenceRow[]> {
   const parameters = [scheduleId, limit, before ? isoText(before) : null, since ? isoText(since) : null];
-  return (await session.read(selectOccurrences, [...parameters, session.offsetMs])).map(decodeOccurrence);
+  return (await session.planned(selectOccurrences, [...parameters, session.offsetMs])).map(decodeOccurrence);
 }
 
 export const selectLiveJob: MakeStatement = (schema) => ({
@@ -188,19 +215,16 @@ function decodeOccurrence(row: Row): OccurrenceRow {
   };
 }
 
-/** The stored fields of a schedule, without the fields that are computed when the schedule is read. */
-type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'dormant' | 'switchedOff'> & {
-  readonly untold: number;
-  /** Only the query for due schedules selects this column. */
-  readonly wokeAt?: Date | undefined;
-};
-
 /**
  * The result of reading a schedule's row. Invalid columns are replaced with harmless defaults, and `unreadable`
  * describes the first invalid column.
  */
 interface ReadSchedule {
-  readonly schedule: StoredSchedule;
+  readonly schedule: StoredSchedule & {
+    readonly untold: number;
+    /** Only the query for due schedules selects this column. */
+    readonly wokeAt?: Date | undefined;
+  };
   readonly unreadable: string | undefined;
 }
 
@@ -208,13 +232,16 @@ const MAX_CATCH_UP = 1_000;
 
 /** Reads a schedule's row, which may have been edited by hand. Throws only if `text` is not a JSON object. */
 export function readSchedule(text: string): ReadSchedule {
-  const columns = new Columns(JSON.parse(text) as Record<string, unknown>);
-  const stored: StoredSchedule = {
+  return readColumns(JSON.parse(text) as Record<string, unknown>);
+}
+
+function readColumns(values: Readonly<Record<string, unknown>>): ReadSchedule {
+  const columns = new Columns(values);
+  const stored: ReadSchedule['schedule'] = {
     id: columns.text('id'),
     name: columns.text('name'),
     expression: columns.text('expression'),
     timeZone: columns.text('time_zone'),
-    ...defined({ from: columns.date('from_at'), until: columns.date('until_at') }),
     origin: columns.text('origin') as StoredSchedule['origin'],
     owner: columns.optional('owner', String),
     template: templateOf(columns),
@@ -229,12 +256,17 @@ export function readSchedule(text: string): ReadSchedule {
     nextAt: columns.date('next_at'),
     lastAt: columns.date('last_at'),
     paused: columns.flag('paused'),
-    ...defined({ dormantSince: columns.date('dormant_at'), wokeAt: columns.date('woke_at') }),
     removedAt: columns.date('removed_at'),
     fault: columns.optional('fault', String),
     createdAt: columns.date('created_at') ?? new Date(0),
     updatedAt: columns.date('updated_at') ?? new Date(0),
     untold: columns.count('untold'),
+    ...defined({
+      from: columns.date('from_at'),
+      until: columns.date('until_at'),
+      dormantSince: columns.date('dormant_at'),
+      wokeAt: columns.date('woke_at'),
+    }),
   };
   const { unreadable } = columns;
   return {

@@ -37,26 +37,40 @@ select s.id from ${schema}.schedule s
  where s.id = any ($2::text[]) and s.origin = 'annotation' and s.removed_at is null and not ${isDormant(schema, storeClock('$1'))}`,
 });
 
-/** Deletes one chunk of the occurrences of the schedules with the ids in `$1`, and says whether they have live jobs. */
-export const deleteOccurrencesOf: MakeStatement = (schema) => ({
-  text: `
-with gone as (
-  delete from ${schema}.occurrence
-   where ctid = any (array(select ctid from ${schema}.occurrence where schedule_id = any ($1::text[]) limit ${String(DELETE_CHUNK)}))
-  returning 1
-)
-select count(*)::text as deleted, ${hasLiveJob(schema, 'any ($1::text[])')}::text as has_jobs from gone`,
-});
-
 /**
- * Deletes the schedules with the ids in `$1`, and their noted successes, because an id may name a tenant. Holds their
- * remaining jobs, except those in `$2`.
+ * Deletes one chunk of the occurrences of the schedules with the ids in `$1`. With the last chunk, it deletes the schedules
+ * and their noted successes, because an id may name a tenant. It holds their remaining jobs, except those in `$2`.
+ *
+ * `$3` is true if the caller has locked the schedules and canceled their jobs. Otherwise the statement changes nothing
+ * unless all schedules are idle: none comes from `@Recurring`, has a live job, or is locked by another session. As in
+ * fire.ts, an unchanged `job_seq` shows that the statement's snapshot has all jobs and occurrences of a schedule.
+ *
+ * Returns no rows if the deletion is incomplete. Otherwise returns the deleted ids, and an extra row with a null id.
  */
-const deleteSchedules: MakeStatement = (schema) => ({
+export const deleteSchedules: MakeStatement = (schema) => ({
   text: `
-with notes as (delete from ${schema}.schedule_success where schedule_id = any ($1::text[])),
-held as (${holdingLeftJobs(schema, '$1::text[]', 'j.id <> all ($2::uuid[])')})
-delete from ${schema}.schedule where id = any ($1::text[])`,
+with seen as materialized (
+  select s.id, s.revision, s.job_seq, s.origin from ${schema}.schedule s where s.id = any ($1::text[])
+),
+idle as materialized (
+  select s.id from seen n join ${schema}.schedule s on s.id = any (array[n.id])
+   where s.revision = n.revision and s.job_seq = n.job_seq and n.origin <> 'annotation'
+     for update of s skip locked
+),
+ready as materialized (
+  select unnest($1::text[]) as id
+   where $3::boolean or ((select count(*) from idle) = (select count(*) from seen) and not ${hasLiveJob(schema, 'any ($1::text[])')})
+),
+gone as (
+  delete from ${schema}.occurrence where ctid = any (array(
+    select ctid from ${schema}.occurrence where schedule_id = any (array(select id from ready)) limit ${String(DELETE_CHUNK)}))
+  returning 1
+),
+ending as materialized (select id from ready where (select count(*) from gone) < ${String(DELETE_CHUNK)}),
+notes as (delete from ${schema}.schedule_success where schedule_id = any (array(select id from ending))),
+held as (${holdingLeftJobs(schema, 'array(select id from ending)', 'j.id <> all ($2::uuid[])')}),
+deleted as (delete from ${schema}.schedule where id = any (array(select id from ending)) returning id)
+select id from deleted union all select null where exists (select from ending)`,
 });
 
 /**
@@ -214,6 +228,8 @@ delete from ${schema}.schedule
  where removed_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond' and orphaned_at is null`,
 });
 
+const idsOf = (rows: readonly Row[]): string[] => rows.flatMap((row) => (row['id'] as string | null) ?? []);
+
 /** The result of one transaction of `ScheduleRemoval.delete`. */
 interface DeleteStep {
   readonly found: readonly string[];
@@ -232,10 +248,10 @@ export class ScheduleRemoval {
   constructor(private readonly session: PostgresSession) {}
 
   /**
-   * Deletes schedules with their occurrences, and cancels their jobs. The work is split into short transactions, and
-   * the transaction that handles the last chunk also deletes the schedules. Each transaction locks the schedules, so no
-   * job can be created after the last check. If `transaction` is given, all of the work happens inside that
-   * transaction.
+   * Deletes schedules with their occurrences, and cancels their jobs. Idle schedules need one statement. Otherwise the
+   * work is split into short transactions, and the transaction that handles the last chunk also deletes the schedules.
+   * Each transaction locks the schedules, so no job can be created after the last check. If `transaction` is given, all
+   * of the work happens inside that transaction.
    */
   async delete(
     ids: readonly string[],
@@ -243,8 +259,13 @@ export class ScheduleRemoval {
     sparedJobIds: readonly string[] = [],
     keepsDeclared = false,
   ): Promise<readonly DeletedSchedule[]> {
-    const canceled = new Map<string, string[]>();
-    for (let complete = ids.length === 0; !complete;) {
+    if (ids.length === 0) return [];
+    const parameters = [ids, sparedJobIds, false];
+    const rows = transaction
+      ? await writeInside(this.session, deleteSchedules, parameters, 1, transaction)
+      : await retryOnRollback(() => this.session.planned(deleteSchedules, parameters));
+    const canceled = new Map<string, string[]>(idsOf(rows).map((id) => [id, []]));
+    for (let complete = rows.length > 0; !complete;) {
       const step = await this.session.withPartitions(
         () =>
           transaction
@@ -269,7 +290,6 @@ export class ScheduleRemoval {
     inside: StoreTransaction,
   ): Promise<DeleteStep> {
     const { session } = this;
-    const idsOf = (rows: readonly Row[]): string[] => rows.map((row) => row['id'] as string);
     const locked = await writeInside(session, lockSchedules, [givenIds], 1, inside);
     const kept =
       keepsDeclared && locked.some((row) => row['origin'] === 'annotation')
@@ -277,23 +297,20 @@ export class ScheduleRemoval {
         : [];
     const isGoing = (id: string): boolean => !kept.includes(id);
     const ids = givenIds.filter(isGoing);
-    const [occurrences] = await writeInside(session, deleteOccurrencesOf, [ids], 1, inside);
-    // A schedule rarely has a live job, and planning the cancel costs more than the other statements together.
-    const canceled =
-      occurrences?.['has_jobs'] === 'true'
-        ? decodeCanceledJobs(
-            await writeInside(session, cancelJobsOf, [session.offsetMs, ids, sparedJobIds], 2, inside),
-          )
-        : { jobs: [], complete: true };
-    const complete = canceled.complete && Number(occurrences?.['deleted']) < DELETE_CHUNK;
-    if (complete) await writeInside(session, deleteSchedules, [ids, sparedJobIds], 1, inside);
+    if (ids.length === 0) return { found: [], kept, jobs: [], complete: true };
+    const canceled = decodeCanceledJobs(
+      await writeInside(session, cancelJobsOf, [session.offsetMs, ids, sparedJobIds], 2, inside),
+    );
+    const complete =
+      canceled.complete &&
+      (await writeInside(session, deleteSchedules, [ids, sparedJobIds, true], 1, inside)).length > 0;
     return { found: idsOf(locked).filter(isGoing), kept, jobs: canceled.jobs, complete };
   }
 
   async sweep(windowMs: number): Promise<readonly string[]> {
     const { session } = this;
     const rows = await retryOnRollback(() => session.service(sweepSchedules, [session.offsetMs, windowMs]));
-    const ids = rows.flatMap((row) => (row['id'] as string | null) ?? []);
+    const ids = idsOf(rows);
     if (ids.length > 0) await this.#complete(ids);
     if (rows.some((row) => row['tag'] === 'held')) {
       await updateDormancy(session, true);

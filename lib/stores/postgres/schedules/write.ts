@@ -19,6 +19,7 @@ import {
   storeClock,
   UNIQUE_VIOLATION,
 } from '../sql/statements.js';
+import { decodeSchedule, shown } from './read.js';
 
 /** SQL for a new revision number. All schedules share one sequence, so a later change always has a higher number. */
 export const nextRevision = (schema: string): string =>
@@ -63,7 +64,25 @@ const COLUMNS = [
  * has the requested business key.
  */
 const upsertSchedules: MakeStatement = (schema) => ({
-  text: `
+  text: writeText(
+    schema,
+    [updating(schema), inserting(schema)],
+    'select id, null as row from updated union all select id, null from inserted',
+  ),
+});
+
+/**
+ * Like `upsertSchedules` for only one kind of write, because the server sets up every part of a statement for each call.
+ * These statements also return each written schedule in the column `row`.
+ */
+const updateAndShow: MakeStatement = (schema) => ({
+  text: writeText(schema, [updating(schema)], shown(schema, '$1', 'select * from updated')),
+});
+const insertAndShow: MakeStatement = (schema) => ({
+  text: writeText(schema, [inserting(schema)], shown(schema, '$1', 'select * from inserted')),
+});
+
+const writeText = (schema: string, writes: readonly string[], written: string): string => `
 with clock as materialized (select date_trunc('milliseconds', ${storeClock('$1')}) as now),
 input as materialized (
   select i.*, c.now
@@ -72,7 +91,11 @@ input as materialized (
          ${FROM_SCHEDULE.map(({ column, type }) => `${column} ${type}`).join(', ')}, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
          jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
          keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb, key_orders jsonb)
-),
+),${writes.join(',')}
+select 'written' as tag, w.id, null as holder, w.row from (${written}) w
+union all select 'held', i.id, o.id, null from input i join ${schema}.schedule o on o.business_key = any (array[i.business_key]) and o.id <> i.id`;
+
+const updating = (schema: string): string => `
 locked as materialized (
   select i.* from input i join ${schema}.schedule s on s.id = any (array[i.id])
    where s.revision = i.revision
@@ -86,19 +109,17 @@ updated as (
          dormant_next_at = case when l.keeps_next then s.dormant_next_at end, revision = ${nextRevision(schema)},
          updated_at = l.now, fault = null, orphaned_at = null, removed_at = null
     from locked l where s.id = any (array[l.id])
-  returning s.id
-),
+  returning s.*
+)`;
+
+const inserting = (schema: string): string => `
 inserted as (
   insert into ${schema}.schedule (id, revision, next_at, created_at, updated_at, ${COLUMNS.join(', ')})
   select i.id, ${nextRevision(schema)}, i.next_at, i.now, i.now, ${COLUMNS.map((column) => `i.${column}`).join(', ')}
     from input i where i.revision is null order by i.id
   on conflict do nothing
-  returning id
-)
-select 'written' as tag, id, null as holder from updated
-union all select 'written', id, null from inserted
-union all select 'held', i.id, o.id from input i join ${schema}.schedule o on o.business_key = any (array[i.business_key]) and o.id <> i.id`,
-});
+  returning *
+)`;
 
 /**
  * Returns a schedule as a JSON object for `upsertSchedules`. The payload and the extras are already JSON
@@ -142,10 +163,15 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
 /** Returns one outcome for each of `writes`, in the same order. */
 function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): WriteOutcome[] {
   const rowsTagged = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
-  const written = new Set(rowsTagged('written').map((row) => row['id']));
+  const written = new Map(rowsTagged('written').map((row) => [row['id'], row]));
   const holders = new Map(rowsTagged('held').map((row) => [row['id'], row['holder'] as string]));
   return writes.map(({ spec }) => {
-    if (written.has(spec.id)) return 'written';
+    const found = written.get(spec.id);
+    if (found) {
+      const row = found['row'] !== null && decodeSchedule(found);
+      // A trigger skips the waiting occurrences outside new dates, and runs only after the statement has counted them.
+      return row && row.waiting === 0 ? { now: row.updatedAt, row } : 'written';
+    }
     const heldBy = holders.get(spec.id);
     return heldBy === undefined ? 'conflict' : { heldBy };
   });
@@ -207,10 +233,16 @@ async function send(
   transaction?: StoreTransaction,
 ): Promise<WriteOutcome[]> {
   const parameters = [session.offsetMs, `[${writes.map(writeRow).join(',')}]`];
+  const upsert = statementFor(writes);
   const rows = transaction
-    ? await writeInside(session, upsertSchedules, parameters, 2, transaction)
-    : await retryOnRollback(() => session.planned(upsertSchedules, parameters));
+    ? await writeInside(session, upsert, parameters, 2, transaction)
+    : await retryOnRollback(() => session.planned(upsert, parameters));
   return decodeWritten(writes, rows);
+}
+
+function statementFor([first, second]: readonly ScheduleWrite[]): MakeStatement {
+  if (second || !first?.wantsRow) return upsertSchedules;
+  return first.revision === undefined ? insertAndShow : updateAndShow;
 }
 
 const isTakenKey = (error: unknown): boolean =>

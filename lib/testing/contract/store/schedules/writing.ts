@@ -1,6 +1,10 @@
 /** Cases for schedules: writing, changing, reading and listing schedules. */
 import { uuidv7 } from 'uuidv7';
-import type { ScheduleWrite } from '../../../../store/schedules/schedule-store.js';
+import type {
+  ScheduleSnapshot,
+  ScheduleSpec,
+  ScheduleWrite,
+} from '../../../../store/schedules/schedule-store.js';
 import type { ScheduleBench } from './bench.js';
 
 export function describeWriting(bench: ScheduleBench): void {
@@ -52,6 +56,44 @@ export function describeWriting(bench: ScheduleBench): void {
         each.expect(row.template.maxRetries).toBe(undefined);
         each.expect(row.businessKey).toBe(undefined);
       }
+    },
+  );
+
+  bench.it('find returns the stored fields of a schedule by its id or its business key', async (each) => {
+    const businessKey = `key-${uuidv7()}`;
+    const { id } = await each.createSchedule({ businessKey });
+    const row = await each.row(id);
+    for (const key of [{ id }, { businessKey }]) {
+      const found = await each.store.find(key);
+      each.expect(found.now >= row.createdAt).toBe(true);
+      each.expect(found.row).toMatchObject({ id, businessKey, revision: row.revision, nextAt: row.nextAt });
+      each.expect(row).toMatchObject({ ...found.row });
+    }
+    each.expect((await each.store.find({ id: businessKey })).row).toBe(undefined);
+    each.expect((await each.store.find({ businessKey: id })).row).toBe(undefined);
+  });
+
+  bench.it(
+    'a write with wantsRow answers with "written", or with the row that byIds returns',
+    async (each) => {
+      const write = async (one: ScheduleWrite): Promise<void> => {
+        const [outcome] = await each.store.write([{ ...one, wantsRow: true }]);
+        if (outcome === 'written') return;
+        each.expect((outcome as ScheduleSnapshot).row).toEqual(await each.row(one.spec.id));
+      };
+      const spec = each.spec({ overlap: 'queue' });
+      await write({ spec, revision: undefined, anchor: each.now, nextAt: each.now });
+      const change = async (changes: Partial<ScheduleSpec>): Promise<void> => {
+        const { revision, anchor } = await each.row(spec.id);
+        await write({ spec: { ...spec, ...changes }, revision, anchor, nextAt: 'keep' });
+      };
+      await each.createLiveJob(spec.id);
+      await change({ name: 'with a job' });
+      await each.fire(spec.id, [each.run(each.at(-1_000), { ifBusy: 'wait' })]);
+      await change({ name: 'with a waiting run' });
+      each.expect(await each.row(spec.id)).toMatchObject({ liveJobs: 1, waiting: 1 });
+      await change({ from: each.at(60_000) });
+      each.expect((await each.row(spec.id)).waiting).toBe(0);
     },
   );
 
