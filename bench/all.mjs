@@ -19,6 +19,7 @@ const folder = resolve(positionals[0]);
 /** The script and the arguments of each part. */
 const PARTS = {
   peers: ['peers/start.mjs', '--json', join(folder, 'peers.json')],
+  calls: ['peers/start.mjs', 'calls', '--size', 'usual', '--json', join(folder, 'calls.json')],
   limits: ['limits.mjs', '--only', 'turn,busy', '--runs', '1', '--turns', '200'],
   'old-snapshot': ['old-snapshot.mjs'],
   steps: ['steps.mjs'],
