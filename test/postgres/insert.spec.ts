@@ -446,6 +446,20 @@ describe('PostgresJobStore.insert', () => {
     expect(await call(repeat)).toBe(`existing ${id}`);
   });
 
+  it('names the writer of a job with an idempotency key without reading the job again', async () => {
+    const { id, name, version, lane, priority } = newJob();
+    const client = await database.connect();
+    await client.query('begin');
+    const { rows: replies } = await client.query('select ratchet.insert_job($1, 0, 0, false) as reply', [
+      { id, name, version, lane, priority, key: id, key_ms: 60_000 },
+    ]);
+    const { rows } = await client.query(
+      `select 'created ' || pg_current_xact_id()::xid as reply, pg_stat_get_xact_tuples_fetched('ratchet.job_pkey'::regclass)::int as reads`,
+    );
+    await client.query('rollback');
+    expect(rows).toEqual([{ ...replies[0], reads: 0 }]);
+  });
+
   it('returns the old holder of a business key before its replacement in one call, and the new job after it', async () => {
     const businessKey = uuidv7();
     const holder = newJob({ businessKey });

@@ -1395,6 +1395,7 @@ declare
   is_replacing boolean;
   looks_first boolean;
   holds_both boolean;
+  key_owner record;
   twin record;
   replaced job;
   holder_id uuid;
@@ -1409,74 +1410,80 @@ begin
                                    inserted_at + coalesce((given ->> 'delay_ms')::float8, 0) * interval '1 millisecond');
   new_job.created_at := least(inserted_at, case when is_alone then now() else statement_timestamp() end
                                 + (offset_ms - sent_at_ms + (given ->> 'called_us')::float8 / 1000) * interval '1 millisecond');
-  -- Most jobs need nothing but the insert. Each expression that is skipped saves time, because PL/pgSQL sets up its
-  -- expressions again in each transaction.
-  if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
-    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
-      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, 0, new_job.scheduled_at,
-      new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
-      new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
-    return 'created ' || writer::text;
-  end if;
-
-  own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
-  own_key := coalesce(given ->> 'key', given ->> 'receipt');
-  has_key := own_key is not null and given ? 'has_key';
   -- This block returns if the job is created or repeats an idempotency key. Otherwise it sets "reply".
   <<decision>>
   begin
-    if given ? 'parent_seq' then
-      perform require_generation((given ->> 'generation')::bigint);
-      perform from job j
-        where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
-      if not found then reply := 'rejected fenced'; exit decision; end if;
-    end if;
-    if given ?| '{key,business_key,is_scope_unknown}' then
-      new_job.idempotency_key := given ->> 'key';
-      if is_alone then perform set_config('lock_timeout', '2s', true); end if;
-      if own_tenant is not null or given ? 'tenant_field' or has_tenants() then
-        new_job.idempotency_key := handler_key(new_job.idempotency_key);
-        if (own_tenant is null or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
-          perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
-        end if;
-        -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
-        if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
-           or own_tenant is null and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
-          reply := 'rejected missing';
-          exit decision;
+    -- Each expression that is skipped saves time, because PL/pgSQL sets up its expressions again in each transaction.
+    if given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}' or is_disabled then
+      own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
+      own_key := coalesce(given ->> 'key', given ->> 'receipt');
+      has_key := own_key is not null and given ? 'has_key';
+      if given ? 'parent_seq' then
+        perform require_generation((given ->> 'generation')::bigint);
+        perform from job j
+          where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
+        if not found then reply := 'rejected fenced'; exit decision; end if;
+      end if;
+      if given ?| '{key,business_key,is_scope_unknown}' then
+        new_job.idempotency_key := given ->> 'key';
+        if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+        if own_tenant is not null or given ? 'tenant_field' or has_tenants() then
+          new_job.idempotency_key := handler_key(new_job.idempotency_key);
+          if (own_tenant is null or starts_with(coalesce(given ->> 'key', new_job.business_key), E'\x1ftenant\x1f')) and not given ? 'is_part' then
+            perform lock_key_scopes(array[new_job.name], array[given ->> 'key'], array[new_job.business_key]);
+          end if;
+          -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
+          if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
+             or own_tenant is null and is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then
+            reply := 'rejected missing';
+            exit decision;
+          end if;
         end if;
       end if;
-    end if;
-    if given ? 'debounce_key' then
-      has_debounce_scopes := own_tenant is not null or given ? 'tenant_field' or has_tenants();
-      if has_debounce_scopes and not given ? 'is_part' then
-        if is_alone then perform set_config('lock_timeout', '2s', true); end if;
-        perform lock_key_scopes(array[new_job.name], null, array[concat(E'\x1ftenant\x1f' || own_tenant || E'\x1f', given ->> 'debounce_key')]);
-        -- The due time is the job's position, which must come after that of the call which held the lock.
-        new_job.scheduled_at := greatest(new_job.scheduled_at, clock_timestamp() + (offset_ms + coalesce((given ->> 'delay_ms')::float8, 0)) * interval '1 millisecond');
+      if given ? 'debounce_key' then
+        has_debounce_scopes := own_tenant is not null or given ? 'tenant_field' or has_tenants();
+        if has_debounce_scopes and not given ? 'is_part' then
+          if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+          perform lock_key_scopes(array[new_job.name], null, array[concat(E'\x1ftenant\x1f' || own_tenant || E'\x1f', given ->> 'debounce_key')]);
+          -- The due time is the job's position, which must come after that of the call which held the lock.
+          new_job.scheduled_at := greatest(new_job.scheduled_at, clock_timestamp() + (offset_ms + coalesce((given ->> 'delay_ms')::float8, 0)) * interval '1 millisecond');
+        end if;
+      end if;
+
+      if own_key is not null and not has_key then
+        -- An assignment is cheaper than a query, for which PostgreSQL starts an executor.
+        key_owner := take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
+                              inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given, has_default_period(given));
+        has_key := key_owner.id is null;
+        if not has_key then
+          holder_id := key_owner.id;
+          holder_name := coalesce(key_owner.name, new_job.name);
+          holder_tenant := key_owner.tenant;
+          reply := case when starts_with(holder_tenant, E'\x1f') then 'rejected unread idempotencyKey ' || substr(holder_tenant, 2)
+                        when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+                        when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
+          exit decision when reply is not null;
+          if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
+          if given ? 'key_check' and not given ? 'is_part' then owner := job_statuses(array[holder_id], inserted_at) -> holder_id::text; end if;
+          -- An older release may have bound the key to a job of another name.
+          if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
+          return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
+        end if;
+      end if;
+      if has_debounce_scopes and own_tenant is null then
+        if is_debounced_in_scope(array[given ->> 'debounce_key']) then reply := 'rejected missing'; exit decision; end if;
       end if;
     end if;
 
-    if own_key is not null and not has_key then
-      select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
-        from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
-                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given, has_default_period(given)) k;
-      if not has_key then
-        reply := case when starts_with(holder_tenant, E'\x1f') then 'rejected unread idempotencyKey ' || substr(holder_tenant, 2)
-                      when holder_tenant <> own_tenant then 'rejected idempotencyKey'
-                      when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
-        exit decision when reply is not null;
-        if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
-        if given ? 'key_check' and not given ? 'is_part' then owner := job_statuses(array[holder_id], inserted_at) -> holder_id::text; end if;
-        -- An older release may have bound the key to a job of another name.
-        if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
-        return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
-      end if;
-    end if;
-    if has_debounce_scopes and own_tenant is null then
-      if is_debounced_in_scope(array[given ->> 'debounce_key']) then reply := 'rejected missing'; exit decision; end if;
+    -- Most jobs now need nothing but the insert.
+    if not (is_disabled or given ?| '{business_key,line,large,is_check,is_sql}') then
+      insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+        timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, 0, new_job.scheduled_at,
+        new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
+        new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
+      return 'created ' || writer::text;
     end if;
 
     new_job.status := case when given ? 'line' then 3 else 0 end;
@@ -1568,7 +1575,7 @@ begin
     if replaced.line is not null then
       perform wait_for_job(new_job.id, (replaced.metadata #>> '{ratchet:extras,waitsFor}')::uuid) where is_awaiting(replaced.turns);
     end if;
-    -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
+    -- These two inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
     if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
     return concat_ws(' ', 'created', coalesce(writer, '0'), replaced.id, case when replaced.line is not null then 'limited' end);
   end;
