@@ -14,6 +14,7 @@ import type {
 } from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
 import { pick } from '../../../support/collections/pick.js';
+import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { readDisabled } from '../insert/disabled.js';
 import { readHeads } from '../jobs/change-jobs.js';
@@ -119,28 +120,25 @@ export async function rowsOf(
   );
 }
 
-/** Reads a bounded part of the index with each command, and continues after the last schedule that it has reached. */
+/**
+ * Reads a bounded part of the index with each command, and continues after the last schedule that it has reached. A schedule
+ * rarely has several live jobs, so reading their keys costs less than setting up a pipeline that counts them.
+ */
 async function countLiveJobs(
   database: Database,
   ids: readonly string[],
   session: ClientSession | undefined,
 ): Promise<Map<string, number>> {
-  const maxKeys = ids.length + MAX_LIVE_COUNTED * 5;
   const counts = new Map<string, number>();
   for (let left = ids; left.length > 0;) {
-    const stages = [
-      { $match: { liveScheduleId: { $in: left } } },
-      { $sort: { liveScheduleId: 1 } },
-      { $limit: maxKeys },
-      { $group: { _id: '$liveScheduleId', count: { $sum: 1 } } },
-      { $sort: { _id: 1 } },
-    ];
-    const groups = await database.jobs
-      .aggregate<{ _id: string; count: number }>(stages, { batchSize: left.length + 1, session })
-      .toArray();
-    const isCut = groups.reduce((sum, { count }) => sum + count, 0) === maxKeys;
-    if (isCut && (groups.at(-1)?.count ?? 0) < MAX_LIVE_COUNTED) groups.pop();
-    for (const { _id, count } of groups) counts.set(_id, Math.min(count, MAX_LIVE_COUNTED));
+    const limit = left.length + MAX_LIVE_COUNTED;
+    const projection = { _id: 0, liveScheduleId: 1 };
+    const options = { ...ONE_BATCH, projection, sort: { liveScheduleId: 1 }, limit, session } as const;
+    const keys = await database.jobs.find({ liveScheduleId: { $in: left } }, options).toArray();
+    const groups = [...Map.groupBy(keys, ({ liveScheduleId = '' }) => liveScheduleId)];
+    const isCut = keys.length === limit;
+    if (isCut && (groups.at(-1)?.[1].length ?? 0) < MAX_LIVE_COUNTED) groups.pop();
+    for (const [id, { length }] of groups) counts.set(id, Math.min(length, MAX_LIVE_COUNTED));
     left = isCut ? left.filter((id) => !counts.has(id)) : [];
   }
   return counts;
