@@ -9,13 +9,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
 import { isLockTimeout, isReadOnlyFault } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import {
-  type Row,
-  type SetUp,
-  type SqlClient,
-  type Statement,
-  type TransactionOptions,
-} from '../sql/statements.js';
+import type { Row, SetUp, SqlClient, Statement, TransactionOptions } from '../sql/statements.js';
 import { readOnlyFault, toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,
