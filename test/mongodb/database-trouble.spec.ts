@@ -11,6 +11,7 @@ import {
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { ScheduleStore } from 'nestjs-ratchet/store';
 import {
   ALL_OPERATIONS,
   expectNoBlame,
@@ -130,7 +131,7 @@ it('frees the documents of a transactional handler whose rollback has never reac
   expect(inserted.insertedId).toBe('order');
 });
 
-it('reports each change of a schedule as done if its time limit has only ended the wait for the confirmation', async () => {
+it('reports the outcome of each change of a schedule if its time limit has only ended the wait for the confirmation', async () => {
   const { options } = await openApp({ retryWrites: false });
   const app = await apps.boot({ imports: [RatchetModule.forRoot({ ...options, worker: false })] });
   const recurring = app.get(RecurringScheduler);
@@ -147,6 +148,8 @@ it('reports each change of a schedule as done if its time limit has only ended t
   const update = () => recurring.update('late', { name: 'Late' });
   expect(await late('findAndModify', update)).toMatchObject({ name: 'Late' });
   expect(await late('update', () => recurring.pause('late'))).toBe(true);
+  const markOutdated = () => app.get(ScheduleStore).mark('late', '1', { kind: 'paused' });
+  expect(await late('update', markOutdated)).toBe(false);
   await recurring.delete('late');
 });
 

@@ -249,7 +249,6 @@ export interface ListSchedules {
   readonly after?: string | undefined;
   readonly limit: number;
   readonly tag?: string | undefined;
-  readonly businessKey?: string | undefined;
   readonly origin?: 'annotation' | 'api' | undefined;
   /** Lists only schedules whose id, name or job name contains this text, in any case. It has no wildcards. */
   readonly search?: string | undefined;

@@ -70,7 +70,7 @@ describe("schedules in a process that has only the application's connections", (
         { outcome: 'enqueued', count: 1, triggered: true, jobId, jobStatus: 'pending' },
       ]);
 
-      const [row] = await schedules.list({ limit: 5, businessKey: 'key' });
+      const [row] = await schedules.list({ limit: 5 });
       expect(row).toMatchObject({
         id: 'a',
         nextAt,

@@ -90,7 +90,6 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     after = '',
     limit,
     tag,
-    businessKey,
     origin,
     search = '',
     removed,
@@ -102,7 +101,6 @@ export class MemorySchedules extends ScheduleStore<unknown> {
             spec.id > after &&
             (removed || !removedAt) &&
             (tag === undefined || spec.template.tags.includes(tag)) &&
-            (businessKey === undefined || spec.businessKey === businessKey) &&
             (origin === undefined || spec.origin === origin) &&
             [spec.id, spec.name, spec.template.name].some((text) =>
               text.toLowerCase().includes(search.toLowerCase()),

@@ -32,7 +32,6 @@ import {
 export function listFilterOf({
   after = '',
   tag,
-  businessKey,
   origin,
   search,
   removed,
@@ -49,7 +48,6 @@ export function listFilterOf({
     _id: { $gt: after },
     'template.tags': tag,
     'template.extras': tenant && { $regex: `^(?!\\{"tenant":(?!${escape(JSON.stringify(tenant))}))` },
-    businessKey,
     origin,
     removedAt: removed ? undefined : { $exists: false },
     $or: $regex

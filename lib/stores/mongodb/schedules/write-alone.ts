@@ -6,6 +6,7 @@
 import type { ScheduleMark, ScheduleWrite } from '../../../store/schedules/schedule-store.js';
 import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
+import { defined } from '../../../support/collections/defined.js';
 import { at } from '../../../support/input/shapes.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { IS_AWAKE } from './dormant-document.js';
@@ -31,7 +32,7 @@ export async function writeAlone(
   if (holder !== undefined && holder !== spec.id) return undefined;
   const { now } = database;
   const fields = writtenFields(write, undefined, now);
-  return await attempt(database, spec.id, fields.revision, async () => {
+  return await attempt(database, spec.id, fields, async () => {
     if (revision === undefined) {
       const document = { ...freshFields(spec.id, now), ...fields };
       await schedulesOf(database).insertOne(document, SHORT_WAIT);
@@ -62,17 +63,17 @@ export async function markAlone(
   const filter = { ...markableOf(id, revision), ...IS_AWAKE };
   const send = async (): Promise<boolean> =>
     (await schedulesOf(database).updateOne(filter, scheduleUpdate(fields), SHORT_WAIT)).matchedCount > 0;
-  return Boolean(await attempt(database, id, fields.revision, send));
+  return Boolean(await attempt(database, id, fields, send));
 }
 
 /**
- * Sends a write that gives a schedule this revision. Returns `undefined` if a unique index or a transaction has prevented
+ * Sends a write that gives a schedule these fields. Returns `undefined` if a unique index or a transaction has prevented
  * the write. A time limit can also end a command that has written, so the document then shows what has happened.
  */
 async function attempt<Reply>(
   database: Database,
   _id: string,
-  revision: string,
+  fields: Partial<ScheduleDocument>,
   send: () => Promise<Reply>,
 ): Promise<Reply | ScheduleDocument | undefined> {
   try {
@@ -81,8 +82,12 @@ async function attempt<Reply>(
     if (codeOf(error) === CODE.duplicateKey) return undefined;
     if (codeOf(error) !== CODE.timeLimit) throw error;
     await database.awaitMajority();
-    const written = await schedulesOf(database).findOne({ _id, revision });
-    // If only the confirmation was late, another change may have replaced the revision. So the outcome is unknown.
+    // If only the confirmation was late, the error has the server's reply, which counts the matched documents.
+    const count = at(error, 'result', 'n') ?? at(error, 'result', 'lastErrorObject', 'n');
+    if (count === 0) return undefined;
+    // The revision alone proves nothing, because two writers can choose the same one.
+    const written = await schedulesOf(database).findOne({ ...defined(fields), _id });
+    // An election may have undone the write, or another change may have replaced it. So the outcome is unknown.
     if (!written && at(error, 'name') === 'MongoWriteConcernError') throw error;
     return written ?? undefined;
   }

@@ -1,6 +1,7 @@
 /**
- * Creates, changes and deletes schedules inside a transaction, which is the app's or one of `MongoSchedules`. Each function
- * reads before it writes, because a write that a unique index refuses would abort the transaction.
+ * Creates, changes and deletes schedules inside a transaction, which is the app's or one of `MongoSchedules`. Each change
+ * reads before it writes, because a write that a unique index refuses would abort the transaction. write-alone.ts shares
+ * the functions that build the fields.
  */
 import { randomBytes } from 'node:crypto';
 import type { AnyBulkWriteOperation, ClientSession, Filter } from 'mongodb';

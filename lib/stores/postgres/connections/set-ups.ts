@@ -5,7 +5,7 @@
 import type { ClientBase } from 'pg';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { preparedNameOf, type Row, type SetUp } from '../sql/statements.js';
-import { guarded, PLAN_SETTINGS, plainRows, plainTypes } from './driver.js';
+import { destroySocket, guarded, PLAN_SETTINGS, plainRows, plainTypes } from './driver.js';
 import { BEGIN, COMMIT, type Query, sendPipeline } from './pipeline.js';
 import type { ServerSession } from './server-session.js';
 
@@ -61,7 +61,8 @@ export class SetUpConnection {
       await this.#sendAlone(COMMIT);
       return result;
     } catch (error) {
-      await this.#sendAlone({ text: 'rollback' }).catch(() => undefined);
+      // A connection whose rollback has failed may still be inside the transaction, and must not return to the app's pool.
+      await this.#sendAlone({ text: 'rollback' }).catch(() => destroySocket(this.#client));
       throw error;
     }
   }

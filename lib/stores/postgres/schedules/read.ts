@@ -112,21 +112,21 @@ export async function findSchedule(
 
 /**
  * Selects one page of schedules, sorted by id. `$1` is the last id of the previous page, and `$2` is the page size.
- * `$3` to `$5` filter by tag, business key and origin unless they are null. `$6` includes removed schedules, and `$7`
- * is the text to search for, or null. `$8` is `ListSchedules.tenant`, or null. `$9` is the clock offset.
+ * `$3` and `$4` filter by tag and origin unless they are null. `$5` includes removed schedules, and `$6`
+ * is the text to search for, or null. `$7` is `ListSchedules.tenant`, or null. `$8` is the clock offset.
  */
 const selectPage: MakeStatement = (schema) => ({
   text: `
 ${shown(
   schema,
-  '$9',
+  '$8',
   `select * from ${schema}.schedule
     where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
-      and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
-      and ($6::boolean or removed_at is null)
-      and ($8::text is null or (extras is not null and coalesce(extras ->> 'tenant', $8::text) = $8::text))
-      and ($7::text is null or strpos(lower(id), lower($7::text)) > 0 or strpos(lower(name), lower($7::text)) > 0
-           or strpos(lower(job_name), lower($7::text)) > 0)
+      and ($4::text is null or origin = $4::text)
+      and ($5::boolean or removed_at is null)
+      and ($7::text is null or (extras is not null and coalesce(extras ->> 'tenant', $7::text) = $7::text))
+      and ($6::text is null or strpos(lower(id), lower($6::text)) > 0 or strpos(lower(name), lower($6::text)) > 0
+           or strpos(lower(job_name), lower($6::text)) > 0)
     order by id limit $2::int`,
 )} order by v.id`,
 });
@@ -136,12 +136,11 @@ export async function listSchedules(
   request: ListSchedules,
   transaction?: StoreTransaction,
 ): Promise<ScheduleRow[]> {
-  const { after, limit, tag, businessKey, origin, removed = false, search = null } = request;
+  const { after, limit, tag, origin, removed = false, search = null } = request;
   const parameters = [
     after ?? null,
     limit,
     tag ?? null,
-    businessKey ?? null,
     origin ?? null,
     removed,
     search,
@@ -149,7 +148,7 @@ export async function listSchedules(
     session.offsetMs,
   ];
   // A filter may have to pass over every schedule, but a page without one ends after `limit` entries of the index.
-  const isFiltered = (tag ?? businessKey ?? origin ?? search ?? request.tenant) !== undefined;
+  const isFiltered = (tag ?? origin ?? search ?? request.tenant) !== undefined;
   const rows = await (isFiltered && !transaction
     ? session.scan(selectPage, parameters)
     : session.planned(selectPage, parameters, transaction));

@@ -72,14 +72,10 @@ export function reviveTimes(key: string, value: unknown): unknown {
 /** A reviver like `reviveTimes` that also leaves out the properties that are null. */
 export const reviveView: typeof reviveTimes = (key, value) => reviveTimes(key, value) ?? undefined;
 
-export interface TransactionOptions {
-  /**
-   * True if the statements may take any amount of time, as in a migration. A slow reply is then not treated as a lost
-   * connection.
-   */
-  readonly patient?: boolean;
-  readonly setUp?: SetUp | undefined;
-}
+export type TransactionOptions =
+  | { readonly setUp?: SetUp | undefined; readonly patient?: never }
+  /** The statements may take any amount of time, as in a migration. A slow reply is then not treated as a lost connection. */
+  | { readonly patient: true; readonly setUp?: never };
 
 /**
  * Runs the statements for the app's own calls, such as enqueues, queries and migrations. It never uses the worker's

@@ -154,8 +154,7 @@ export function describeWriting(bench: ScheduleBench): void {
       { spec: { ...first, name: 'again' }, revision: first.revision, anchor: each.now, nextAt: each.now },
     ]);
     each.expect(outcomes).toEqual([{ heldBy: first.id }, { heldBy: first.id }, 'written']);
-    const listed = await each.store.list({ businessKey, limit: 5 });
-    each.expect(listed.map(({ id }) => id)).toEqual([first.id]);
+    each.expect((await each.store.find({ businessKey })).row?.id).toBe(first.id);
     each.expect((await each.row(second.id)).businessKey).toBe(undefined);
     await each.store.delete([first.id]);
     const last = { spec: third, revision: undefined, anchor: each.now, nextAt: each.now };
