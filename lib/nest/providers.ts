@@ -304,6 +304,7 @@ function enqueueProviders(): Provider[] {
           store: store.jobs,
           settings: options.engine,
           mayRun: (name) => options.engine.worker === true && rest.handlers.find(name) !== undefined,
+          isNotified: () => options.engine.worker !== false && rest.messages.connected,
           onFirstWait: () => boot.end(),
           stalls: new StalledWaits((id) => explain(reasons, id), rest.events.logger.named('RatchetResults')),
         }),

@@ -6,7 +6,11 @@ export const MAX_IDS_PER_POLL = 5_000;
 const FULL_GAP_MS = 50;
 /** Each id of a poll, after the first, adds this to the gap before the next poll, up to `FULL_GAP_MS`. */
 const GAP_PER_ID_MS = 1;
-const FIRST_INTERVAL_MS = 50;
+const GROWTH = 2;
+/** Without notifications, only a round finds the end of a job. The result is then late by at most a quarter of the wait. */
+const UNNOTIFIED_GROWTH = 1.25;
+/** Without notifications, a single wait is polled after 1 ms. Each further wait adds this, up to `FULL_GAP_MS`. */
+const GAP_PER_WAIT_MS = 10;
 const MAX_INTERVAL_MS = 1_000;
 /** The longest poll interval while a job is watched. It is well below the 1 s between two progress reports of a job. */
 const MAX_WATCHED_INTERVAL_MS = 250;
@@ -29,7 +33,8 @@ export interface Poll {
  * Decides which awaited ids to poll the database for, and when. This class does no I/O and has no timers.
  *
  * - A round polls every awaited id, in chunks. The interval between rounds grows from 50 ms to 1 s, or to 250 ms while
- *   a job is watched. It resets when a round finds an ended job or a new wait starts.
+ *   a job is watched. It resets when a round finds an ended job or a new wait starts. If no node can report an end
+ *   to this process, the interval starts shorter and grows more slowly.
  * - Urgent ids are polled first, without waiting for a round. These ids are newly awaited, or their jobs were reported
  *   as ended. Reported ends do not reset the interval, so a node that ends 1000 awaited jobs per second polls mainly
  *   for those jobs.
@@ -45,14 +50,17 @@ export class PollPlanner {
   /** The awaited ids that have not been polled yet in the current pass over all ids. */
   #round: string[] = [];
   #roundDueMs = 0;
-  #intervalMs = FIRST_INTERVAL_MS;
+  #intervalMs = FULL_GAP_MS;
   #pauseUntilMs = Number.NEGATIVE_INFINITY;
   /** A poll before this time has only urgent or missing ids. */
   #roundPauseUntilMs = Number.NEGATIVE_INFINITY;
   #pollStartedMs = Number.NEGATIVE_INFINITY;
   #lastEverywhere = false;
 
-  constructor(private readonly isWatching: () => boolean) {}
+  constructor(
+    private readonly isWatching: () => boolean,
+    private readonly isNotified: () => boolean,
+  ) {}
 
   add(id: string, nowMs: number): void {
     this.#awaited.add(id);
@@ -121,8 +129,14 @@ export class PollPlanner {
   }
 
   #resetInterval(nowMs: number): void {
-    this.#intervalMs = FIRST_INTERVAL_MS;
-    this.#roundDueMs = Math.min(this.#roundDueMs, nowMs + FIRST_INTERVAL_MS);
+    this.#intervalMs = this.#roundGapMs;
+    this.#roundDueMs = Math.min(this.#roundDueMs, nowMs + this.#intervalMs);
+  }
+
+  /** The shortest time between two polls of rounds. */
+  get #roundGapMs(): number {
+    const furtherWaits = Math.max(0, this.#awaited.size - 1);
+    return this.isNotified() ? FULL_GAP_MS : Math.min(FULL_GAP_MS, 1 + furtherWaits * GAP_PER_WAIT_MS);
   }
 
   /**
@@ -133,7 +147,7 @@ export class PollPlanner {
     const ids = [...hurried];
     if (nowMs < this.#roundPauseUntilMs) return ids;
     if (this.#round.length === 0 && nowMs >= this.#roundDueMs) this.#startRound(nowMs);
-    if (this.#round.length > 0) this.#roundPauseUntilMs = nowMs + FULL_GAP_MS;
+    if (this.#round.length > 0) this.#roundPauseUntilMs = nowMs + this.#roundGapMs;
     const known = new Set(hurried);
     while (ids.length < MAX_IDS_PER_POLL) {
       const id = this.#round.pop();
@@ -148,7 +162,7 @@ export class PollPlanner {
     this.#roundDueMs = nowMs + this.#intervalMs;
     this.#intervalMs = Math.min(
       this.isWatching() ? MAX_WATCHED_INTERVAL_MS : MAX_INTERVAL_MS,
-      this.#intervalMs * 2,
+      this.#intervalMs * (this.isNotified() ? GROWTH : UNNOTIFIED_GROWTH),
     );
   }
 }

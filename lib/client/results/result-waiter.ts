@@ -64,6 +64,8 @@ export interface ResultWaiterParts {
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
   /** Returns false if this process certainly does not run the jobs of that name. */
   readonly mayRun?: (name: string) => boolean;
+  /** Returns false if the messages of other nodes do not reach this process. */
+  readonly isNotified?: () => boolean;
   /** Called the first time that any code in this process waits for a job. */
   readonly onFirstWait?: () => void;
   /** Absent in the test kit, where a job waits until the test runs it. */
@@ -118,7 +120,10 @@ export class ResultWaiter {
   readonly #awaited = new AwaitedJobs();
   /** The subscribers of `watch()`, each with the id of the watched job. */
   readonly #watchers = new Map<Watcher, string>();
-  readonly #planner = new PollPlanner(() => this.#watchers.size > 0);
+  readonly #planner = new PollPlanner(
+    () => this.#watchers.size > 0,
+    () => this.#isNotified,
+  );
   readonly #subscriberThrottle: Throttle;
   readonly #aborts = new AbortListeners();
   readonly #announcer: AwaitAnnouncer;
@@ -156,6 +161,10 @@ export class ResultWaiter {
   /** True if the shutdown has no time left for waits. A caller then gets only a result that is already stored. */
   get hasEndedWaits(): boolean {
     return this.#hasEndedWaits || this.#closed;
+  }
+
+  get #isNotified(): boolean {
+    return this.#parts.isNotified?.() ?? true;
   }
 
   /** Reads the status of a committed job, outside the caller's transaction. */
@@ -349,7 +358,7 @@ export class ResultWaiter {
     this.#awaited.add(id, awaiter, () => cleanups.forEach((cleanup) => cleanup()));
     this.#planner.add(id, this.#pacing.monotonicMs());
     this.#listen();
-    this.#announcer.add(id, about && this.#parts.mayRun?.(about.name) === false);
+    if (this.#isNotified) this.#announcer.add(id, about && this.#parts.mayRun?.(about.name) === false);
     this.#arm();
   }
 
