@@ -145,13 +145,15 @@ export class PostgresSession {
   /**
    * Like `app`, for a statement that finds its few rows by an index, whatever its parameters are. Outside a transaction, each
    * connection plans it only once. Planning would otherwise take most of its time, above all with the history's partitions.
+   * The statement is also repeated after a rollback, which any race can cause if the app's default isolation is stricter.
    */
   planned(
     make: MakeStatement | Statement,
     parameters: readonly unknown[],
     transaction?: StoreTransaction,
   ): Promise<Row[]> {
-    return this.#send(make, parameters, transaction, PLANNED_ONCE);
+    const send = () => this.#send(make, parameters, transaction, PLANNED_ONCE);
+    return transaction ? send() : retryOnRollback(send);
   }
 
   async #send(
@@ -240,7 +242,7 @@ export class PostgresSession {
   }
 
   /**
-   * Sends a write like `planned` does. If the transaction has a `mark` (a unique value that identifies it on its
+   * Sends a write like `planned` does, but only once. If the transaction has a `mark` (a unique value that identifies it on its
    * connection), the write only takes effect while that transaction is still open.
    *
    * @throws `TRANSACTION_NOT_ACTIVE` if the transaction has already ended.
@@ -250,7 +252,7 @@ export class PostgresSession {
     parameters: readonly unknown[],
     transaction?: StoreTransaction,
   ): Promise<Row[]> {
-    if (transaction?.mark === undefined) return this.planned(plain, parameters, transaction);
+    if (transaction?.mark === undefined) return this.#send(plain, parameters, transaction, PLANNED_ONCE);
     const rows = await this.app(marked, [...parameters, transaction.mark], transaction);
     if (rows.some(({ id }) => id === null)) throw endedTransactionError();
     return rows;

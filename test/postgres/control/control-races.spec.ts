@@ -441,3 +441,25 @@ describe('a bulk action that falls back to one job at a time', () => {
     expect((await store.get(keyed.id))?.status).toBe('failed');
   });
 });
+
+it('cancels a job that another transaction has just changed, if the default isolation is SERIALIZABLE', async () => {
+  const url = new URL(database.url);
+  url.searchParams.set('options', '-c default_transaction_isolation=serializable');
+  const strict = createStore(url.href);
+  const other = await database.connect();
+  try {
+    expect(await strict.session.app({ text: 'show transaction_isolation' })).toEqual([
+      { transaction_isolation: 'serializable' },
+    ]);
+    const job = newJob();
+    await store.insert([job]);
+    await other.query('begin');
+    await other.query('update ratchet.job set priority = 4 where id = $1', [job.id]);
+    const canceling = strict.cancel(job.id);
+    await lockWaits();
+    await other.query('commit');
+    expect(await canceling).toMatchObject({ outcome: 'canceled' });
+  } finally {
+    await strict.close();
+  }
+});

@@ -263,7 +263,7 @@ export class ScheduleRemoval {
     const parameters = [ids, sparedJobIds, false];
     const rows = transaction
       ? await writeInside(this.session, deleteSchedules, parameters, 1, transaction)
-      : await retryOnRollback(() => this.session.planned(deleteSchedules, parameters));
+      : await this.session.planned(deleteSchedules, parameters);
     const canceled = new Map<string, string[]>(idsOf(rows).map((id) => [id, []]));
     for (let complete = rows.length > 0; !complete;) {
       const step = await this.session.withPartitions(

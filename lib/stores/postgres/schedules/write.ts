@@ -236,7 +236,7 @@ async function send(
   const upsert = statementFor(writes);
   const rows = transaction
     ? await writeInside(session, upsert, parameters, 2, transaction)
-    : await retryOnRollback(() => session.planned(upsert, parameters));
+    : await session.planned(upsert, parameters);
   return decodeWritten(writes, rows);
 }
 
@@ -283,11 +283,10 @@ export async function writeMark(
   if (transaction) return (await writeInside(session, markSchedule, parameters, 2, transaction)).length > 0;
   // Only a node that fires schedules marks a schedule as broken. That node uses its own background connection
   // (`service`), so that an exhausted pool in the app cannot delay due schedules.
-  const send = (): Promise<readonly unknown[]> =>
-    mark.kind === 'broken'
-      ? session.service(markSchedule, parameters)
-      : session.planned(markSchedule, parameters);
-  return (await retryOnRollback(send)).length > 0;
+  const rows = await (mark.kind === 'broken'
+    ? retryOnRollback(() => session.service(markSchedule, parameters))
+    : session.planned(markSchedule, parameters));
+  return rows.length > 0;
 }
 
 export function markParameters(
