@@ -94,21 +94,27 @@ export function batchAfterClose(batch: StoredBatch, how: 'sent' | 'stopped'): St
   return { ...batch, isClosed: true, ...(how === 'sent' ? { isWhole: true } : { isStopped: true }) };
 }
 
+/** `undoing` means that the undo of the batch's parent has begun, and that the parent's record of the batch is open. */
+export type BatchParent = 'live' | 'undoing' | undefined;
+
 /**
  * Returns the next state of a batch of jobs. The batch is stopped if it has too many failures or was abandoned. It ends
  * once it accepts no more jobs and all of its jobs have ended.
+ *
+ * The parent's undo would stop the batch too. But that undo needs a slot, and may be queued behind all jobs of the batch.
  */
 export function batchAfterCheck(
   batch: StoredBatch,
   jobs: BatchJobs,
-  isParentLive: boolean,
+  parent: BatchParent,
   now: Date,
 ): StoredBatch {
   if (batch.end) return batch;
   const isAbandoned =
-    !batch.isClosed && !isParentLive && now.getTime() - batch.sentAt.getTime() > ABANDONED_AFTER_MS;
+    !batch.isClosed && !parent && now.getTime() - batch.sentAt.getTime() > ABANDONED_AFTER_MS;
   const isDone = batch.isClosed && jobs.live === 0;
-  const mustStop = !isDone && (isAbandoned || (batch.failsFast && hasTooManyFailures(batch, jobs)));
+  const mustStop =
+    !isDone && (isAbandoned || parent === 'undoing' || (batch.failsFast && hasTooManyFailures(batch, jobs)));
   const next = mustStop ? batchAfterClose(batch, 'stopped') : batch;
   return next.isClosed && jobs.live === 0
     ? { ...next, end: { at: now, counts: countBatch(batch, jobs) } }

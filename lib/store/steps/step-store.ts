@@ -525,8 +525,8 @@ export abstract class StepStore<Tx = unknown> {
   abstract closeBatch(id: string, how: 'sent' | 'stopped', transaction?: Tx): Promise<void>;
   /**
    * Checks batches of child jobs. A batch is marked as ended if it accepts no more jobs and all of its jobs have ended.
-   * A batch with too many failures is stopped. One call checks either the batches in `ids`, or one page of all
-   * unfinished batches.
+   * A batch is stopped if it has too many failures, or if its parent's undo has begun and the parent's record of the batch
+   * is open. One call checks either the batches in `ids`, or one page of all unfinished batches.
    */
   abstract checkBatches(
     which: { readonly ids: readonly string[] } | { readonly after: string | undefined },

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { describe, expect, it, jest } from '@jest/globals';
 import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
@@ -178,6 +179,21 @@ describe('ctx.all', () => {
     await scheduler.cancel(job.id);
     await expect(job.result()).rejects.toThrow('JOB_CANCELED');
     expect(undone).toEqual([10_000, 0]);
+  });
+
+  it('cancels the children of a canceled parent although they occupy every slot', async () => {
+    let started = 0;
+    const square = (_: number, { signal }: JobContext) => ((started += 1), once(signal, 'abort'));
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.all('squares', Square, numbers(20)), {
+      more: { square: [Square, square] },
+      options: { concurrency: 2 },
+    });
+    const job = await start();
+    await until(() => started === 2);
+    await scheduler.cancel(job.id);
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(await scheduler.count({ name: 'square', status: 'canceled' })).toBe(20);
+    expect(started).toBe(2);
   });
 });
 

@@ -8,7 +8,14 @@ import { type StepInfo, STEPS_MARK } from '../../../jobs/definition/steps.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
-import { batchAfterCheck, batchAfterClose, batchStateOf, signalsToTake } from '../../../store/rules/waits.js';
+import {
+  batchAfterCheck,
+  batchAfterClose,
+  type BatchParent,
+  batchStateOf,
+  signalsToTake,
+} from '../../../store/rules/waits.js';
+import { openBatchesOf } from '../../../store/rules/workflows.js';
 import { isReadForFork } from '../../../store/steps/copied-steps.js';
 import {
   IN_INBOX,
@@ -41,6 +48,7 @@ import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData, MemorySession } from '../memory-session.js';
 import { JobSteps, type StoredBranch } from './job-steps.js';
 import { isInTimeFor, topicOf } from './step-table.js';
+import { recordsOf } from './workflows.js';
 
 /**
  * A stub for the methods that need a transaction. The engine never calls the stub, because transactions come only from
@@ -271,7 +279,7 @@ export class MemorySteps extends StepStore {
         const batch = batches.byId.get(id);
         if (!batch || !batches.openIds.has(id)) continue;
         const { parentId } = batch.state;
-        const state = batchAfterCheck(batch.state, batch.jobs, !!jobs.get(parentId ?? '')?.isLive, now);
+        const state = batchAfterCheck(batch.state, batch.jobs, parentOf(id, jobs.get(parentId ?? '')), now);
         batches.set(batch, state);
         if (state.end || state.isStopped) (state.end ? ended : stopping).push(id);
         if (state.end && parentId) steps.topicsToWake.add(topicOf(BATCH_END, id));
@@ -388,4 +396,9 @@ export class MemorySteps extends StepStore {
     }
     return { branches, sources };
   }
+}
+
+function parentOf(batchId: string, job: MemoryJob | undefined): BatchParent {
+  if (!job?.isLive) return undefined;
+  return job.state.undo === 'begun' && openBatchesOf(recordsOf(job)).includes(batchId) ? 'undoing' : 'live';
 }

@@ -13,6 +13,7 @@ import {
   batchStateOf,
   type StoredBatch,
 } from '../../../store/rules/waits.js';
+import { openBatchesOf } from '../../../store/rules/workflows.js';
 import {
   BATCH_END,
   type BatchState,
@@ -28,6 +29,7 @@ import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { idPrefixAt } from '../jobs/job-filter.js';
 import { type BatchDocument, batchesOf, topicOf } from './step-documents.js';
+import { recordsOf } from './step-log.js';
 
 /** The number of open batches that one call of the periodic sweep checks. */
 const SWEEP_PAGE = 500;
@@ -101,17 +103,15 @@ export async function checkBatches(
     { $set: { countedId: { $cond: [{ $or: [{ $eq: ['$live', []] }, mayStop] }, '$_id', ''] } } },
     lookUpJobs(database, 'countedId', 'counts', countByStatus({ $in: ['failed', 'canceled'] })),
   ]);
-  const senders = batches.flatMap(({ isClosed, parentId }) => (isClosed ? [] : (parentId ?? [])));
-  const liveSenders =
-    senders.length === 0 ? [] : await database.jobs.distinct('_id', { _id: { $in: senders }, status: LIVE });
+  const parentIds = batches.flatMap((batch) =>
+    batch.isStopped || (batch.isClosed && jobsOf(batch).live === 0) ? [] : (batch.parentId ?? []),
+  );
+  const parents = await readParents(database, parentIds);
   const checked = await Promise.all(
     batches.map(async (batch) => {
-      const next = batchAfterCheck(
-        batch,
-        jobsOf(batch),
-        liveSenders.includes(batch.parentId ?? ''),
-        database.now,
-      );
+      const openIds = parents.get(batch.parentId);
+      const parent = openIds && (openIds.includes(batch.id) ? 'undoing' : 'live');
+      const next = batchAfterCheck(batch, jobsOf(batch), parent, database.now);
       const isChanged = next.end !== undefined || next.isStopped !== batch.isStopped;
       return isChanged && (await writeChecked(database, batch, next)) ? next : batch;
     }),
@@ -121,6 +121,16 @@ export async function checkBatches(
     stopping: checked.filter(({ end, isStopped }) => isStopped && !end).map(({ id }) => id),
     next: 'after' in which ? batches[SWEEP_PAGE - 1]?._id : undefined,
   };
+}
+
+/** Returns an entry for each of these jobs that is live. It lists the job's open batches if the job's undo has begun. */
+async function readParents(database: Database, ids: string[]): Promise<Map<string | undefined, string[]>> {
+  const filter = { _id: { $in: ids }, status: LIVE };
+  const jobs = ids.length > 0 ? await database.jobs.find(filter, { projection: { undo: 1 } }).toArray() : [];
+  const parents = new Map<string | undefined, string[]>();
+  for (const { _id, undo } of jobs)
+    parents.set(_id, undo === 'begun' ? openBatchesOf(await recordsOf(database, _id)) : []);
+  return parents;
 }
 
 /** Returns false if the batch has changed since it was read, or if a transaction holds it. The sweep then checks it again. */

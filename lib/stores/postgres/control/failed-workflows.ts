@@ -16,10 +16,9 @@ import { conditionOn, keptFor, Parameters, tableOf, tablesOf } from '../query/fi
 import { indexScans, type PostgresSession } from '../session.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { matching, sourceOf } from './many-jobs.js';
-import { batchIn } from './workflows.js';
 import { withTail } from '../sql/derived-ids.js';
 import { parseRows } from '../sql/statements.js';
-import { hasRecord } from '../sql/step-facts.js';
+import { batchIn, hasRecord } from '../sql/step-facts.js';
 
 type Found = Omit<FailedWorkflow, 'batches'> & {
   readonly batches?: readonly Pick<FailedWorkflow['batches'][number], 'id' | 'maxFailures'>[];

@@ -17,6 +17,7 @@ import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { indexScans, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql/statements.js';
 import {
+  batchIn,
   hasWorkToUndo,
   firstCompensated,
   hasUnfinishedUndo,
@@ -31,13 +32,6 @@ import {
  * otherwise only compared for equality, and stays negative after an increment.
  */
 const SUPERSEDED = -(2 ** 31);
-
-/**
- * Returns SQL for the batch id in a row of `step`, or null if the row is not a batch. The `case` keeps PostgreSQL from
- * parsing the values of other kinds of records.
- */
-export const batchIn = (step: string): string =>
-  `case when ${step}.kind = 'batch' then (${step}.value ->> 'batchId')::uuid end`;
 
 /**
  * Returns an SQL condition that is true if the parent job will replace the batch `b` with a new batch. This happens in

@@ -4,6 +4,13 @@
  */
 import { NOTES, ONCE } from '../../../store/steps/step-store.js';
 
+/**
+ * Returns SQL for the batch id in a row of `step`, or null if the row is not a batch. The `case` keeps PostgreSQL from
+ * parsing the values of other kinds of records.
+ */
+export const batchIn = (step: string): string =>
+  `case when ${step}.kind = 'batch' then (${step}.value ->> 'batchId')::uuid end`;
+
 export const hasRecord = (schema: string, jobId: string, condition: string): string =>
   `(select true from ${schema}.step r where r.job_id = ${jobId} and ${condition} limit 1) is not null`;
 

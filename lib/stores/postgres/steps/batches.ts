@@ -15,6 +15,8 @@ import {
 } from '../../../store/steps/step-store.js';
 import { markable } from '../callers-transaction.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';
+import { UNDO } from '../sql/job-codes.js';
+import { batchIn, hasRecord } from '../sql/step-facts.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql/statements.js';
 
@@ -83,7 +85,7 @@ export async function closeBatch(
 }
 
 /**
- * Builds the statement that ends finished batches and stops failed or abandoned batches. `$1` is the clock offset, and
+ * Builds the statement that ends and stops batches by the rule of `batchAfterCheck`. `$1` is the clock offset, and
  * the condition `which` uses `$2` to choose the batches.
  *
  * The search for a live job starts at the highest id. Those jobs usually end last, so the search succeeds immediately.
@@ -97,7 +99,9 @@ seen as materialized (
          not b.stopped and (
            (b.fails_fast and ${countOf(schema, 'dead_letter')} + ${countOf(schema, 'batch_canceled', 'job_id')} > b.max_failures)
            or (not b.closed and b.sent_at < (select now from clock) - ${ABANDONED_AFTER}
-               and (select true from ${schema}.job p where p.id = b.parent_id) is null)) as must_stop
+               and (select true from ${schema}.job p where p.id = b.parent_id) is null)
+           or (select case when p.undo = ${UNDO.begun} then ${hasRecord(schema, 'p.id', `r.state = 'open' and ${batchIn('r')} = b.id`)} end
+                 from ${schema}.job p where p.id = b.parent_id) is true) as must_stop
     from ${schema}.batch b where b.ended_at is null and ${which}
 ),
 held as materialized (
