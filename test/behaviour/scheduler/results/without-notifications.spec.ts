@@ -10,7 +10,7 @@ const Work = defineJob<number, number>('work');
 async function bootCaller() {
   const work = (ms: number) => sleep(ms).then(monotonicMs);
   await apps.boot({ work: [Work, work] }, { concurrency: 20, poll: pollOption(50) });
-  const { app, scheduler } = await apps.boot({}, { worker: false, coordinator: new NoCoordinator() });
+  const { app, scheduler } = await apps.boot({}, { worker: false, coordinator: NoCoordinator });
   const run = async (ms: number) => (await scheduler.enqueue(Work, ms)).result();
   return { run, polls: jest.spyOn(connectionOf(app).jobs, 'ended') };
 }
