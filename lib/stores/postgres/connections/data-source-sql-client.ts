@@ -61,7 +61,7 @@ export class DataSourceSqlClient implements SqlClient {
 
   transaction<T>(
     work: (transaction: StoreTransaction) => Promise<T>,
-    { patient = false, setUp }: TransactionOptions = {},
+    { patient, setUp }: TransactionOptions = {},
   ): Promise<T> {
     return this.#use(async ({ runner, client, session, release }) => {
       if (setUp && this.#hasPipelines)

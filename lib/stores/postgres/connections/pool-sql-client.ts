@@ -60,7 +60,7 @@ export class PoolSqlClient implements SqlClient {
 
   transaction<T>(
     work: (transaction: StoreTransaction) => Promise<T>,
-    { patient = false, setUp }: TransactionOptions = {},
+    { patient, setUp }: TransactionOptions = {},
   ): Promise<T> {
     const transact = async ({ client, session }: BorrowedClient): Promise<T> => {
       if (setUp)
