@@ -41,7 +41,7 @@ export interface Poll {
  * - Missing ids were not found by an earlier poll. A separate poll searches the whole store for them.
  *
  * The gap after a poll grows with its urgent or missing ids. So a few waits are answered at once, and a steady flow of
- * ends is read in batches. Each poll is also followed by a pause at least as long as the poll took.
+ * ends is read in batches. While any job is still awaited, a poll is also followed by a pause as long as the poll took.
  */
 export class PollPlanner {
   readonly #awaited = new Set<string>();
@@ -116,7 +116,8 @@ export class PollPlanner {
     if (ended.some((id) => !urgentIds.has(id))) this.#resetInterval(nowMs);
     const count = everywhere ? ids.length : hurried;
     const gapMs = Math.min(FULL_GAP_MS, (count - 1) * GAP_PER_ID_MS);
-    this.#pauseUntilMs = Math.max(this.#pollStartedMs + gapMs, nowMs + (nowMs - this.#pollStartedMs));
+    const restMs = this.#awaited.size > 0 ? nowMs - this.#pollStartedMs : 0;
+    this.#pauseUntilMs = Math.max(this.#pollStartedMs + gapMs, nowMs + restMs);
   }
 
   /** Records that a poll failed. Its ids are polled again after at least `delayMs`. */

@@ -172,7 +172,6 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
           cluster,
         };
       },
-      'plan',
     );
     const stopped = await readStoppedLimits({
       list: async () => (hasStoppedLimit ? listLimits(this.session) : []),
