@@ -9,6 +9,7 @@ import { until } from '../support/until.js';
 import { engineFixture, type Node } from './engine-fixture.js';
 
 const LOCK_TIMEOUT = '55P03';
+const TABLES = ['bucket', 'job', 'job_history', 'dead_letter', 'execution', 'node', 'lease', 'notice'];
 
 /** A migration of a later version. It only adds to the schema, so nodes of this version can keep working. */
 const next: Migration = {
@@ -16,7 +17,9 @@ const next: Migration = {
   name: 'synthetic',
   oldestNode: SCHEMA_VERSION,
   sql: [
-    ...['job', 'job_history', 'dead_letter', 'execution', 'node', 'bucket', 'lease', 'notice'].map(
+    // Like a real migration, this one takes its locks first. Otherwise a poll would always begin between two slow changes.
+    `lock table ${TABLES.map((table) => `$schema$.${table}`).join()};`,
+    ...TABLES.map(
       (table) => `alter table $schema$.${table} add column synthetic text not null default 'new';`,
     ),
     'create index job_synthetic on $schema$.job (synthetic);',

@@ -208,7 +208,8 @@ function prepareStatements(): void {
     pg.Client.prototype,
     'query',
     function (this: pg.Client, config: pg.QueryConfig, ...rest: unknown[]) {
-      if (config.name || !config.values?.length) return query.call(this, config, ...rest);
+      if (config.name || !config.values?.length || 'submit' in config)
+        return query.call(this, config, ...rest);
       return query.call(
         this,
         { ...config, name: createHash('sha1').update(config.text).digest('hex') },
