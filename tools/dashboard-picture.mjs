@@ -1,6 +1,7 @@
 /**
  * Creates docs/dashboard.png (`npm run picture`). Runs the sample until the five-minute charts are full, and then takes
  * a screenshot of the overview.
+ * The package includes the picture, so shrink the result with `pngquant --quality 90-100`.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
