@@ -1,11 +1,12 @@
 // @heartbeat-thread: Some of these tests count or cut the server's connections.
-import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { STEPS_MARK } from '../../../lib/jobs/definition/steps.js';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { deletePayloadPage } from '../../../lib/stores/postgres/history/retention.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresStatisticsStore } from '../../../lib/stores/postgres/statistics/postgres-statistics-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 import { until } from '../../support/until.js';
@@ -154,6 +155,93 @@ describe('retention of partitions', () => {
     expect(reads).toBe(0);
     store.travel(0);
     await store.ensurePartitions(14);
+  });
+
+  describe('beside a dump, which locks each partition', () => {
+    const waitsOfRetention = (event: string) => async () => {
+      const waiting = await database.query(
+        `select from pg_stat_activity where datname = $1 and application_name = 'ratchet/retention' and wait_event = $2`,
+        [database.name, event],
+      );
+      return waiting.length > 0;
+    };
+    const oldestDay = async () =>
+      `ratchet.${(await partitions()).find((name) => name.startsWith('job_history'))!}`;
+
+    async function begin(statement: string) {
+      const session = await database.connect();
+      await session.query(`begin isolation level repeatable read; ${statement}`);
+      return session;
+    }
+
+    /** Leaves the oldest day half detached, as a round does that has waited for a dump in vain. */
+    async function interruptedRound(): Promise<void> {
+      const round = store.retain(AGES);
+      await until(waitsOfRetention('virtualxid'));
+      await database.terminateBackends('ratchet/retention');
+      await round;
+    }
+
+    beforeEach(() => store.travel(5 * DAY_MS));
+    afterEach(async () => {
+      store.travel(5 * DAY_MS);
+      await store.retain(AGES);
+      expect(await database.query('select from pg_inherits where inhdetachpending')).toEqual([]);
+      store.travel(0);
+      await store.ensurePartitions(14);
+    });
+
+    it('lets operators count jobs during a second round, which ends while the dump goes on', async () => {
+      await database.query(`insert into ratchet.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, claim_seq, ended_at, executions, failures, crashes)
+        select ratchet.uuid_at(now()), 'n', 1, 'l', 1, 'succeeded', now(), now(), 1, now() + interval '5 days', 1, 0, 0 from generate_series(1, 10100)`);
+      const dump = await begin('lock table ratchet.job_history in access share mode');
+      try {
+        await interruptedRound();
+        let isOver = false;
+        void store.retain(AGES).finally(() => (isOver = true));
+        await until(async () => {
+          const wasOver = isOver;
+          expect(
+            (await new PostgresStatisticsStore(store.session).count({ statuses: ['succeeded'] })).count,
+          ).toBeGreaterThan(10_000);
+          return wasOver;
+        }, 20_000);
+      } finally {
+        await dump.query('commit');
+      }
+    });
+
+    it.each([
+      ['detach', false],
+      ['drop', true],
+    ])('does not keep waiting for the exclusive lock of a %s', async (_, isDetached) => {
+      const day = await oldestDay();
+      if (isDetached) await database.query(`alter table ratchet.job_history detach partition ${day}`);
+      const dump = await begin(`lock table ${day} in access share mode`);
+      try {
+        let dropped: readonly string[] | undefined;
+        void store.retain(AGES).then(({ partitionsDropped }) => (dropped = partitionsDropped));
+        expect(await until(() => dropped, 20_000)).not.toContain(day.replace('ratchet.', ''));
+      } finally {
+        await dump.query('commit');
+      }
+    });
+
+    it('gives a half detached day to a new dump, instead of holding it until an older transaction ends', async () => {
+      const day = await oldestDay();
+      const reader = await begin('lock table ratchet.job_history in access share mode');
+      await interruptedRound();
+      await reader.query('commit');
+      const older = await begin('select 1');
+      const round = store.retain(AGES);
+      try {
+        await until(waitsOfRetention('virtualxid'));
+        await database.query(`set local lock_timeout = '10s'; select from ${day}`);
+      } finally {
+        await older.query('commit');
+        await round;
+      }
+    });
   });
 
   it('reports the SQL to run if the role cannot drop partitions, and that role still creates partitions and records outcomes', async () => {

@@ -1,9 +1,11 @@
 /**
  * A short-lived connection without a lock timeout. `history/retention.ts` uses it to remove old history partitions,
  * because `DETACH … CONCURRENTLY` waits for every reader and would exceed the lock timeout of the engine's connections.
+ * Such a wait for transactions blocks nobody. A statement that also takes an exclusive lock must be sent with `mustGiveWay`.
  */
 import pg from 'pg';
 import { ratchetError } from '../../../errors/catalogue.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import { cancelStatement, destroySocket, guarded, NO_TRANSACTION_TIMEOUT, plainTypes } from './driver.js';
@@ -16,6 +18,12 @@ import { meetSession, type ServerSession } from './server-session.js';
 const STATEMENT_TIMEOUT_MS = 5 * 60_000;
 const SETTINGS = { lock_timeout: '0', statement_timeout: String(STATEMENT_TIMEOUT_MS) };
 const CLOSE_TIMEOUT_MS = 2_000;
+const GIVE_WAY_CHECK_MS = 250;
+const MAX_CHECK_MS = 1_000;
+const TABLE_IN_USE = 'STORE_FAULT: Another session, such as a backup, is using the table.';
+
+/** Sends a statement. While the statement runs, `mustGiveWay` is called again and again, and can cancel the statement. */
+type Send = (text: string, mustGiveWay?: () => Promise<boolean>) => Promise<void>;
 
 export interface PatientClientLimits {
   /**
@@ -54,7 +62,7 @@ export class PatientClient {
    * Opens a connection, runs `work`, and closes the connection. Each statement that `work` passes to `send` commits on
    * its own.
    */
-  async use(work: (send: (text: string) => Promise<void>) => Promise<void>): Promise<void> {
+  async use(work: (send: Send) => Promise<void>): Promise<void> {
     const client = new pg.Client({
       ...(await this.#config()),
       types: plainTypes,
@@ -66,9 +74,13 @@ export class PatientClient {
     this.#client = client;
     try {
       const session = await guarded(client, this.#connectMs, this.#open(client));
-      await work(async (text) => {
-        await guarded(client, this.#replyMs, send(client, session, text)).catch((error: unknown) => {
-          throw toStoreError(error);
+      await work(async (text, mustGiveWay) => {
+        const reply = guarded(client, this.#replyMs, send(client, session, text));
+        const gaveWay = mustGiveWay && (await giveWay(client, reply, mustGiveWay));
+        await reply.catch((cause: unknown) => {
+          throw gaveWay
+            ? new StoreError('unavailable', TABLE_IN_USE, undefined, { cause })
+            : toStoreError(cause);
         });
       });
     } finally {
@@ -93,6 +105,21 @@ export class PatientClient {
       throw toConnectError(error);
     }
   }
+}
+
+/** Waits for the reply, and returns true if the statement was canceled. A check that fails or hangs cancels it too. */
+async function giveWay(
+  client: pg.Client,
+  reply: Promise<unknown>,
+  mustGiveWay: () => Promise<boolean>,
+): Promise<boolean> {
+  while (!(await within(realTime, GIVE_WAY_CHECK_MS, reply))) {
+    const check = mustGiveWay().catch(() => true);
+    if ((await within(realTime, MAX_CHECK_MS, check)) && !(await check)) continue;
+    await cancelStatement(client);
+    return true;
+  }
+  return false;
 }
 
 /**

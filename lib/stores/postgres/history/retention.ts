@@ -1,7 +1,8 @@
 /**
  * Deletes expired data: history, executions, dead letters, idempotency keys, signals and batches. The worker's
- * maintenance runs one round every hour, through `JobRecords.retain`. Retention must not block running jobs, so
- * rows are deleted in small chunks. The class comes first in this file, and its SQL statements follow.
+ * maintenance runs one round every hour, through `JobRecords.retain`. Retention must not block running jobs or readers, so
+ * rows are deleted in small chunks, and no request for an exclusive lock waits long.
+ * The class comes first in this file, and its SQL statements follow.
  */
 import { describeError } from '../../../errors/describe-error.js';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/definition/steps.js';
@@ -41,8 +42,10 @@ const MAX_UNDELETABLE = 100;
 
 /** A partition is only rewritten if that frees about half of its size, and this many bytes. */
 const MIN_FREED_BYTES = 1_000_000;
+/** Readers queue behind a request for an exclusive lock, so such a request gives up after about this time. */
+const MAX_LOCK_WAIT_MS = 200;
 /** A rewrite blocks the readers of the history, so it gives up early. The index leads it past the empty pages. */
-const REWRITE_SETTINGS = `set local lock_timeout = 200; set local statement_timeout = 1500; set local enable_sort = off;`;
+const REWRITE_SETTINGS = `set local lock_timeout = ${MAX_LOCK_WAIT_MS}; set local statement_timeout = 1500; set local enable_sort = off;`;
 
 const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS, STREAM_ROWS];
 
@@ -242,7 +245,8 @@ export class Retention {
       for (const partition of partitions) {
         signal?.throwIfAborted();
         try {
-          for (const step of this.#dropStatements(partition)) await send(step);
+          for (const step of this.#dropStatements(partition))
+            await send(step, () => this.#isContended(partition));
           dropped.push(partition.name);
         } catch (error) {
           this.session.logger.warn('PARTITION_NOT_DROPPED', { name: partition.name, error });
@@ -253,6 +257,10 @@ export class Retention {
       }
     });
     return dropped;
+  }
+
+  async #isContended({ name }: Partition): Promise<boolean> {
+    return (await this.session.service(selectLockWaiter, [`${this.session.schema}.${name}`])).length > 0;
   }
 
   #dropStatements({ name, parent, attached, pending }: Partition): string[] {
@@ -450,6 +458,18 @@ const selectNextDeadLetters: MakeStatement = (schema) => ({
 /** Lists one page of the dead letters that match `IS_OLD`, starting after the id `$4`. */
 const selectOldDeadLetters: MakeStatement = (schema) => ({
   text: `select id from ${schema}.dead_letter where ${IS_OLD} and id > $4::uuid order by id limit ${String(RETENTION_CHUNK)}`,
+});
+
+/**
+ * Selects a row if a request for a lock on the table `$1` is waiting. That is either the exclusive lock of retention, behind
+ * which all readers would queue, or a reader behind that lock. `lock_timeout` cannot limit only these waits, because it would
+ * also end the harmless wait of a detach for older transactions. The wait for a vacuum is left out, because it blocks no reader.
+ */
+const selectLockWaiter: MakeStatement = () => ({
+  text: `
+select 1 from pg_locks
+ where relation = to_regclass($1::text) and database = (select oid from pg_database where datname = current_database())
+   and mode <> 'ShareUpdateExclusiveLock' and waitstart < clock_timestamp() - interval '${MAX_LOCK_WAIT_MS} ms' limit 1`,
 });
 
 /** A row matters only to the transactions that began before it, and an hour is longer than any of them should be. */

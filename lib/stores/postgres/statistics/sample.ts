@@ -12,13 +12,13 @@ import { quoteLiteral } from '../sql/statements.js';
 /**
  * Selects one row that describes how to sample a table. The sample reads every n-th page, and the column `stride` is
  * that n. It is chosen so that the sample has about `pages` pages. The row also has the page count of the largest
- * partition, in its own column `pages`.
+ * partition, in its own column `pages`. A partition that retention is detaching is left out, as in the sample itself.
  */
 export function strideOf(schema: string, table: JobTable, pages: number): string {
   const relation = `${quoteLiteral(`${schema}.${TABLES[table]}`)}::regclass`;
   return `
   select greatest(1, ceil(sum(size) / ${pages}))::bigint as stride, max(size) as pages
-    from (select ${relation} union all select inhrelid from pg_inherits where inhparent = ${relation}) t (part),
+    from (select ${relation} union all select inhrelid from pg_inherits where inhparent = ${relation} and not inhdetachpending) t (part),
          lateral (select pg_relation_size(t.part) / current_setting('block_size')::int as size offset 0) z`;
 }
 
