@@ -6,6 +6,7 @@ import type { JobHandle } from '../jobs/definition/enqueue-options.js';
 import { readStepInput, type StepInfo } from '../jobs/definition/steps.js';
 import type { FindOptions, JobFilter } from '../jobs/job-filter.js';
 import type { ExecutionView } from '../store/jobs/job-control.js';
+import { finished } from '../store/findings/quotes.js';
 import { defined } from '../support/collections/defined.js';
 import { accept } from '../support/input/reader.js';
 import { isUuid } from '../support/input/values.js';
@@ -46,9 +47,11 @@ export async function explainJob(
   const why = await explain(reasons, text, spoolReasons, { jobs: store, steps: steps.store }, () =>
     readSteps(caller, text, { results: 0 }),
   );
-  return scope && why.reason === 'not_found'
-    ? await explainUnseen(scope, why)
-    : await withInbox(why, store, steps.store);
+  return finished(
+    scope && why.reason === 'not_found'
+      ? await explainUnseen(scope, why)
+      : await withInbox(why, store, steps.store),
+  );
 }
 
 export async function findJobs(

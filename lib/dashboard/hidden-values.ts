@@ -3,8 +3,8 @@
  * `DashboardHandler` passes the answer of each GET route through this file, after the caches. Cached answers are shared between users,
  * so an answer is copied and never changed in place.
  */
-import { USER_DATA_KEYS } from '../admin/operator/redaction.js';
-import type { Explanation, Finding } from '../diagnosis/explanation.js';
+import { type Redacted, USER_DATA_KEYS, WITHOUT_VALUES } from '../admin/operator/redaction.js';
+import type { Statement } from '../store/findings/quotes.js';
 import type { DeadLetterGroup } from '../store/operations/statistics-store.js';
 import { isDate, isPlainObject } from '../support/input/reader.js';
 import type { Api, ReadAnswers } from './api.js';
@@ -44,8 +44,11 @@ export class HiddenValues {
       ...page,
       schedules: await this.#hideInEach(page.schedules, scheduleFacts),
     }),
-    findings: async (findings) =>
-      !findings.some(quotesValue) || (await this.maySeeAll()) ? findings : findings.map(hideInFinding),
+    findings: async (findings) => {
+      const hidden = findings.map(hideInStatement);
+      // The guard is only asked if there is something to hide.
+      return JSON.stringify(hidden) === JSON.stringify(findings) || (await this.maySeeAll()) ? findings : hidden;
+    },
     actions: 'has no values',
     batch: 'has no values',
     count: 'has no values',
@@ -110,7 +113,7 @@ export class HiddenValues {
     if (job && (await this.#maySee(jobFacts(job)))) return details;
     return hideFields({
       ...details,
-      explanation: { ...explanation, sentence: sentenceWithoutError(explanation) },
+      explanation: hideInStatement(explanation),
       stream: stream && { ...stream, texts: [{ text: HIDDEN }], isCut: false },
       // The value of a `changed` entry only says which code path the job uses.
       steps: steps.map((step) =>
@@ -132,39 +135,6 @@ function hideFields<T>(record: T): T {
   ) as T;
 }
 
-function sentenceWithoutError(explanation: Explanation): string {
-  const { reason, sentence } = explanation;
-  const hasError = 'error' in explanation && Boolean(explanation.error);
-  // The explanation of an undo can also quote the error of a compensation, which is in none of its fields.
-  if (reason === 'undoing') {
-    return hasError || sentence.includes('(')
-      ? `The job will end when its steps have been undone. Errors are ${HIDDEN}.`
-      : sentence;
-  }
-  if (!hasError) return sentence;
-  return (
-    cutAtQuote(sentence) +
-    ('dueAt' in explanation || 'until' in explanation ? ' The job will run again.' : '')
-  );
-}
-
-function quotesValue({ data }: Finding): boolean {
-  return Object.entries(data).some(([key, value]) => HIDDEN_KEYS.has(key) && value !== undefined);
-}
-
-function hideInFinding(finding: Finding): Finding {
-  if (!quotesValue(finding)) return finding;
-  const { sentence, data } = finding;
-  if (data['query'] === undefined) return hideFields({ ...finding, sentence: cutAtQuote(sentence) });
-  const [start = ''] = /^.*? last query was: /.exec(sentence) ?? [];
-  return hideFields({ ...finding, sentence: `${start}${HIDDEN}.` });
-}
-
-/**
- * Removes an error that a sentence quotes in parentheses. The rest of the sentence is removed too, because the error
- * can contain parentheses, and the app's `redact` hook may have changed the place where the error ends.
- */
-function cutAtQuote(sentence: string): string {
-  const start = sentence.indexOf('(');
-  return start < 0 ? HIDDEN : `${sentence.slice(0, start)}(${HIDDEN}).`;
+function hideInStatement<T extends Statement>(statement: Redacted<T>): T {
+  return hideFields({ ...statement, sentence: statement[WITHOUT_VALUES] ?? HIDDEN });
 }

@@ -4,6 +4,7 @@
  */
 import { ARCHIVE_OPTION } from '../jobs/rules/features.js';
 import { command } from '../store/findings/fixes.js';
+import { quote } from '../store/findings/quotes.js';
 import { msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 import type { NodesFacts } from '../store/operations/reason-store.js';
 import type { FindingDraft } from './explanation.js';
@@ -35,7 +36,7 @@ export function* archiveFindings({ archive, cluster, now }: NodesFacts): Iterabl
       severity: 'warning',
       sentence:
         `Archiving has been failing for ${roundedDuration(msBetween(since, now))}. ${EFFECT} ` +
-        `The last attempt failed on node ${quoted(failure.node)} (${failure.error.replace(/\.$/, '')}).`,
+        `The last attempt failed on node ${quoted(failure.node)} (${quote(failure.error, failure.error.replace(/\.$/, ''))}).`,
       fix: "Fix the cause, which that node's log shows in full. Archiving then continues by itself within an hour.",
       data: { node: failure.node, fault: failure.error, since },
     };

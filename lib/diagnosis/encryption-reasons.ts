@@ -7,6 +7,7 @@ import type { EncryptionStatus } from '../events/encryption-status.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
 import { ENCRYPTION_FEATURE } from '../jobs/rules/features.js';
 import { command } from '../store/findings/fixes.js';
+import { quote } from '../store/findings/quotes.js';
 import { nodesNamed, quoted } from '../store/findings/words.js';
 import { ENTRY_JOB_PREFIX } from '../store/jobs/spooled-job.js';
 import type { ClusterFacts, Examination, NodesFacts } from '../store/operations/reason-store.js';
@@ -45,7 +46,7 @@ export function* keyFindings(
   yield {
     code: 'key_unavailable',
     severity: isBlocked || role === 'node' ? 'critical' : 'warning',
-    sentence: `${who} cannot use a data key, so ${effects[role]} (${problem.replace(/\.$/, '')}).`,
+    sentence: `${who} cannot use a data key, so ${effects[role]} (${quote(problem, problem.replace(/\.$/, ''))}).`,
     fix: RESTORE_KEY,
     data: { writes, problems },
   };

@@ -27,7 +27,7 @@ import type { WorkflowStore } from '../store/steps/child-redrives.js';
 import { withCancelReason, withRunningStep } from './step-reasons.js';
 import { findBlockingWaits } from '../store/findings/blocking-waits.js';
 import { runbookOf } from '../store/findings/finding.js';
-import { firstLine } from '../store/findings/words.js';
+import { finished, quote } from '../store/findings/quotes.js';
 
 const SEVERITIES = ['critical', 'warning', 'info'];
 /**
@@ -51,6 +51,8 @@ interface SpoolSource {
 }
 
 /**
+ * Returns a draft, which the caller must pass to `finished`.
+ *
  * @param jobs - Without this store, the advice for a failed job does not say what a redrive would do.
  * @param steps - Reads the job's steps, so that the explanation of a running job names its step.
  */
@@ -136,7 +138,7 @@ export async function diagnose(
 }
 
 function toFinding(draft: FindingDraft): Finding {
-  return { ...draft, runbook: runbookOf(draft.code) };
+  return finished({ ...draft, runbook: runbookOf(draft.code) });
 }
 
 function failureOf(check: keyof Examination, error: unknown): FindingDraft {
@@ -157,7 +159,7 @@ function failureOf(check: keyof Examination, error: unknown): FindingDraft {
     return {
       code: 'database_unreachable',
       severity: 'critical',
-      sentence: `The database is not responding to this process (${firstLine(message)}).`,
+      sentence: `The database is not responding to this process (${quote(message)}).`,
       fix: 'Check that the database address is correct, that the server is running, and that the connection pool of this process is not exhausted.',
       data,
     };
@@ -165,7 +167,7 @@ function failureOf(check: keyof Examination, error: unknown): FindingDraft {
   return {
     code: 'check_failed',
     severity: 'warning',
-    sentence: `The ${check} could not be checked (${firstLine(message)}).`,
+    sentence: `The ${check} could not be checked (${quote(message)}).`,
     fix: "Use a database role that can read all of Ratchet's data, and check whether another session has locked that data.",
     data,
   };

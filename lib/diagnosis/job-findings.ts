@@ -10,6 +10,7 @@ import {
   NO_SLOT_MS,
   type WaitingJobs,
 } from '../store/operations/reason-store.js';
+import { quote } from '../store/findings/quotes.js';
 import type { BacklogView } from '../store/operations/statistics-store.js';
 import { describeFlood, heldBacklogFindings } from './backlog-findings.js';
 import { cycleFindings } from './cycle-reasons.js';
@@ -20,14 +21,7 @@ import { asPositional, command, START_A_WORKER } from '../store/findings/fixes.j
 import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
 import { repairHeld } from './step-reasons.js';
-import {
-  firstLine,
-  jobsCounted,
-  listed,
-  msBetween,
-  quoted,
-  roundedDuration,
-} from '../store/findings/words.js';
+import { jobsCounted, listed, msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 
 const OLD_BACKLOG_MS = 15 * 60_000;
 
@@ -70,7 +64,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
     yield {
       code: 'schedule_broken',
       severity: 'critical',
-      sentence: `Schedule ${quoted(id)} is not creating jobs because of an error (${firstLine(fault)}).`,
+      sentence: `Schedule ${quoted(id)} is not creating jobs because of an error (${quote(fault)}).`,
       fix:
         'Correct the schedule with a deploy or with `RecurringScheduler.update`. ' +
         `To try it again without a change, run ${command('resume', 'schedule', ...asPositional(id))}.`,

@@ -5,6 +5,7 @@
 import { counted } from '../errors/wording.js';
 import { AGREE_ON_SCHEDULE, describeDisagreement, liveNodes, votesOf } from '../schedules/schedule-votes.js';
 import type { NodeVitals } from '../store/nodes/node-vitals.js';
+import { quote } from '../store/findings/quotes.js';
 import type { NodeFacts, NodesFacts } from '../store/operations/reason-store.js';
 import { clockSkew } from '../store/findings/finding.js';
 import type { FindingDraft } from './explanation.js';
@@ -218,7 +219,7 @@ function* checkTransactions(who: string, { transactionFault: fault }: NodeVitals
   yield {
     code: 'transactions_failing',
     severity: 'critical',
-    sentence: `${who} is postponing transactional handlers and steps, because their transactions fail (${firstLine(fault)}).`,
+    sentence: `${who} is postponing transactional handlers and steps, because their transactions fail (${quote(fault)}).`,
     fix: CHECK_TRANSACTIONS,
     data: { fault },
   };
@@ -268,7 +269,7 @@ function* checkWakeups(
     yield {
       code: 'coordinator_down',
       severity: 'warning',
-      sentence: `${who} is not receiving wakeups (${firstLine(fault)}). It finds new jobs only by polling, so jobs may start late.`,
+      sentence: `${who} is not receiving wakeups (${quote(fault)}). It finds new jobs only by polling, so jobs may start late.`,
       fix: broker
         ? `Restore the node's connection to ${firstLine(broker)}.`
         : `Restore the coordinator's connection. ${advice}`.trim(),

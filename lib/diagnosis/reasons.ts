@@ -50,9 +50,8 @@ import {
 } from './nodes.js';
 import type { RedriveForecast } from './redrive-reasons.js';
 import { beingUndone, changedSteps, hasFailedUndo, heldAtStep } from './step-reasons.js';
+import { errorSuffix } from '../store/findings/quotes.js';
 import {
-  errorSuffix,
-  firstLine,
   jobsCounted,
   mayBeStuck,
   msBetween,
@@ -312,7 +311,7 @@ function delayed(context: JobCase): Because | undefined {
       if ((outageAt ?? lastExecution.error) && error?.startsWith(KEY_FAULT)) {
         return {
           reason: 'key_unavailable',
-          sentence: `The job was postponed (${firstLine(error)}). This never uses a retry. The job ${due}`,
+          sentence: `The job was postponed${errorSuffix(job)}. This never uses a retry. The job ${due}`,
           ...delay,
           fix: delay.fix ?? `${RESTORE_KEY} Run ${command('diagnose')} to see which nodes are affected.`,
           error,
@@ -322,7 +321,7 @@ function delayed(context: JobCase): Because | undefined {
       if ((outageAt ?? lastExecution.error) && error?.startsWith(DATABASE_FAULT)) {
         return {
           reason: 'database_fault',
-          sentence: `The job was postponed (${firstLine(error)}). This did not use a retry. The job ${due}`,
+          sentence: `The job was postponed${errorSuffix(job)}. This did not use a retry. The job ${due}`,
           ...delay,
           fix: delay.fix ?? CHECK_TRANSACTIONS,
           error,

@@ -13,7 +13,8 @@ import { type JobFacts, MAX_COUNTED } from '../store/operations/reason-store.js'
 import { NOTES, RETRY_WAIT } from '../store/steps/step-store.js';
 import type { Because } from './explanation.js';
 import { command, commandOn } from '../store/findings/fixes.js';
-import { errorSuffix, msBetween, quoted, roundedDuration } from '../store/findings/words.js';
+import { errorSuffix } from '../store/findings/quotes.js';
+import { msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 
 type Held = Because<'signal' | 'sleeping' | 'step_retry' | 'batch'>;
 

@@ -26,6 +26,7 @@ import { acrossTenants } from '../client/tenants/across-tenants.js';
 import { Intake, type IntakeOptions } from '../client/enqueue/intake/intake.js';
 import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
 import { DefinitionTags } from '../store/wrappers/definition-tags.js';
+import { finished } from '../store/findings/quotes.js';
 import { optionalTransactions } from '../jobs/definition/job-hooks.js';
 import { DefaultRetryPolicy } from '../jobs/definition/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -306,7 +307,10 @@ function enqueueProviders(): Provider[] {
           mayRun: (name) => options.engine.worker === true && rest.handlers.find(name) !== undefined,
           isNotified: () => options.engine.worker !== false && rest.messages.connected,
           onFirstWait: () => boot.end(),
-          stalls: new StalledWaits((id) => explain(reasons, id), rest.events.logger.named('RatchetResults')),
+          stalls: new StalledWaits(
+            (id) => explain(reasons, id).then(finished),
+            rest.events.logger.named('RatchetResults'),
+          ),
         }),
     ),
     providerWithServices(ReasonStore, ['store'], ({ store }) => store.reasons),

@@ -25,7 +25,6 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { Explanation, Finding } from '../../diagnosis/explanation.js';
 import { describeMissedHeartbeats } from '../../diagnosis/nodes.js';
-import { firstLine } from '../../store/findings/words.js';
 import { readFilter, readPage } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import type {
@@ -44,7 +43,6 @@ import type { LimitInfo, LimitKeyInfo } from '../../store/limits/limit-store.js'
 import type { DeadLetterSummary, StatisticsStore } from '../../store/operations/statistics-store.js';
 import type { StreamStore } from '../../store/streams/stream-store.js';
 import { realTime } from '../../support/timing/clock.js';
-import { mapInSlices } from '../../support/timing/slices.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
 import {
   startedSentence,
@@ -56,7 +54,7 @@ import {
 import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
 import type { TenantRemoval, TenantRemover } from '../../client/tenants/tenant-remover.js';
 import { tenantField, type TenantId, tenantText } from '../../jobs/rules/tenants.js';
-import { Redaction } from './redaction.js';
+import { type Redacted, Redaction } from './redaction.js';
 import { type StreamTail, streamTailOf } from './stream-tail.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';
@@ -94,7 +92,7 @@ export interface JobDetails extends Timeline {
   readonly logs: readonly JobLogLine[];
   /** Undefined if the job has emitted nothing. */
   readonly stream: StreamTail | undefined;
-  readonly explanation: Explanation;
+  readonly explanation: Redacted<Explanation>;
 }
 
 export interface PreviewedPage extends SearchPage {
@@ -280,13 +278,9 @@ export class Operator {
           streamTailOf(this.#parts.streams, job, this.#redaction),
         ])
       : [[], [], []];
-    // While a job runs its compensations, its explanation can quote two errors: the one that failed the job, and the
-    // one from a step or compensation that is being retried.
-    const retried = job?.undoing ? [job.error, ...records.map(({ error }) => error)] : [];
-    const quoted = ['error' in explanation ? explanation.error : undefined, ...retried];
-    const sentence = await this.#redactQuotedErrors(explanation.sentence, quoted, job?.name);
     return {
-      ...this.#redaction.of({ job, explanation: { ...explanation, sentence } }, job?.name),
+      ...this.#redaction.of({ job }),
+      explanation: this.#redaction.ofStatement(explanation, job?.name),
       executions: await this.#redaction.ofEach(executions, job?.name),
       logs: await this.#redaction.ofEach(logs, job?.name),
       stream,
@@ -314,24 +308,6 @@ export class Operator {
         throw error;
       });
     return timelineOf({ job, records, redaction: this.#redaction, progressOf }, maxSteps);
-  }
-
-  /**
-   * Redacts the error messages that are quoted in a job's explanation. Otherwise the explanation could reveal text that
-   * the `redact` hook hides elsewhere.
-   */
-  async #redactQuotedErrors(
-    given: string,
-    errors: readonly (string | undefined)[],
-    name: string | undefined,
-  ): Promise<string> {
-    let sentence = given;
-    await mapInSlices([...new Set(errors)], (error) => {
-      if (!error) return;
-      const shown = (): string => this.#redaction.of({ error }, name).error;
-      sentence = sentence.replaceAll(`(${firstLine(error)})`, () => `(${firstLine(shown())})`);
-    });
-    return sentence;
   }
 
   async jobs(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
@@ -374,17 +350,15 @@ export class Operator {
     return this.#redaction.of(await this.#parts.statistics.deadLetter());
   }
 
-  async findings(): Promise<readonly Finding[]> {
+  async findings(): Promise<readonly Redacted<Finding>[]> {
     const findings = await this.#parts.scheduler.diagnose();
     return Promise.all(findings.map((finding) => this.#redactFinding(finding)));
   }
 
-  async #redactFinding(finding: Finding): Promise<Finding> {
+  async #redactFinding(finding: Finding): Promise<Redacted<Finding>> {
     const { fault, schedule: id } = finding.data;
-    if (typeof fault !== 'string') return this.#redaction.of(finding);
-    const name = typeof id === 'string' ? (await this.#parts.recurring.get(id))?.job.name : undefined;
-    const sentence = await this.#redactQuotedErrors(finding.sentence, [fault], name);
-    return this.#redaction.of({ ...finding, sentence }, name);
+    const schedule = fault !== undefined && typeof id === 'string' ? await this.#parts.recurring.get(id) : undefined;
+    return this.#redaction.ofStatement(finding, schedule?.job.name);
   }
 
   /** @throws `RECURRING_SCHEDULE_NOT_FOUND` */

@@ -8,6 +8,8 @@ import { redactErrorText } from '../../errors/secret-text.js';
 import { isDate, isPlainObject } from '../../support/input/reader.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
+import { type Quote, sentenceWith, type Statement } from '../../store/findings/quotes.js';
+import { firstLine } from '../../store/findings/words.js';
 import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
 import { type Redact, type RedactContext, redactSecrets } from '../../support/logging/redact-secrets.js';
 import { mapInSlices } from '../../support/timing/slices.js';
@@ -29,6 +31,7 @@ const FIELD_OF_KEY = new Map<string, RedactContext['field']>([
   ['lateError', 'error'],
   ['cancelReason', 'error'],
   ['fault', 'error'],
+  ['problem', 'error'],
   ['message', 'log'],
   ['sentence', 'sentence'],
   ['query', 'sentence'],
@@ -43,6 +46,11 @@ export const USER_DATA_KEYS: readonly string[] = [...FIELD_OF_KEY.keys()];
  */
 const QUOTED_FAILURE = /JOB_FAILED: (.{1,250}?): job [\da-f-]{36} /g;
 const MAX_QUOTED_JOBS = 10;
+
+/** The key of a function that returns the sentence with a mark in place of each quoted value. JSON leaves this key out. */
+export const WITHOUT_VALUES = Symbol('sentence without values');
+
+export type Redacted<T> = T & { readonly [WITHOUT_VALUES]?: (mark: string) => string };
 
 export class Redaction {
   constructor(
@@ -67,6 +75,21 @@ export class Redaction {
         return [key, field ? this.#redactField(value, field, jobName) : this.of(value, jobName)];
       }),
     ) as T;
+  }
+
+  /**
+   * Redacts an explanation or a finding, as `JobScheduler` has returned it. Each quoted value passes the hook by itself
+   * first. Otherwise the sentence could reveal text that the hook hides elsewhere.
+   */
+  ofStatement<T extends Statement>(statement: T, name?: string): Redacted<T> {
+    const redactQuote = ({ value, text, kind }: Quote): string => {
+      const shown = this.#redactField(value, FIELD_OF_KEY.get(kind) ?? 'error', name) as string;
+      return shown === value ? text : firstLine(shown);
+    };
+    const sentence = sentenceWith(statement, redactQuote);
+    const withoutValues = (mark: string): string =>
+      this.of({ sentence: sentenceWith(statement, () => mark) }, name).sentence;
+    return { ...this.of({ ...statement, sentence }, name), [WITHOUT_VALUES]: withoutValues };
   }
 
   /** Redacts a list that may be large. The event loop can run other work between two records. */

@@ -20,9 +20,6 @@ export function roundedDuration(ms: number): string {
 
 export const msBetween = (from: Date, to: Date): number => to.getTime() - from.getTime();
 
-export const errorSuffix = ({ error }: { readonly error?: string | undefined }): string =>
-  error ? ` (${firstLine(error)})` : '';
-
 export const quoted = (name: string): string => showValue(name, MAX_LINE_LENGTH);
 
 export function listed(names: readonly string[]): string {

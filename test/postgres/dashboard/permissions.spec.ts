@@ -448,7 +448,7 @@ describe('a guard that refuses to reveal values', () => {
     expect(marksIn(await sweep(admin)).join(' ')).toBe(all);
     expect((await support(`job?id=${ids[1]}`)).json).toMatchObject({
       job: { name: 'secret', payload: '[hidden]', error: '[hidden]' },
-      explanation: { sentence: 'The job has failed 1 time ([hidden]). The job will run again.' },
+      explanation: { sentence: expect.stringMatching(/^The job has failed 1 time \(\[hidden\]\) and is waiting for a retry\. It is due in [^()]+Z\.$/) },
     });
 
     // A problem belongs to no job, so its query stays hidden from a user who may see only some jobs.

@@ -7,7 +7,8 @@ import { counted } from '../../../errors/wording.js';
 import type { SpoolStatus } from '../../../events/ratchet-monitor.js';
 import type { JobFilter } from '../../../jobs/job-filter.js';
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
-import { firstLine, quoted } from '../../../store/findings/words.js';
+import { quoted } from '../../../store/findings/words.js';
+import { finished, quote } from '../../../store/findings/quotes.js';
 import type { JobView } from '../../../store/jobs/job-control.js';
 import type { JobRecords } from '../../../store/jobs/job-records.js';
 import { ENTRY_JOB_PREFIX } from '../../../store/jobs/spooled-job.js';
@@ -56,7 +57,7 @@ export class SpoolReasons {
       return [...own, ...entryFindings(instance, await this.#inTime(spare.count()))];
     } catch (error) {
       const { message } = describeError(error);
-      const sentence = `The spool in the instance ${quoted(instance)} could not be checked (${firstLine(message)}).`;
+      const sentence = `The spool in the instance ${quoted(instance)} could not be checked (${quote(message)}).`;
       const fix = 'Check the database of that instance. Without it, enqueues fail during an outage.';
       const data = { check: 'spool', instance, error: message };
       return [...own, { code: 'check_failed', severity: 'warning', sentence, fix, data }];
@@ -102,7 +103,8 @@ export async function explainHeldJob(
       // The tag is one of the app's own, and may be on any number of jobs.
       if (!job.name.startsWith(ENTRY_JOB_PREFIX)) break;
       // Without the key, the ids in an encrypted payload cannot be read. The tag of a single job is proof enough.
-      if (tag === wanted || holdsJob(job, wanted)) return { id: wanted, ...inSpare(undefined, job) };
+      if (tag === wanted || holdsJob(job, wanted))
+        return finished({ id: wanted, ...inSpare(undefined, job) });
     }
   }
   return undefined;
@@ -132,7 +134,7 @@ function inSpare(
   const location = instance === undefined ? 'this instance' : `the instance ${quoted(instance)}`;
   const entry = `the job ${entryId} of ${location}`;
   if (status === 'failed') {
-    const sentence = `${WAITING} Its move has failed permanently (${firstLine(error ?? 'no error is stored')}).`;
+    const sentence = `${WAITING} Its move has failed permanently (${error === undefined ? 'no error is stored' : quote(error)}).`;
     return { ...data, ...defined({ error }), sentence, fix: `Fix the cause, and then redrive ${entry}.` };
   }
   const fix = `Bring the database back. If this job stays in the spool, explain ${entry}, which moves this job.`;
@@ -148,7 +150,7 @@ function* activeFindings(status: SpoolStatus): Iterable<FindingDraft> {
     sentence:
       problem === undefined
         ? 'This process stores new jobs in the spool, because the database is not available.'
-        : `Enqueues of this process fail, because neither the database nor the spool is available (${firstLine(problem)}).`,
+        : `Enqueues of this process fail, because neither the database nor the spool is available (${quote(problem)}).`,
     fix: 'Bring the database back. The jobs in the spool run after they have been restored.',
     data: { ...status },
   };

@@ -7,6 +7,7 @@ import { escapeControls } from '../../../errors/wording.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { quoteLiteral } from '../sql/statements.js';
 import { clockSkew, type FindingDraft } from '../../../store/findings/finding.js';
+import { quote } from '../../../store/findings/quotes.js';
 import { command } from '../../../store/findings/fixes.js';
 import { firstLine, quoted, roundedDuration } from '../../../store/findings/words.js';
 
@@ -130,13 +131,14 @@ function longTransaction(pin: VacuumBlocker): FindingDraft {
     pin.ageMs === undefined ? `the last ${pin.transactions} transactions` : roundedDuration(pin.ageMs);
   const effect = `has prevented vacuum from removing dead rows for ${age}`;
   if (pin.kind === 'session') {
-    const query =
-      pin.query === undefined
+    const query = pin.query?.replace(/\s+/g, ' ');
+    const lastQuery =
+      query === undefined
         ? 'Connect as a role with pg_read_all_stats to see its query.'
-        : `The session's last query was: ${firstLine(pin.query.replace(/\s+/g, ' '))}.`;
+        : `The session's last query was: ${quote(query, firstLine(query), 'query')}.`;
     const sentence =
       `A transaction of session ${pin.pid} (${quoted(redactSecrets(pin.application))}) ` +
-      `${effect}. ${query}`;
+      `${effect}. ${lastQuery}`;
     const data = defined({ ...pin, query: pin.query && redactSecrets(pin.query) });
     return { ...finding, sentence, fix: endSessionAdvice(pin.pid), data };
   }
