@@ -385,6 +385,7 @@ export {
 } from './admin/statistics/ratchet-statistics.js';
 export type {
   DeadLetterGroup,
+  DeadLetterMessage,
   DeadLetterSummary,
   JobCount,
   SeriesPoint,

@@ -5,7 +5,8 @@
  */
 import { type Redacted, USER_DATA_KEYS, WITHOUT_VALUES } from '../admin/operator/redaction.js';
 import type { Statement } from '../store/findings/quotes.js';
-import type { DeadLetterGroup } from '../store/operations/statistics-store.js';
+import type { DeadLetterGroup, DeadLetterMessage, DeadLetterSummary } from '../store/operations/statistics-store.js';
+import { defined } from '../support/collections/defined.js';
 import { isDate, isPlainObject } from '../support/input/reader.js';
 import type { Api, ReadAnswers } from './api.js';
 import type { Gate } from './guard.js';
@@ -36,10 +37,7 @@ export class HiddenValues {
   readonly #hiders: Hiders = {
     job: (details) => this.#hideInJob(details),
     jobs: async (page) => ({ ...page, jobs: await this.#hideInEach(page.jobs, jobFacts) }),
-    'dead-letter': async (summary) => ({
-      ...summary,
-      groups: await this.#hideInEach(summary.groups, await this.#jobsOfGroups(summary)),
-    }),
+    'dead-letter': (summary) => this.#hideInDeadLetter(summary),
     schedules: async (page) => ({
       ...page,
       schedules: await this.#hideInEach(page.schedules, scheduleFacts),
@@ -96,15 +94,31 @@ export class HiddenValues {
     return shown;
   }
 
-  /** A group shows the error of its example job. The examples are loaded only if the guard needs more than a name. */
-  async #jobsOfGroups({ groups }: ReadAnswers['dead-letter']): Promise<(group: DeadLetterGroup) => KnownJob> {
+  async #hideInDeadLetter(summary: DeadLetterSummary): Promise<DeadLetterSummary> {
+    const jobOf = await this.#examplesOf(
+      summary.groups.flatMap((group) => [group, ...group.messages.map((one) => ({ ...one, name: group.name }))]),
+    );
+    const groups: DeadLetterGroup[] = [];
+    for (const group of summary.groups) {
+      groups.push({
+        ...((await this.#maySee(jobOf(group))) ? group : hideFields(group)),
+        messages: await this.#hideInEach(group.messages, jobOf),
+      });
+    }
+    return { ...summary, groups };
+  }
+
+  /** A message is the error of its example job. The examples are loaded only if the guard needs more than a name. */
+  async #examplesOf(messages: readonly (DeadLetterMessage & { readonly name?: string })[]): Promise<(message: DeadLetterMessage) => KnownJob> {
+    const jobs = new Map<string, KnownJob>(messages.map(({ exampleId, name }) => [exampleId, defined({ name })]));
     const id: string[] = [];
-    for (const { name, exampleId } of groups) {
-      if ((await this.#inquiry.decide({ job: { name } })).is === 'undecided') id.push(exampleId);
+    for (const [exampleId, job] of jobs) {
+      if ((await this.#inquiry.decide({ job })).is === 'undecided') id.push(exampleId);
     }
     const examples =
       id.length > 0 ? (await this.lookups.statistics.search({ id }, { limit: id.length })).jobs : [];
-    return ({ name, exampleId }) => examples.map(jobFacts).find((job) => job.id === exampleId) ?? { name };
+    for (const example of examples) jobs.set(example.id, jobFacts(example));
+    return ({ exampleId }) => jobs.get(exampleId) ?? {};
   }
 
   async #hideInJob(details: ReadAnswers['job']): Promise<ReadAnswers['job']> {

@@ -10,7 +10,9 @@ import type { ArchiveStore } from '../store/upkeep/archive-store.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
-import type { StatisticsStore } from '../store/operations/statistics-store.js';
+import type { DeadLetterMessage, StatisticsStore } from '../store/operations/statistics-store.js';
+import { countMessages } from '../store/rules/error-groups.js';
+import { mapInSlices } from '../support/timing/slices.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
 import type { StreamStore } from '../store/streams/stream-store.js';
@@ -178,10 +180,19 @@ function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Reader
   return {
     async deadLetter(tenant) {
       const summary = await statistics.deadLetter(tenant);
-      return cipher.read((reader) => ({
-        ...summary,
-        groups: summary.groups.map((group) => ({ ...group, error: reader.headline(group.error) })),
+      // Each job has its own encrypted message, so there can be thousands.
+      const stored = summary.groups.flatMap((group) => [group, ...group.messages]);
+      const decrypting = await mapInSlices(
+        stored,
+        async ({ error }) => [error, await cipher.read((reader) => reader.headline(error))] as const,
+      );
+      const plain = new Map(await Promise.all(decrypting));
+      const decrypted = <T extends DeadLetterMessage>(one: T): T => ({ ...one, error: plain.get(one.error) });
+      const groups = summary.groups.map((group) => ({
+        ...decrypted(group),
+        messages: countMessages(group.messages.map(decrypted)),
       }));
+      return { ...summary, groups };
     },
     async search(query, page) {
       const found = await statistics.search(query, page);

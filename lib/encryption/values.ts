@@ -12,7 +12,7 @@
 import { createHmac } from 'node:crypto';
 import { ratchetError } from '../errors/catalogue.js';
 import { isDecryptionFailure } from '../errors/encryption-error.js';
-import { ERROR_GROUP } from '../jobs/rules/error-group.js';
+import { groupedPartsOf } from '../jobs/rules/error-group.js';
 import { jsonStartOf, resultGapsOf } from '../jobs/values/gaps.js';
 import { EXTRAS_KEY, extrasOf, type JobExtras, withMoreExtras } from '../jobs/values/job-extras.js';
 import { defined } from '../support/collections/defined.js';
@@ -53,7 +53,6 @@ const [HAS_REST, IS_WHOLE] = ['+', '.'];
 /** A store puts this text in front of the error of a failed compensation. */
 const STORE_PREFIX = /^(?:undo failed: )*/;
 const ERROR_START = /^\[encrypted [a-z]+\] (?=ratchet\.enc1\.)/;
-const VARYING = new RegExp(ERROR_GROUP.varying, 'g');
 
 export class ValueWriter {
   /** Jobs of one call often share their metadata, and stores insert such jobs faster if the stored text is equal too. */
@@ -136,9 +135,11 @@ function needsEscape(text: string): boolean {
 
 /** Returns a keyed hash of the error's group. It has only letters, because the stores ignore words with digits. */
 function groupHashOf({ groupSecret }: DataKey, error: string): string {
-  const line = error.slice(0, ERROR_GROUP.readLength).split('\n', 1).join();
-  const compared = line.replace(VARYING, '#').slice(0, ERROR_GROUP.comparedLength);
-  const hash = createHmac('sha256', groupSecret).update(compared).digest().subarray(0, HASH_LETTERS);
+  const { text, codes } = groupedPartsOf(error);
+  const hash = createHmac('sha256', groupSecret)
+    .update(text + codes)
+    .digest()
+    .subarray(0, HASH_LETTERS);
   return String.fromCharCode(...hash.map((byte) => 'a'.charCodeAt(0) + (byte % 26)));
 }
 

@@ -190,6 +190,7 @@ export { standaloneContext } from './standalone-context.js';
 export {
   type BacklogView,
   type DeadLetterGroup,
+  type DeadLetterMessage,
   type DeadLetterSummary,
   type JobCount,
   type LaneTally,

@@ -4,6 +4,7 @@ import { type Answer, useAnswer } from '../api.js';
 import { count, counted, headline } from '../format.js';
 import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
+import { Messages } from '../parts/messages.js';
 import { Hidden, Name, Time } from '../parts/values.js';
 import { linkTo, literal } from '../route.js';
 
@@ -39,7 +40,7 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
           {
             title: 'Error',
             kind: 'main',
-            cell: ({ name, error, errorGroup, exampleId }) => (
+            cell: ({ name, error, errorGroup, exampleId, messages, count: jobs }) => (
               <>
                 <a href={linkTo('jobs', { status: 'failed', errorGroup })}>
                   {error === HIDDEN ? (
@@ -54,6 +55,7 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
                     example job
                   </a>
                 </small>
+                <Messages messages={messages} total={jobs} />
               </>
             ),
           },

@@ -23,6 +23,7 @@ import {
   type DeadLetterSummary,
   type JobCount,
   type ListedPayload,
+  MAX_SHOWN_MESSAGES,
   type SeriesPoint,
   type StatisticsStore,
   TALLY_SLOTS,
@@ -159,8 +160,8 @@ export class RatchetStatistics {
   async deadLetter(): Promise<DeadLetterSummary> {
     const store = this.#callersStore();
     // The summaries of many tenants would push the other results out of the cache.
-    if (store !== this.#store) return await store.deadLetter();
-    return await this.#cache.get('dead letter', () => store.deadLetter());
+    if (store !== this.#store) return await readDeadLetter(store);
+    return await this.#cache.get('dead letter', () => readDeadLetter(store));
   }
 
   /**
@@ -214,6 +215,15 @@ export class RatchetStatistics {
   #withKeysOfTenants(query: JobQuery): JobQuery {
     return this.#tenants ? inAnyScope(query) : query;
   }
+}
+
+async function readDeadLetter(store: StatisticsStore): Promise<DeadLetterSummary> {
+  const summary = await store.deadLetter();
+  const groups = summary.groups.map((group) => ({
+    ...group,
+    messages: group.messages.slice(0, MAX_SHOWN_MESSAGES),
+  }));
+  return { ...summary, groups };
 }
 
 /**

@@ -8,6 +8,8 @@ import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { causeText, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { readFilterText } from '../../admin/operator/filter-text.js';
+import { othersText } from '../../admin/operator/message-words.js';
+import type { DeadLetterGroup, DeadLetterMessage } from '../../store/operations/statistics-store.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { streamSummary } from '../../admin/operator/stream-words.js';
@@ -22,7 +24,7 @@ import type { CommandResult, CommandContext, Command, List } from '../command.js
 import { lookupOf } from '../lookups.js';
 import type { App } from '../session.js';
 import { timelineLines, waitsText } from '../step-text.js';
-import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
+import { aligned, facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 /** The command `jobs` stops searching for more matching jobs after this time. */
 const MAX_SEARCH_MS = 10_000;
@@ -98,21 +100,35 @@ async function listErrors({
     json: dead,
     counts: { failed: dead.total },
     isEstimated: dead.estimated,
-    lines: paragraphs(
-      table(dead.groups, {
-        group: (group) => group.errorGroup,
-        jobs: (group) => group.count,
-        name: (group) => group.name,
-        'last failed': (group) => group.lastAt,
-        'example job': (group) => group.exampleId,
-        error: (group) => headline(group.error),
-      }),
-      [deadLetterLine(dead)],
-    ),
+    lines: paragraphs(groupTable(dead.groups), [deadLetterLine(dead)]),
     hints: largest && [
       `To redrive the jobs of the first group, run: ${session.suggestFor(instanceGroup, 'redrive', '--error-group', largest.errorGroup)}`,
     ],
   };
+}
+
+/** The messages of a group are listed below its row. */
+function groupTable(groups: readonly DeadLetterGroup[]): string[] {
+  const [heading, ...rows] = table(groups, {
+    group: (group) => group.errorGroup,
+    jobs: (group) => group.count,
+    name: (group) => group.name,
+    'last failed': (group) => group.lastAt,
+    'example job': (group) => group.exampleId,
+    error: (group) => headline(group.error),
+  });
+  const below = groups.map(({ messages, count }) => messageLines(messages, count).map((line) => `  ${line}`));
+  return heading === undefined
+    ? []
+    : [heading, ...rows.flatMap((row, index) => [row, ...(below[index] ?? [])])];
+}
+
+/** Lists the messages of `total` jobs. Returns no lines if the jobs have only one message. */
+export function messageLines(messages: readonly DeadLetterMessage[] = [], total = 0): string[] {
+  if (messages.length < 2) return [];
+  const others = othersText(messages, total);
+  // A message is not cut to the length of a cell, because the messages of a group often differ only at their ends.
+  return [...aligned(messages.map(({ count, error }) => [`${count} ×`, error])), ...(others ? [others] : [])];
 }
 
 export const explain: Command = {

@@ -16,6 +16,8 @@ export const TALLY_SLOTS = 200;
 export const BACKLOG_SAMPLE_MS = 30_000;
 /** The maximum number of error groups in the summary of the dead letter. */
 export const MAX_ERROR_GROUPS = 100;
+/** The number of an error group's messages that users see. */
+export const MAX_SHOWN_MESSAGES = 3;
 /** The number of failed jobs that are read for the summary of one tenant. */
 export const MAX_TENANT_FAILURES = 10_000;
 
@@ -34,7 +36,10 @@ export abstract class StatisticsStore {
    * last point is the current interval.
    */
   abstract series(request: SeriesRequest): Promise<readonly SeriesPoint[]>;
-  /** Summarizes the failed jobs, grouped by name and error. With a tenant, only its newest `MAX_TENANT_FAILURES` count. */
+  /**
+   * Summarizes the failed jobs, grouped by name and error. With a tenant, only its newest `MAX_TENANT_FAILURES` count.
+   * A group must list all `messages` that were read, because equal messages look different while they are encrypted.
+   */
   abstract deadLetter(tenant?: string): Promise<DeadLetterSummary>;
   /** Returns one page of matching jobs. The search may stop before the page is full, to keep its work bounded. */
   abstract search(query: JobQuery, page: PageRequest): Promise<SearchedJobs>;
@@ -149,7 +154,17 @@ export interface SeriesPoint {
   readonly backlog?: number | undefined;
 }
 
-/** A group of failed jobs that have the same name, and whose errors differ only in ids and numbers. */
+/** One of the messages in an error group. */
+export interface DeadLetterMessage {
+  /** The first line of the error. */
+  readonly error: string;
+  /** The number of jobs with exactly this line. */
+  readonly count: number;
+  /** The newest of those jobs. */
+  readonly exampleId: string;
+}
+
+/** A group of failed jobs that have the same name, and whose errors differ only in ids and numbers other than status and error codes. */
 export interface DeadLetterGroup {
   readonly name: string;
   /** The group's id. Pass it as the filter `errorGroup` to select these jobs. */
@@ -160,6 +175,8 @@ export interface DeadLetterGroup {
   readonly count: number;
   readonly firstAt: Date;
   readonly lastAt: Date;
+  /** The group's three most frequent messages, most frequent first. */
+  readonly messages: readonly DeadLetterMessage[];
 }
 
 export interface DeadLetterSummary {

@@ -7,18 +7,16 @@ import { tenantOf, withTenant } from '../../jobs/values/job-extras.js';
 import { type JobQuery, ofTenant, type PageRequest } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { DeclaredLimit } from '../../store/limits/limit-store.js';
-import { errorGroupOf, headlineOf } from '../../store/rules/error-groups.js';
+import { errorGroupOf, headlineOf, summaryOf } from '../../store/rules/error-groups.js';
 import { isAtWait } from '../../store/rules/job-state.js';
 import { seriesPointOf, sumOfCounters } from '../../store/rules/tallies.js';
 import {
   BACKLOG_SAMPLE_MS,
   type BacklogView,
-  type DeadLetterGroup,
   type DeadLetterSummary,
   type JobCount,
   type LaneTally,
   type ListedPayload,
-  MAX_ERROR_GROUPS,
   type SearchedJobs,
   type SeriesPoint,
   type SeriesRequest,
@@ -65,22 +63,17 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
 
   override deadLetter(tenant?: string): Promise<DeadLetterSummary> {
     return this.session.run((now) => {
-      const groups = new Map<string, DeadLetterGroup>();
-      const query = ofTenant(tenant, { statuses: ['failed'] });
-      for (const { id, job, state } of matchingJobs(this.session.data.jobs, query, now)) {
-        const errorGroup = errorGroupOf(job.name, state.error);
-        const endedMs = Number(state.endedAt);
-        const known = groups.get(errorGroup);
-        groups.set(errorGroup, {
-          ...(known ?? { name: job.name, errorGroup, error: headlineOf(state.error), exampleId: id }),
-          count: (known?.count ?? 0) + 1,
-          firstAt: new Date(Math.min(endedMs, known?.firstAt.getTime() ?? endedMs)),
-          lastAt: new Date(Math.max(endedMs, known?.lastAt.getTime() ?? endedMs)),
-        });
-      }
-      const all = [...groups.values()].sort((one, other) => other.count - one.count);
-      const total = all.reduce((sum, { count }) => sum + count, 0);
-      return { total, estimated: false, groups: all.slice(0, MAX_ERROR_GROUPS) };
+      const jobs = matchingJobs(this.session.data.jobs, ofTenant(tenant, { statuses: ['failed'] }), now);
+      const failures = Array.from(jobs, ({ id, job: { name }, state: { error, endedAt = now } }) => ({
+        name,
+        errorGroup: errorGroupOf(name, error),
+        error: headlineOf(error),
+        exampleId: id,
+        count: 1,
+        firstAt: new Date(endedAt),
+        lastAt: new Date(endedAt),
+      }));
+      return summaryOf(failures, false);
     });
   }
 

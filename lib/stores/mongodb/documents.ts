@@ -55,7 +55,7 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly mergedAt?: Date | undefined;
   /** The `debounceNo` at the job's pause or at `mergedAt`. The two numbers differ once an older release has merged a call. */
   readonly checkedNo?: number | undefined;
-  /** The error group of a failed job. */
+  /** The error group of a failed job, without the codes in its error. See jobs/error-group.ts. */
   readonly errorGroup?: string | undefined;
   /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */
   readonly notice?:

@@ -9,7 +9,7 @@ import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/definition/recurren
 import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
 import { debounceKeyIn, heldDebounceKeys, mergeGroup, type NewJob } from '../../../store/jobs/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
-import { errorGroupOf } from '../../../store/rules/error-groups.js';
+import { textGroupOf } from '../../../store/rules/error-groups.js';
 import {
   type EnqueuedJob,
   isLive,
@@ -184,7 +184,7 @@ export function updateOf(
   // The execution that has ended a job is kept as long as the job, unless the job is redriven.
   if (isLive(state) && (isStored || (job.endedAt && job.closedCount)))
     after['closedSince'] = job.closedSince ?? execution?.endedAt ?? job.endedAt;
-  after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
+  after['errorGroup'] = state.status === 'failed' ? textGroupOf(job.name, state.error) : undefined;
   if (job.limits ?? state.limits)
     Object.assign(after, limitFields(job, state, newRevision()), debounceFields(job, state));
   if (job.debounceKey !== undefined)

@@ -14,6 +14,7 @@ import {
 } from '../../../jobs/job-status.js';
 import { type JobQuery, narrowedTo, type TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
+import { inErrorGroups } from './error-group.js';
 import { withSupersededKeys } from '../../../jobs/rules/superseded-keys.js';
 import { scopedKey, SCOPE_PREFIX } from '../../../jobs/rules/tenants.js';
 
@@ -49,7 +50,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     byTags.length > 0 && { $or: byTags },
     parentId !== undefined && { parentId: parentId.toLowerCase() },
     batchId !== undefined && idsOfBatch(batchId),
-    errorGroups && { status: 'failed', errorGroup: { $in: lowerCase(errorGroups) } },
+    errorGroups && inErrorGroups(lowerCase(errorGroups)),
     limit !== undefined && { 'limits.turns': { $elemMatch: { limit, ...byKey } } },
     within('createdAt', created),
     within('scheduledAt', scheduled),

@@ -4,15 +4,14 @@
  */
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import {
-  type DeadLetterGroup,
   type DeadLetterSummary,
   type JobCount,
-  MAX_ERROR_GROUPS,
   MAX_TENANT_FAILURES,
 } from '../../../store/operations/statistics-store.js';
-import { headlineOf } from '../../../store/rules/error-groups.js';
+import { type Failures, HEADLINE_LENGTH, headlineOf, summaryOf } from '../../../store/rules/error-groups.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
+import { errorLine, GROUP_ID } from '../jobs/error-group.js';
 import { allOf, type JobFilter } from '../jobs/job-filter.js';
 import { isSmallTenant, overRanges, rangesOf } from '../jobs/scan-jobs.js';
 
@@ -55,9 +54,9 @@ export async function readJobNames(database: Database, limit: number): Promise<s
   return names.map(({ _id }) => _id);
 }
 
-/** One error group can be listed several times, once for each part of the dead letter that was read. */
+/** One message can be listed several times, once for each part of the dead letter that was read. */
 interface ReadGroups {
-  readonly parts: readonly Omit<DeadLetterGroup, 'error'>[];
+  readonly parts: readonly Failures[];
   readonly estimated: boolean;
 }
 
@@ -90,29 +89,7 @@ export async function summarizeDeadLetter(database: Database, tenant?: string): 
   const { parts, estimated } = await (tenant === undefined
     ? groupsOfAll(database)
     : groupsOfTenant(database, tenant));
-  const groups = new Map<string, Omit<DeadLetterGroup, 'error'>>();
-  for (const group of parts) {
-    const known = groups.get(group.errorGroup);
-    groups.set(group.errorGroup, {
-      ...(known ?? group),
-      count: group.count + (known?.count ?? 0),
-      firstAt: known && known.firstAt < group.firstAt ? known.firstAt : group.firstAt,
-      lastAt: known && known.lastAt > group.lastAt ? known.lastAt : group.lastAt,
-    });
-  }
-  const all = [...groups.values()].sort(
-    (one, other) => other.count - one.count || (one.exampleId < other.exampleId ? 1 : -1),
-  );
-  const largest = all.slice(0, MAX_ERROR_GROUPS);
-  const examples = await database.jobs
-    .find({ _id: { $in: largest.map(({ exampleId }) => exampleId) } }, { projection: { error: 1 } })
-    .toArray();
-  const errors = new Map(examples.map(({ _id, error }) => [_id, headlineOf(error)]));
-  return {
-    total: all.reduce((sum, { count }) => sum + count, 0),
-    estimated,
-    groups: largest.map((group) => ({ ...group, error: errors.get(group.exampleId) ?? '' })),
-  };
+  return summaryOf(parts, estimated);
 }
 
 /** Reads some fields of randomly chosen jobs. Each job stands for `weight` jobs of the collection. */
@@ -157,22 +134,28 @@ export async function sampleOf(database: Database, ranges: readonly JobFilter[])
   return { ids, weight: chosen.length > 0 ? size / Math.max(1, ids.length) : 1 };
 }
 
-function groupsOf(
+/** Jobs with the same error line are grouped first, so that the id of the group is computed only once for each line. */
+async function groupsOf(
   database: Database,
   filter: JobFilter,
   hint: string,
   weight: number,
-): Promise<Omit<DeadLetterGroup, 'error'>[]> {
+): Promise<Failures[]> {
   const $group = {
-    _id: '$errorGroup',
+    _id: { errorGroup: '$errorGroup', error: errorLine(HEADLINE_LENGTH) },
     name: { $first: '$name' },
     exampleId: { $max: '$_id' },
     count: { $sum: weight },
     firstAt: { $min: '$endedAt' },
     lastAt: { $max: '$endedAt' },
   };
-  const named = [{ $set: { errorGroup: '$_id', count: { $round: '$count' } } }, { $unset: '_id' }];
-  return database.jobs
-    .aggregate<DeadLetterGroup>([{ $match: filter }, { $group }, ...named], { hint, batchSize: EXACT_JOBS })
+  const named = [
+    { $set: { errorGroup: '$_id.errorGroup', error: '$_id.error' } },
+    { $set: { errorGroup: GROUP_ID } },
+    { $unset: '_id' },
+  ];
+  const lines = await database.jobs
+    .aggregate<Failures>([{ $match: filter }, { $group }, ...named], { hint, batchSize: EXACT_JOBS })
     .toArray();
+  return lines.map((line) => ({ ...line, error: headlineOf(line.error) }));
 }

@@ -17,7 +17,7 @@ import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes, type Row, type SetUp } from '../sql/statements.js';
 import { withoutMark } from '../sql/version-marks.js';
 import { decodeJob } from './by-id.js';
-import { errorGroup, groupedLine, headline } from './error-text.js';
+import { groupedLine, headline, isInErrorGroups } from './error-text.js';
 import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 import { WAITING, SUSPECT, PENDING, UNDO } from '../sql/job-codes.js';
@@ -156,7 +156,7 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   }
   if (table === 'dead' && query.errorGroups) {
     conditions.push(
-      `${errorGroup('d.name', groupedLine('d.error'))} = any (${parameters.add(query.errorGroups, 'text[]')})`,
+      isInErrorGroups('d.name', groupedLine('d.error'), parameters.add(query.errorGroups, 'text[]')),
     );
   }
   if (query.limit !== undefined) {

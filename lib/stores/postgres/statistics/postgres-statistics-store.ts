@@ -18,6 +18,7 @@ import {
   StatisticsStore,
   type TallyStore,
 } from '../../../store/operations/statistics-store.js';
+import { type Failures, summaryOf } from '../../../store/rules/error-groups.js';
 import { timeLimitSql } from '../connections/driver.js';
 import { type PostgresSession, retryStalePlan, type RunQuery } from '../session.js';
 import { payloadInOrder } from '../key-order/stored-orders.js';
@@ -103,7 +104,11 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
     const [row] = await (tenant === undefined
       ? this.#read(selectDeadLetter, [])
       : this.#read(selectDeadLetterOfTenant, [tenant]));
-    return JSON.parse(row?.['row'] as string, reviveTimes) as DeadLetterSummary;
+    const read = JSON.parse(row?.['row'] as string, reviveTimes) as {
+      failures: Failures[];
+      estimated: boolean;
+    };
+    return summaryOf(read.failures, read.estimated);
   }
 
   override search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {

@@ -109,6 +109,23 @@ export function describeStatistics({ it, expect }: Cases): void {
     expect([await scene.isIn(firstAt, -HOUR_MS), await scene.isIn(lastAt, 0)]).toEqual([true, true]);
   });
 
+  it('deadLetter keeps status codes apart, and counts the messages of each group', async (scene) => {
+    const first = await scene.failOne('Error: order 1 got HTTP 503');
+    await scene.failOne('Error: order 2 got HTTP 503');
+    const last = await scene.failOne('Error: order 2 got HTTP 503\n    at somewhere');
+    const other = await scene.failOne('Error: order 2 got HTTP 404');
+    const { groups } = await scene.statistics.deadLetter();
+    expect(groups.map(({ messages }) => messages)).toEqual([
+      [
+        { error: 'Error: order 2 got HTTP 503', count: 2, exampleId: last.id },
+        { error: 'Error: order 1 got HTTP 503', count: 1, exampleId: first.id },
+      ],
+      [{ error: 'Error: order 2 got HTTP 404', count: 1, exampleId: other.id }],
+    ]);
+    const errorGroups = [required(groups[1], 'a group').errorGroup];
+    expect(idsOf((await scene.jobs.find({ errorGroups }, { limit: 10 })).jobs)).toEqual([other.id]);
+  });
+
   it('deadLetter with a tenant summarizes only the failed jobs of that tenant', async (scene) => {
     const own = await scene.failOne('no order 1', extras({ tenant: 'a' }));
     await scene.failOne('no order 2', extras({ tenant: 'ab' }));
