@@ -119,7 +119,7 @@ export class DashboardHandler {
       };
     const { action, actor } = permit;
     return route === 'preview'
-      ? this.#bounded(() => this.#api.preview(action))
+      ? this.#bounded(async () => this.#hiddenValues(call).hideInPreview(await this.#api.preview(action)))
       : this.#api.act(action, actor);
   }
 

@@ -1,11 +1,16 @@
 /**
  * Hides payloads, results, errors, logs and the app's other values from a user whom the guard refuses `reveal`.
- * `DashboardHandler` passes the answer of each GET route through this file, after the caches. Cached answers are shared between users,
+ * `DashboardHandler` passes the answer of each GET route and each preview through this file, after the caches. Cached answers are shared between users,
  * so an answer is copied and never changed in place.
  */
+import type { ActionOutcome } from '../admin/operator/action.js';
 import { type Redacted, USER_DATA_KEYS, WITHOUT_VALUES } from '../admin/operator/redaction.js';
 import type { Statement } from '../store/findings/quotes.js';
-import type { DeadLetterGroup, DeadLetterMessage, DeadLetterSummary } from '../store/operations/statistics-store.js';
+import type {
+  DeadLetterGroup,
+  DeadLetterMessage,
+  DeadLetterSummary,
+} from '../store/operations/statistics-store.js';
 import { defined } from '../support/collections/defined.js';
 import { isDate, isPlainObject } from '../support/input/reader.js';
 import type { Api, ReadAnswers } from './api.js';
@@ -45,7 +50,9 @@ export class HiddenValues {
     findings: async (findings) => {
       const hidden = findings.map(hideInStatement);
       // The guard is only asked if there is something to hide.
-      return JSON.stringify(hidden) === JSON.stringify(findings) || (await this.maySeeAll()) ? findings : hidden;
+      return JSON.stringify(hidden) === JSON.stringify(findings) || (await this.maySeeAll())
+        ? findings
+        : hidden;
     },
     actions: 'has no values',
     batch: 'has no values',
@@ -78,6 +85,12 @@ export class HiddenValues {
     return typeof hide === 'function' ? await hide(answer) : answer;
   }
 
+  async hideInPreview(preview: ActionOutcome): Promise<ActionOutcome> {
+    const { messages } = preview;
+    if (!messages) return preview;
+    return { ...preview, messages: await this.#hideInEach(messages, await this.#examplesOf(messages)) };
+  }
+
   /** True if the user may see text that belongs to no job, such as a database error. That text can quote any job. */
   async maySeeAll(): Promise<boolean> {
     return (await this.#maySee(undefined)) && (await this.#maySee({}));
@@ -96,7 +109,10 @@ export class HiddenValues {
 
   async #hideInDeadLetter(summary: DeadLetterSummary): Promise<DeadLetterSummary> {
     const jobOf = await this.#examplesOf(
-      summary.groups.flatMap((group) => [group, ...group.messages.map((one) => ({ ...one, name: group.name }))]),
+      summary.groups.flatMap((group) => [
+        group,
+        ...group.messages.map((one) => ({ ...one, name: group.name })),
+      ]),
     );
     const groups: DeadLetterGroup[] = [];
     for (const group of summary.groups) {
@@ -109,8 +125,12 @@ export class HiddenValues {
   }
 
   /** A message is the error of its example job. The examples are loaded only if the guard needs more than a name. */
-  async #examplesOf(messages: readonly (DeadLetterMessage & { readonly name?: string })[]): Promise<(message: DeadLetterMessage) => KnownJob> {
-    const jobs = new Map<string, KnownJob>(messages.map(({ exampleId, name }) => [exampleId, defined({ name })]));
+  async #examplesOf(
+    messages: readonly (DeadLetterMessage & { readonly name?: string })[],
+  ): Promise<(message: DeadLetterMessage) => KnownJob> {
+    const jobs = new Map<string, KnownJob>(
+      messages.map(({ exampleId, name }) => [exampleId, defined({ name })]),
+    );
     const id: string[] = [];
     for (const [exampleId, job] of jobs) {
       if ((await this.#inquiry.decide({ job })).is === 'undecided') id.push(exampleId);
@@ -150,5 +170,5 @@ function hideFields<T>(record: T): T {
 }
 
 function hideInStatement<T extends Statement>(statement: Redacted<T>): T {
-  return hideFields({ ...statement, sentence: statement[WITHOUT_VALUES] ?? HIDDEN });
+  return hideFields({ ...statement, sentence: statement[WITHOUT_VALUES]?.(HIDDEN) ?? HIDDEN });
 }

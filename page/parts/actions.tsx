@@ -21,6 +21,7 @@ import { inLocalTime } from '../local-time.js';
 import { filled, instance, type Query, queryText, route } from '../route.js';
 import { Shared, useShared } from '../shared.js';
 import { Icon } from './icon.js';
+import { Messages } from './messages.js';
 
 /** An action in the form that is sent to the server, with its filter values and numbers as strings. */
 type ActionRequest =
@@ -270,6 +271,7 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
         {(preview && inLocalTime(preview.sentence)) ??
           (isBlank ? 'Enter a value to see a preview.' : 'Loading the preview…')}
       </p>
+      <Messages messages={preview?.messages} total={preview?.matched} />
       {warning && !preview?.isRefused && <p class="red toned">{warning}</p>}
       <div class="row">
         <button onClick={() => dialog.current?.close()}>

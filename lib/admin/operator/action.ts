@@ -12,6 +12,7 @@ import type { Overlap } from '../../jobs/definition/recurrence.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
+import type { DeadLetterMessage } from '../../store/operations/statistics-store.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import { readFilterText, readPriority, timeAt } from './filter-text.js';
 import { type ForkAction, parseForkAction } from './fork-action.js';
@@ -84,6 +85,8 @@ export interface ActionOutcome extends WorkflowCounts {
   readonly asOf?: string;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
+  /** The most frequent messages of the matching jobs. Only set in the preview of an action on an error group. */
+  readonly messages?: readonly DeadLetterMessage[];
   /** The job that a trigger or a fork has created. */
   readonly jobId?: string;
 }

@@ -54,6 +54,7 @@ import {
 import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
 import type { TenantRemoval, TenantRemover } from '../../client/tenants/tenant-remover.js';
 import { tenantField, type TenantId, tenantText } from '../../jobs/rules/tenants.js';
+import { withMessages } from './preview-messages.js';
 import { type Redacted, Redaction } from './redaction.js';
 import { type StreamTail, streamTailOf } from './stream-tail.js';
 import { type Timeline, timelineOf } from './timeline.js';
@@ -138,8 +139,9 @@ export class Operator {
    * Describes what an action would do, without changing anything. A large number of jobs is estimated, unless `exact`
    * is set.
    */
-  preview(action: Action, { exact = false } = {}): Promise<ActionOutcome> {
-    return previewAction(this.#parts, action, exact);
+  async preview(action: Action, { exact = false } = {}): Promise<ActionOutcome> {
+    const preview = await previewAction(this.#parts, action, exact);
+    return withMessages(preview, action, this.#parts.statistics, this.#redaction);
   }
 
   /** True if the action is a signal for which a job is waiting now. */
@@ -357,7 +359,8 @@ export class Operator {
 
   async #redactFinding(finding: Finding): Promise<Redacted<Finding>> {
     const { fault, schedule: id } = finding.data;
-    const schedule = fault !== undefined && typeof id === 'string' ? await this.#parts.recurring.get(id) : undefined;
+    const schedule =
+      fault !== undefined && typeof id === 'string' ? await this.#parts.recurring.get(id) : undefined;
     return this.#redaction.ofStatement(finding, schedule?.job.name);
   }
 

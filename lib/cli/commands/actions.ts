@@ -31,7 +31,7 @@ import { refusePadded } from '../padded-values.js';
 import type { App } from '../session.js';
 import { SYNTAX } from '../syntax.js';
 import { notFoundMessage, findLooseMatch, paragraphs, section } from '../text.js';
-import { jobTable, laneHints } from './jobs.js';
+import { jobTable, laneHints, messageLines } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
 
 type Target = 'lane' | 'node' | 'bucket' | 'schedule';
@@ -161,9 +161,12 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   return {
     json: { ...preview, preview: true },
     counts: { matched: preview.matched },
-    lines: paragraphs([preview.sentence], section('Newest matching jobs', jobTable(jobs)), [
-      'This is a preview, and nothing was changed. Add --yes to apply the action.',
-    ]),
+    lines: paragraphs(
+      [preview.sentence],
+      section('Messages', messageLines(preview.messages, preview.matched)),
+      section('Newest matching jobs', jobTable(jobs)),
+      ['This is a preview, and nothing was changed. Add --yes to apply the action.'],
+    ),
     hints,
     exit: 'unconfirmed',
   };

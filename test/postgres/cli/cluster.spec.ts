@@ -132,6 +132,17 @@ describe('the command line with a running node', () => {
     expect(await ended(app, id)).toMatchObject({ status: 'succeeded' });
   });
 
+  it("lists a group's messages with their counts, in jobs --errors and in a preview", async () => {
+    for (const no of [1, 1, 2, 3, 4]) await failed({ error: `no mailbox ${no}` });
+    const { out } = await ratchet('jobs --errors');
+    const messages =
+      /\n {2}2 × .*no mailbox 1\n {2}1 × .*no mailbox 4\n {2}1 × .*no mailbox 3\n {2}and 1 other\n/;
+    expect(out).toMatch(messages);
+    const [group] = /^[\da-f]{16}(?=.*no mailbox)/m.exec(out)!;
+    expect((await ratchet(`discard --error-group ${group}`)).out).toMatch(messages);
+    expect((await ratchet(`discard --error-group ${group} --yes`)).out).not.toContain('mailbox');
+  });
+
   it('aborts a running handler when its job is canceled', async () => {
     const { id } = await scheduler.enqueue(Send, { hangs: true });
     await until(() => seen.has(id));

@@ -448,7 +448,11 @@ describe('a guard that refuses to reveal values', () => {
     expect(marksIn(await sweep(admin)).join(' ')).toBe(all);
     expect((await support(`job?id=${ids[1]}`)).json).toMatchObject({
       job: { name: 'secret', payload: '[hidden]', error: '[hidden]' },
-      explanation: { sentence: expect.stringMatching(/^The job has failed 1 time \(\[hidden\]\) and is waiting for a retry\. It is due in [^()]+Z\.$/) },
+      explanation: {
+        sentence: expect.stringMatching(
+          /^The job has failed 1 time \(\[hidden\]\) and is waiting for a retry\. It is due in [^()]+Z\.$/,
+        ),
+      },
     });
 
     // A problem belongs to no job, so its query stays hidden from a user who may see only some jobs.
@@ -459,6 +463,39 @@ describe('a guard that refuses to reveal values', () => {
     allow(({ job }) => job?.name !== 'secret');
     for (const filter of [{ errorGroup: group!.errorGroup }, { parentId: ids[0] }])
       expect((await support('actions', { kind: 'discard', filter })).status).toBe(403);
+  });
+
+  it("shows each message of an error group only if the user may see that message's job, and logs none", async () => {
+    const Order = defineJob<number>('order', { maxRetries: 0 });
+    class Orders {
+      @Job(Order)
+      run(no: number): never {
+        throw new Error(`no order MARK-${no}`);
+      }
+    }
+    const redact = (value: unknown, { name }: { name?: string | undefined }) =>
+      name === 'order' && typeof value === 'string' ? value.replace('no order', 'no ***') : value;
+    const { scheduler, admin, support, allow } = await open({
+      providers: [Orders],
+      ratchet: { ...inMemory().ratchet, worker: true, redact },
+    });
+    for (const no of [1, 1, 2]) await scheduler.enqueue(Order, no, { tags: [`owner-${no}`] });
+    await until(async () => (await scheduler.count({ status: 'failed' })) === 3);
+    allow(({ reveal, job }) => !reveal || job?.tags.includes('owner-2'));
+    const messages = [
+      { error: '[hidden]', count: 2 },
+      { error: 'Error: no *** MARK-2', count: 1 },
+    ];
+    const { groups } = (await support('dead-letter')).json as { groups: { errorGroup: string }[] };
+    expect(groups).toMatchObject([{ messages }]);
+    const action = { kind: 'discard', filter: { errorGroup: groups[0]!.errorGroup } };
+    expect((await support('preview', action)).json).toMatchObject({ matched: 3, messages });
+    const narrowed = { ...action, filter: { ...action.filter, tag: 'owner-1' } };
+    expect((await admin('preview', narrowed)).json).toMatchObject({
+      messages: [{ error: 'Error: no *** MARK-1', count: 2 }],
+    });
+    await admin('actions', action);
+    expect((await admin('actions')).text).toMatch(/^(?!.*MARK).*Discarded 3 jobs/);
   });
 
   it('hides the message of a database error from a user of basicAuthGuard with reveal: false', async () => {
