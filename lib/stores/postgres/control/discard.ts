@@ -14,15 +14,7 @@ import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { eraseLeftovers } from '../history/leftovers.js';
 import { batchOf, discardedKey } from '../sql/derived-ids.js';
-import {
-  ALIASES,
-  conditionOn,
-  type JobTable,
-  keptFor,
-  Parameters,
-  tablesOf,
-  tableOf,
-} from '../query/find-jobs.js';
+import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
 import { ownTransaction, type PostgresSession, retryStalePlan } from '../session.js';
 import { idsTagged, type MakeStatement, parseRows, storeClock } from '../sql/statements.js';
 import { notedCancels } from '../steps/batches.js';
@@ -40,6 +32,8 @@ const ENDED_TABLES: readonly JobTable[] = ['history', 'dead'];
 
 /** The result of one transaction, for the jobs that were given to it. A job that no longer matches is not listed. */
 interface Round {
+  /** The jobs that match the query, whether or not they could be locked. */
+  readonly matched: readonly string[];
   /** The deleted jobs that match the query. This can include failure jobs from a later page. */
   readonly deleted: readonly string[];
   /** All deleted jobs, including the failure jobs that do not match the query. */
@@ -64,6 +58,7 @@ export async function discardStep(
 ): Promise<DiscardStep> {
   if (endedTablesOf(query).length === 0) return { matched: 0, deleted: 0, leftOut: 0, next: undefined };
   const { ids, next } = await findPage(session, query, cursor);
+  const matched = new Set(query.ids ? [] : ids);
   const deleted = new Set<string>();
   let needed: string[] = [];
   let left = ids;
@@ -73,6 +68,7 @@ export async function discardStep(
   try {
     while (left.length > 0) {
       const round = await deleteSome(session, query, left);
+      for (const id of round.matched) matched.add(id);
       for (const id of round.deleted) deleted.add(id);
       isLimited ||= round.isLimited;
       needed.push(...round.needed);
@@ -94,7 +90,7 @@ export async function discardStep(
     failure = { cause };
   }
   return {
-    matched: new Set([...ids, ...deleted]).size,
+    matched: matched.union(deleted).size,
     deleted: deleted.size,
     leftOut: needed.length,
     next,
@@ -103,20 +99,24 @@ export async function discardStep(
   };
 }
 
-/** Runs one transaction. It is repeated once if retention drops a partition at the same moment. */
+/**
+ * Runs one transaction. It is repeated once if retention drops a partition at the same moment. Its statements find their
+ * rows by id, so their plans are kept. A plan for given ids would weigh each id for each partition.
+ */
 function deleteSome(session: PostgresSession, query: JobQuery, ids: readonly string[]): Promise<Round> {
   return retryStalePlan(() =>
     ownTransaction(
       session,
       (inside) => new DiscardTransaction(session, inside, query).deleteSome(ids),
-      keptFor(query),
+      'plan',
     ),
   );
 }
 
 /**
  * Scans the history and the dead letter from the same id, and keeps the part that both scans have covered. So jobs
- * are handled in the order of their ids, and a failed parent comes before the jobs of its batches.
+ * are handled in the order of their ids, and a failed parent comes before the jobs of its batches. The ids of a query
+ * need no scan, because the transaction checks the query for each job.
  */
 async function findPage(
   session: PostgresSession,
@@ -124,13 +124,15 @@ async function findPage(
   cursor: ControlCursor | undefined,
 ): Promise<{ readonly ids: readonly string[]; readonly next: ControlCursor | undefined }> {
   const source = sourceOf(query, cursor?.after);
+  if ('ids' in source)
+    return { ids: source.ids, next: source.next ? { after: source.next, asOf: '' } : undefined };
   const parameters = new Parameters(session.offsetMs);
   const start = cursor
     ? parameters.add(cursor.asOf, 'timestamptz')
     : storeClock(parameters.add(session.offsetMs, 'float8'));
   const scans = endedTablesOf(query).map((table) => {
     // Jobs that end after the action has started are ignored, because otherwise the action might never finish.
-    const cutoff = query.ids ? '' : ` and ${ALIASES[table]}.ended_at <= (select as_of from clock)`;
+    const cutoff = ` and ${ALIASES[table]}.ended_at <= (select as_of from clock)`;
     const condition = conditionOn(table, query, parameters) + cutoff;
     const relation = tableOf(session.schema, table);
     const { matched, last } = matching(table, relation, query, source, condition, parameters);
@@ -141,10 +143,9 @@ async function findPage(
 with clock as materialized (select ${start} as as_of)
 select 'start' as tag, to_char(as_of at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"') as id from clock
 union all ${scans.join('\nunion all ')}`;
-  const rows = await session.indexed({ text }, parameters.values, keptFor(query));
+  const rows = await session.indexed({ text }, parameters.values);
   const [asOf = ''] = idsTagged(rows, 'start');
-  const [covered] = idsTagged(rows, 'last').filter(Boolean).sort();
-  const after = 'ids' in source ? source.next : covered;
+  const [after] = idsTagged(rows, 'last').filter(Boolean).sort();
   const isDone = after === undefined || (query.batchId && after > childId(query.batchId, MAX_BATCH_JOBS - 1));
   return {
     ids: idsTagged(rows, 'matched').filter((id) => after === undefined || id <= after),
@@ -180,8 +181,9 @@ class DiscardTransaction {
   /** Deletes the first of the jobs, as many as fit into one short transaction. */
   async deleteSome(given: readonly string[]): Promise<Round> {
     const { session, inside, query } = this;
-    const [fitting] = await session.app(selectLastFitting, [given], inside);
-    const last = fitting?.['id'] as string | null;
+    // The first job always fits.
+    const [fitting] = given.length > 1 ? await session.app(selectLastFitting, [given], inside) : [];
+    const last = (fitting?.['id'] ?? null) as string | null;
     const ids = given.filter((id) => last === null || id <= last);
     const { taken, skipped } = await this.#lock(ids, query);
     // The facts are read by a later statement than the locks, so that they include the job's latest failure.
@@ -198,6 +200,7 @@ class DiscardTransaction {
     const gone = [...complete.map(({ id }) => id), ...failureJobsOf(complete)];
     const [deletion] = gone.length > 0 ? await session.app(deleteJobs, [gone, session.offsetMs], inside) : [];
     return {
+      matched: [...taken, ...skipped],
       deleted: [...complete.map(({ id }) => id), ...matchingFailureJobs],
       gone,
       needed: jobs.filter(isNeeded).map(({ id }) => id),
