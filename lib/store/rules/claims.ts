@@ -88,7 +88,9 @@ export function afterClaim(job: JobState, bucket: BucketRef, begunAt: Date | und
 
 /** Builds the `ClaimedJob` that a worker receives. The result is a copy, and shares no object with the store. */
 export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): ClaimedJob {
-  return {
+  const { firstDueAt, limits } = state;
+  // A spread in the middle of this literal would make V8 add each later field slowly.
+  const claimed = {
     id: job.id,
     name: job.name,
     version: job.version + state.versionMark,
@@ -97,7 +99,6 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     claimSeq: String(state.claimSeq),
     payload: parsed(job.payload),
     scheduledAt: new Date(state.scheduledAt),
-    ...(state.firstDueAt && { firstDueAt: new Date(state.firstDueAt) }),
     cursor: state.scheduledAt.toISOString(),
     createdAt: new Date(job.createdAt),
     started: state.begunAt !== undefined,
@@ -105,18 +106,20 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     executions: state.executions + (state.begunAt ? 0 : 1),
     failures: state.failures,
     crashes: state.crashes,
-    ...shownAttributesOf(job),
     backoff: job.backoff && { ...job.backoff },
     timeoutMs: job.timeoutMs,
     idempotencyKey: job.idempotencyKey?.key,
     trace: job.trace,
     lastError: state.error,
     outageMs: state.outageSince && now.getTime() - state.outageSince.getTime(),
-    permits: state.limits?.turns.map((permit) => ({ ...permit })),
-    ...(state.limits?.carried && { carried: structuredClone(state.limits.carried) }),
+    permits: limits?.turns.map((permit) => ({ ...permit })),
     limitKey: job.limitKey,
-    ...(state.pausedAt && state.limits && { wasPaused: true }),
   };
+  return Object.assign(claimed, shownAttributesOf(job), {
+    ...(firstDueAt && { firstDueAt: new Date(firstDueAt) }),
+    ...(limits?.carried && { carried: structuredClone(limits.carried) }),
+    ...(state.pausedAt && limits && { wasPaused: true }),
+  });
 }
 
 export function shownAttributesOf(job: EnqueuedJob): ShownAttributes {
@@ -127,9 +130,8 @@ export function shownAttributesOf(job: EnqueuedJob): ShownAttributes {
 
 /** Returns deep copies of a job's plain attributes. */
 export function plainAttributesOf(job: PlainAttributes): PlainAttributes {
-  return parsed(
-    JSON.stringify(Object.fromEntries(PLAIN_ATTRIBUTES.map((name) => [name, job[name]]))),
-  ) as PlainAttributes;
+  const given = PLAIN_ATTRIBUTES.filter((name) => job[name] !== undefined);
+  return given.length > 0 ? structuredClone(Object.fromEntries(given.map((name) => [name, job[name]]))) : {};
 }
 
 /** Returns the id of the job's parent. For a job in a batch that has no parent job, this is the id of the batch. */
