@@ -56,6 +56,17 @@ export const BATCH_RULES: Rules = {
         yield problem(`${part.name} went on after a child had failed.`, job, ...children);
     }
   },
+
+  *'canceling a parent cancels the rest of its batch, even if the children have all slots'(facts) {
+    for (const { job, part, children, hasRedrivenChild } of batchesOf(facts)) {
+      const cancel = facts.requestsOn(job, 'cancel').find(({ outcome }) => outcome === 'yes');
+      if (!cancel || hasRedrivenChild || !facts.isCalm(cancel.toMs, cancel.toMs + STOP_MS)) continue;
+      const late = children.filter(
+        ({ endings: [first] }) => first?.status === 'succeeded' && first.atMs > cancel.toMs + STOP_MS,
+      );
+      if (late.length > 0) yield problem(`${part.name} went on after its parent was canceled.`, job, ...late);
+    }
+  },
 };
 
 function batchesOf(facts: Facts) {
