@@ -126,11 +126,11 @@ export function useAnswer<Route extends keyof Answers>(
   return state.path === path ? state : {};
 }
 
-/**
- * Returns the delay before the next poll, or `false` to stop. Polling stops after an error status below 429, because the
- * server would reject the same request again.
- */
+/** After an error status below 429, the server would reject the same request again. */
+export const isTemporary = ({ status }: Fault): boolean => status === 0 || status >= 429;
+
+/** Returns the delay before the next poll, or `false` to stop. */
 function waitAfter(fault: Fault | undefined, everyMs: number | false, tookMs: number): number | false {
-  if (fault) return (fault.status === 0 || fault.status >= 429) && RETRY_MS;
+  if (fault) return isTemporary(fault) && RETRY_MS;
   return everyMs && Math.max(everyMs, Math.min(tookMs * 100, MAX_POLL_INTERVAL_MS));
 }

@@ -201,10 +201,11 @@ export abstract class JobActions {
   }
 
   /**
-   * Changes the due time of jobs that have not ended and are not running. Paused jobs stay paused.
+   * Changes the due time of jobs that have not ended and are not running. Paused jobs stay paused. Making a job due
+   * that is due already does not change its position. A workflow's sleeps and waits never move, but its steps' retries do.
    *
-   * @returns For an id: true if the due time was changed, or false if the job is running, has ended or does not exist.
-   * For a filter: the same counts as {@link JobActions.cancel}.
+   * @returns For an id: true if the job is now due at that time, or false if the job is running, sleeps or waits at a step,
+   * has ended or does not exist. For a filter: the same counts as {@link JobActions.cancel}.
    * @throws The same errors as {@link JobActions.cancel}.
    *
    * @example

@@ -3,11 +3,11 @@
  * An action must never change a job that the guard would refuse, however the request selects its jobs. The database is
  * read only after the guard has accepted the user.
  */
-import { type Action, type BulkAction, jobActionOf } from '../admin/operator/action.js';
+import type { Action, BulkAction } from '../admin/operator/action.js';
+import { withActedStatuses } from '../admin/operator/seen-jobs.js';
 import { ratchetError } from '../errors/catalogue.js';
 import { showValue } from '../errors/wording.js';
 import { FAILURE_SUFFIX } from '../jobs/definition/define-job.js';
-import { statusesFor } from '../jobs/job-status.js';
 import { realTime } from '../support/timing/clock.js';
 import type { Api, Session } from './api.js';
 import type { DashboardAction, DashboardJob, Gate } from './guard.js';
@@ -21,7 +21,7 @@ import {
   scheduleFacts,
 } from './guard-inquiry.js';
 import { type Call, Refusal } from './http.js';
-import { WORDING } from '../admin/operator/perform-action.js';
+import { WORDING } from '../admin/operator/action-words.js';
 
 /** An action that the guard has allowed. Its filter may be narrower than the filter of the request. */
 export interface Permit {
@@ -181,15 +181,12 @@ export class ActionPermission {
    * can start to match before the action runs.
    */
   async #permitByJobs(action: BulkAction): Promise<Permit | undefined> {
-    const { kind, filter } = action;
+    const { filter } = action;
     const described = describe(action);
-    // A filter by limit cannot be combined with the statuses of the history.
-    const status =
-      kind === 'discard' && filter.limit !== undefined ? 'failed' : statusesFor(jobActionOf(kind));
     const ids: string[] = [];
     const names = new Set<string>();
     let actor: string | undefined;
-    for await (const found of this.lookups.scheduler.findAll({ status, ...filter })) {
+    for await (const found of this.lookups.scheduler.findAll(withActedStatuses(action))) {
       if (ids.push(found.id) > MAX_CHECKED_JOBS) {
         throw new Refusal(
           403,

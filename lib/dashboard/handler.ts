@@ -8,7 +8,7 @@ import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { inTime, realTime, wallClockMs } from '../support/timing/clock.js';
+import { inTime, realTime } from '../support/timing/clock.js';
 import { type Action, readAction } from '../admin/operator/action.js';
 import { ActionPermission } from './action-permission.js';
 import { type Api, createApi, type Providers, type ReadAnswers } from './api.js';
@@ -115,7 +115,7 @@ export class DashboardHandler {
       return {
         sentence: 'No job matches this filter.',
         matched: 0,
-        ...(route === 'actions' && { changed: 0 }),
+        ...(route === 'actions' ? { changed: 0 } : { seen: {} }),
       };
     const { action, actor } = permit;
     return route === 'preview'
@@ -186,9 +186,7 @@ async function readRequestedAction(call: Call, route: string): Promise<Action> {
       { allow: takesPost ? 'POST' : 'GET, HEAD' },
     );
   }
-  const body = await readJson(call);
-  // The end of a time range is exclusive, so add 1 ms to include jobs from the current millisecond.
-  return readAction(body, route === 'preview' ? new Date(wallClockMs() + 1) : undefined);
+  return readAction(await readJson(call));
 }
 
 function isRead({ raw: { method } }: Call): boolean {

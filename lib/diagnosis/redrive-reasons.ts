@@ -6,7 +6,7 @@ import { counted } from '../errors/wording.js';
 import { batchIdOf } from '../jobs/definition/batches.js';
 import { command } from '../store/findings/fixes.js';
 import { quoted } from '../store/findings/words.js';
-import { planRedrive } from '../store/rules/redrive-plan.js';
+import { childrenToRunAgain, planRedrive } from '../store/rules/redrive-plan.js';
 import { callValueOf } from '../store/steps/call-records.js';
 import {
   ChildRedrives,
@@ -67,6 +67,7 @@ async function describeRedrive(
     !workflow || batchIdOf(id) ? await store.countWorkflows('redrive', { ids: [id] }) : undefined;
   const whyFailsAgain = failsAgain && describeObstacle(id, failsAgain);
   const canceled = batches.reduce((sum, batch) => sum + batch.canceled, 0);
+  const again = childrenToRunAgain(workflow?.records ?? []);
   const sentences = [
     onceAgain.length > 0 &&
       `A redrive repeats work that has \`atMostOnce\`: ${listOf(onceAgain.map((work) => describeOnce(id, work)))}. ` +
@@ -81,6 +82,7 @@ async function describeRedrive(
       `The job then continues without ${counted(canceled, 'canceled child job')}.`,
     stopped && `The batch of step ${quoted(stopped.name)} was stopped, and will be enqueued again.`,
     restartsAt && `The workflow will start over from its first undone step, ${quoted(restartsAt.name)}.`,
+    again > 0 && `This runs ${counted(again, 'child job')} again, including those that have succeeded.`,
     !workflow && counts?.startOver && 'The workflow will start over from its first undone step.',
     onceKept.length > 0 &&
       `Because of \`atMostOnce\`, the job keeps the outcome of ${listOf(onceKept.map(({ name }) => `step ${quoted(name)}`))}, and does not run that work again.`,

@@ -133,7 +133,7 @@ export interface WorkflowCounts {
    * children. The count also includes the jobs in `superseded`. To run such a job anyway, use `redrive(id)`.
    *
    * In the result of `discard`: the number of matching jobs that were kept, because a batch, a parent job or a failure
-   * handler still needs them.
+   * handler still needs them. In the result of `reschedule`: the number of matching jobs that sleep or wait at a step.
    */
   readonly leftOut?: number;
   /**
@@ -177,7 +177,7 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
    * - `cancel` skips jobs whose steps are being undone.
    * - `redrive` skips the jobs counted in `leftOut`, and jobs whose business key is in use by a live job.
    * - `move` skips jobs that already have the lane and the priority.
-   * - `discard` skips the jobs counted in `leftOut`.
+   * - `discard` and `reschedule` skip the jobs counted in `leftOut`.
    */
   readonly changed: number;
   /** See {@link WorkflowCounts.superseded}. */

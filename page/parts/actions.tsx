@@ -4,7 +4,7 @@
  */
 import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { statusesFor } from '../../lib/jobs/job-status.js';
+import { type ListedJob, obstacleOf } from '../../lib/admin/operator/obstacles.js';
 import { JOB_PRIORITIES } from '../../lib/jobs/definition/priority.js';
 import type {
   Action,
@@ -16,7 +16,7 @@ import type {
 import type { LimitAction, LimitActionText } from '../../lib/admin/operator/limit-action.js';
 import type { SignalAction } from '../../lib/admin/operator/signal-action.js';
 import type { JobInfo } from '../../lib/client/job-info.js';
-import { type Fault, type Json, post, refresh } from '../api.js';
+import { type Fault, isTemporary, type Json, now, post, refresh } from '../api.js';
 import { inLocalTime } from '../local-time.js';
 import { filled, instance, type Query, queryText, route } from '../route.js';
 import { Shared, useShared } from '../shared.js';
@@ -29,8 +29,12 @@ type ActionRequest =
   | LimitActionText
   | ({ readonly kind: JobActionKind; readonly filter: Query } & Destination);
 
+type Sighting = Pick<ActionOutcome, 'seen' | 'asOf'>;
+
 export interface Question {
   readonly action: ActionRequest;
+  /** The jobs of the action as the user sees them. See `sightingOf`. */
+  readonly sighting?: Sighting | undefined;
   /**
    * Text that the dialog quotes to show what the action applies to, because an id alone means little to the user. An
    * example is the message of an error group.
@@ -101,25 +105,22 @@ const outcome = new Shared<{ sentence: string; failed?: boolean } | undefined>(u
 route.listeners.add(() => question.set(undefined));
 
 /** Returns the actions that apply to at least one of these jobs. */
-export function kindsFor(
-  jobs: readonly Pick<Json<JobInfo>, 'status' | 'pauseRequested' | 'undoing' | 'waitingFor'>[],
-): JobActionKind[] {
-  return (['redrive', 'run_now', 'move', 'pause', 'resume', 'cancel', 'discard'] as const).filter((kind) => {
-    const statuses: readonly string[] = statusesFor(kind === 'run_now' ? 'reschedule' : kind);
-    return jobs.some(
-      ({ status, pauseRequested, undoing, waitingFor }) =>
-        statuses.includes(status) &&
-        !(kind === 'cancel' && undoing) &&
-        // "Run now" does not help a job that is suspended, for example until a signal arrives. The job would run and be
-        // suspended again at the same point.
-        !(
-          kind === 'run_now' &&
-          waitingFor?.reason === 'step' &&
-          !waitingFor.waits.some(({ retry }) => retry)
-        ) &&
-        !(status === 'running' && kind === (pauseRequested ? 'pause' : 'resume')),
-    );
-  });
+export function kindsFor(jobs: readonly ListedJob[]): JobActionKind[] {
+  return (['redrive', 'run_now', 'move', 'pause', 'resume', 'cancel', 'discard'] as const).filter((kind) =>
+    jobs.some((job) => !obstacleOf({ kind }, job, now())),
+  );
+}
+
+/** Describes jobs as the page shows them, so that an action leaves out those that have changed since. */
+export function sightingOf(
+  kind: JobActionKind,
+  shown: readonly (ListedJob & Pick<Json<JobInfo>, 'id' | 'endedAt'>)[],
+): Sighting {
+  const jobs = shown.filter((job) => !obstacleOf({ kind }, job, now()));
+  const seen: Record<string, string[]> = {};
+  for (const { id, status } of jobs) (seen[status] ??= []).push(id);
+  const lastEndMs = Math.max(...jobs.map(({ endedAt }) => (endedAt ? Date.parse(endedAt) : 0)));
+  return { seen, ...(lastEndMs > 0 && { asOf: new Date(lastEndMs + 1).toISOString() }) };
 }
 
 /** A button that opens the confirmation dialog for an action. It is hidden from users who may never run that action. */
@@ -177,16 +178,18 @@ export function Confirmations() {
  * The confirmation dialog. The browser's modal `<dialog>` handles the keyboard: it focuses the first field or the "Go
  * back" button, traps the focus, closes on Escape, and then restores the focus.
  */
-function Confirmation({ action: wish, about, fields: given, onDone }: Question) {
+function Confirmation({ action: wish, sighting, about, fields: given, onDone }: Question) {
   // The advice of a finding already names the lane.
   const fields = given ?? (wish.kind === 'move' && !('toLane' in wish) ? MOVE_FIELDS : []);
   const dialog = useRef<HTMLDialogElement>(null);
   const [typed, setTyped] = useState<Query>({});
   const [previewed, setPreviewed] = useState<{
     of: Query;
-    answer: ActionOutcome & { isRefused?: boolean };
+    answer: ActionOutcome & { isRefused?: boolean; hasFailed?: boolean };
   }>();
   const [isBusy, setBusy] = useState(false);
+  const confirmButton = useRef<HTMLButtonElement>(null);
+  const isEnterPending = useRef(false);
   const action = { ...wish, ...filled(typed) };
   const isBlank = fields.some(({ isOptional }) => !isOptional) && queryText(typed) === '';
   // Ignore a preview of earlier input, so that the user can confirm only the action that the dialog describes.
@@ -196,11 +199,14 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
     if (isBlank) return undefined;
     let isOutdated = false;
     const ask = async (): Promise<void> => {
-      const answer = await post<ActionOutcome>('preview', action).catch((fault: unknown) => ({
-        sentence: (fault as Fault).message,
-        matched: 0,
-        isRefused: (fault as Fault).status === 403 || action.kind === 'fork',
-      }));
+      const answer = await post<ActionOutcome>('preview', { ...action, ...sighting }).catch(
+        (fault: unknown) => ({
+          sentence: (fault as Fault).message,
+          matched: 0,
+          isRefused: (fault as Fault).status === 403 || action.kind === 'fork',
+          hasFailed: isTemporary(fault as Fault),
+        }),
+      );
       if (!isOutdated) setPreviewed({ of: typed, answer });
     };
     const timer = fields.length > 0 ? setTimeout(() => void ask(), TYPING_MS) : void ask();
@@ -213,7 +219,11 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
   const confirm = async (): Promise<void> => {
     setBusy(true);
     try {
-      const done = await post<ActionOutcome>('actions', { ...action, asOf: preview?.asOf });
+      const done = await post<ActionOutcome>('actions', {
+        ...action,
+        asOf: preview?.asOf,
+        seen: preview?.seen,
+      });
       outcome.set(done);
       onDone?.(done);
     } catch (fault) {
@@ -226,6 +236,19 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
     dialog.current?.close();
     refresh();
   };
+  const mayConfirm = !!preview && (preview.matched !== 0 || !!preview.estimated) && !isBusy;
+  // Enter confirms only a preview that is shown. If the preview is still loading, the button gets the focus when it has loaded.
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== 'Enter' || event.isComposing || event.repeat) return;
+    event.preventDefault();
+    if (mayConfirm) void confirm();
+    else if (preview?.hasFailed) setTyped({ ...typed });
+    else isEnterPending.current = !isBlank;
+  };
+  useLayoutEffect(() => {
+    if (isEnterPending.current && mayConfirm) confirmButton.current?.focus();
+    if (preview) isEnterPending.current = false;
+  }, [preview]);
   const title = titleOf(action);
   const isOutdatedJob = !('filter' in action) && preview?.superseded;
   const warning = isOutdatedJob ? 'This runs an outdated payload.' : WARNINGS[action.kind];
@@ -259,6 +282,7 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
                   placeholder={hint}
                   autocomplete="off"
                   autocapitalize="off"
+                  onKeyDown={onKeyDown}
                   value={typed[name] ?? ''}
                   onInput={({ currentTarget }) => setTyped({ ...typed, [name]: currentTarget.value })}
                 />
@@ -267,7 +291,11 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
           ))}
         </div>
       )}
-      <p id="preview" class={preview?.isRefused ? 'notice red' : undefined} aria-live="polite">
+      <p
+        id="preview"
+        class={preview?.isRefused || preview?.hasFailed ? 'notice red' : undefined}
+        aria-live="polite"
+      >
         {(preview && inLocalTime(preview.sentence)) ??
           (isBlank ? 'Enter a value to see a preview.' : 'Loading the preview…')}
       </p>
@@ -277,9 +305,11 @@ function Confirmation({ action: wish, about, fields: given, onDone }: Question) 
         <button onClick={() => dialog.current?.close()}>
           {isBusy ? 'Continue in background' : 'Go back'}
         </button>
+        {preview?.hasFailed && <button onClick={() => setTyped({ ...typed })}>Retry preview</button>}
         <button
+          ref={confirmButton}
           class={warning ? 'solid danger' : 'solid'}
-          disabled={!preview || (preview.matched === 0 && !preview.estimated) || isBusy}
+          disabled={!mayConfirm}
           onClick={() => void confirm()}
         >
           {isBusy ? 'Working…' : title}

@@ -6,7 +6,7 @@ import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, count } from '../format.js';
 import { inLocalTime } from '../local-time.js';
-import { ActionButton, kindsFor, RefusedActions } from '../parts/actions.js';
+import { ActionButton, kindsFor, RefusedActions, sightingOf } from '../parts/actions.js';
 import { FixAdvice } from '../parts/fix-advice.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
@@ -83,7 +83,8 @@ function JobPage(story: Found) {
             <ActionButton
               key={kind}
               action={{ kind, id: job.id }}
-              onDone={kind === 'discard' ? () => location.replace(linkTo('jobs')) : undefined}
+              sighting={sightingOf(kind, [job])}
+              onDone={({ changed }) => kind === 'discard' && changed && location.replace(linkTo('jobs'))}
             />
           ))}
         </RefusedActions.Provider>

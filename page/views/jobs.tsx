@@ -9,7 +9,7 @@ import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, counted, escapeDirection, headline, matches, sum } from '../format.js';
 import { TIME_ZONE } from '../local-time.js';
-import { ActionButton, kindsFor, MayAct, verbOf } from '../parts/actions.js';
+import { ActionButton, kindsFor, MayAct, sightingOf, verbOf } from '../parts/actions.js';
 import { Card, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, Hidden, JobLink, Name, Tags, Time } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
@@ -182,6 +182,7 @@ function List({
             <ActionButton
               key={kind}
               action={{ kind, filter: target }}
+              sighting={held && sightingOf(kind, picked)}
               label={verbOf(kind, held ? 'selected' : 'all')}
               onDone={() => pick([])}
             />

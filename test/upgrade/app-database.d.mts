@@ -21,6 +21,8 @@ export interface AppDatabase {
   tablesWith(schema: string, text: string): Promise<string[]>;
   /** Returns all calls, oldest first. */
   calls(): Promise<Call[]>;
+  /** Makes a suspended job of the default schema due, so that it is replayed before its wait has ended. */
+  wake(id: string): Promise<unknown>;
   /** Moves the stored times of all idempotency keys back. */
   ageKeys(ms: number): Promise<unknown>;
   /** Returns the number of stored idempotency keys. */

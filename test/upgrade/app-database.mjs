@@ -54,6 +54,7 @@ async function openPostgres(url) {
     countKeys: async () => (await source.query('select from ratchet.idempotency_key')).length,
     migrations: async () =>
       (await source.query('select version from ratchet.migration order by 1')).map(({ version }) => version),
+    wake: (id) => source.query('update ratchet.job set scheduled_at = now() where id = $1', [id]),
     calls: () => source.query('select job, name, key, release from outside.call order by no'),
     close: () => source.destroy(),
   };
@@ -96,6 +97,11 @@ async function openMongoDb(url, mongoStore) {
     },
     countKeys: () => client.db().collection('ratchet.key').countDocuments(),
     migrations: () => client.db().collection('ratchet.migration').distinct('_id'),
+    wake: (_id) =>
+      client
+        .db()
+        .collection('ratchet.job')
+        .updateOne({ _id }, { $set: { scheduledAt: new Date() } }),
     calls: () => calls.find().sort({ _id: 1 }).project({ _id: 0 }).toArray(),
     close: () => client.close(),
   };

@@ -76,7 +76,7 @@ export function describeWorkflows(fixture: Fixture): void {
   it('a job whose sleep is not over still waits, and a cancel undoes its steps since ctx.commit()', async () => {
     const id = await idOf('long sleep');
     const { executions } = (await scheduler.get(id))!;
-    await scheduler.reschedule(id, { delay: 0 });
+    await database.wake(id);
     await until(async () => {
       const job = await scheduler.get(id);
       return job?.status === 'waiting' && job.executions > executions;

@@ -4,10 +4,10 @@
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
+import { isUuid } from '../../support/input/values.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/rules/job-rules.js';
-import type { JobAction } from '../../jobs/job-status.js';
-import type { JobPriority } from '../../jobs/definition/priority.js';
+import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
 import type { Overlap } from '../../jobs/definition/recurrence.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
@@ -17,9 +17,9 @@ import { wallClockMs } from '../../support/timing/clock.js';
 import { readFilterText, readPriority, timeAt } from './filter-text.js';
 import { type ForkAction, parseForkAction } from './fork-action.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, parseLimitAction } from './limit-action.js';
+import { type Destination, JOB_KINDS, type JobActionKind, jobActionOf } from './obstacles.js';
 import { type SignalAction, parseSignalAction } from './signal-action.js';
 
-const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now', 'move', 'discard'] as const;
 const MOVE_FIELDS = ['toLane', 'toPriority'];
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
 const ID_KINDS = [
@@ -32,28 +32,38 @@ const ID_KINDS = [
   'delete_schedule',
 ] as const;
 
-export type JobActionKind = (typeof JOB_KINDS)[number];
+export type { Destination, JobActionKind };
 
-/** Where the action `move` puts its jobs. At least one field is set, and no other action has these fields. */
-export interface Destination {
-  readonly toLane?: string | undefined;
-  readonly toPriority?: JobPriority | undefined;
+/** A preview lists the ids of at most this many jobs, which fit into the body of a request. */
+export const MAX_SEEN_JOBS = 1_000;
+const SEEN_KEYS = [...LIVE_STATUSES, ...TERMINAL_STATUSES, 'any', 'outdated'] as const;
+
+/**
+ * The ids of the jobs that an operator has seen, by the status that each job must still have. A job in `any` only has to
+ * match the action's filter. A job in `outdated` had changed before the preview, and is only counted.
+ */
+export type SeenJobs = Partial<Record<JobStatus | 'any' | 'outdated', readonly string[]>>;
+
+/** Says which jobs the operator has seen. A preview returns both fields. */
+export interface Sighting {
+  /**
+   * The action skips jobs that were enqueued after this time. A redrive or a discard skips jobs that ended after this
+   * time.
+   */
+  readonly asOf?: Date | undefined;
+  /** The action skips all other jobs. */
+  readonly seen?: SeenJobs | undefined;
 }
 
-export interface SingleJobAction extends Destination {
+export interface SingleJobAction extends Destination, Sighting {
   readonly kind: JobActionKind;
   readonly id: string;
 }
 
 /** An action on all jobs that match a filter. */
-export interface BulkAction extends Destination {
+export interface BulkAction extends Destination, Sighting {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
-  /**
-   * The action skips jobs that were enqueued after this time. A redrive or a discard skips jobs that ended after this
-   * time.
-   */
-  readonly asOf?: Date;
 }
 
 export type Action =
@@ -72,17 +82,17 @@ export type Actor = Pick<OperatorActedEvent, 'actor' | 'via'>;
 /** The result of an action, or of its preview. */
 export interface ActionOutcome extends WorkflowCounts {
   readonly sentence: string;
-  /** The number of jobs that match the filter. Only set for a bulk action. */
+  /** The number of jobs that match the filter. Only set for a bulk action, and for a preview that would change nothing. */
   readonly matched?: number;
   /** The number of `waiting` jobs that a filter for `pending` jobs leaves out. Absent if there are none. */
   readonly waitingLeftOut?: number;
   /** True if a preview estimated `matched`, because there were too many jobs to count. */
   readonly estimated?: boolean;
-  /**
-   * The time at which a dashboard preview was made. The dashboard sends this time back with the confirmed action, so
-   * that jobs newer than the preview are not affected.
-   */
+  /** The dashboard sends these two fields of a preview back with the confirmed action. See `Sighting`. */
   readonly asOf?: string;
+  readonly seen?: SeenJobs;
+  /** The number of jobs in `seen` that are left out, because they have changed. Absent if there are none. */
+  readonly outdated?: number;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
   /** The most frequent messages of the matching jobs. Only set in the preview of an action on an error group. */
@@ -95,20 +105,14 @@ export interface ActionOutcome extends WorkflowCounts {
  * Validates an action that was given as JSON.
  *
  * @param given - The action. Its `filter` has the form that `readFilterText` accepts.
- * @param asOf - The cutoff time for a bulk action that has no `asOf` of its own.
  * @throws `INVALID_ACTION`, `INVALID_JOB_FILTER`, `INVALID_JOB_ID`
  */
-export function readAction(given: unknown, asOf?: Date): Action {
-  return readInput(
-    given,
-    'action',
-    (...fault) => ratchetError('INVALID_ACTION', ...fault),
-    (input) => parseAction(input, asOf),
-  );
+export function readAction(given: unknown): Action {
+  return readInput(given, 'action', (...fault) => ratchetError('INVALID_ACTION', ...fault), parseAction);
 }
 
-function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
-  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', 'from'];
+function parseAction(input: Input): Action {
+  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'seen', 'signal', 'payload', 'from'];
   const given = input.object([...fields, ...MOVE_FIELDS, ...LIMIT_FIELDS]);
   const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal', 'fork'])(
     input.at('kind'),
@@ -122,18 +126,34 @@ function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
   };
   if (isOneOf(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
   if (isOneOf(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
+  const target = only(given['filter'] === undefined ? 'id' : 'filter', 'asOf', 'seen');
+  const asOf = given['asOf'] === undefined ? undefined : timeAt(wallClockMs())(input.at('asOf'));
   const action = {
     kind,
     ...(kind === 'move' && readDestination(input)),
+    ...(asOf && { asOf }),
+    ...(given['seen'] !== undefined && { seen: readSeen(input.at('seen')) }),
   };
-  if (given['filter'] === undefined) return { ...action, id: readJobId(kind, only('id').value) };
-  only('filter', 'asOf');
-  const asOf = given['asOf'] === undefined ? defaultAsOf : timeAt(wallClockMs())(input.at('asOf'));
+  if (given['filter'] === undefined) return { ...action, id: readJobId(kind, target.value) };
   const filter = readFilterText(given['filter'], asOf?.getTime());
   // Validate the filter before the cutoff time (`asOf`) is added to it. Afterwards, an empty filter would have one
   // condition, and would wrongly be accepted.
   readActionFilter(kind, jobActionOf(kind), filter);
-  return asOf ? { ...action, filter: excludeNewerJobs(kind, filter, asOf), asOf } : { ...action, filter };
+  return { ...action, filter: asOf ? excludeNewerJobs(kind, filter, asOf) : filter };
+}
+
+function readSeen(input: Input): SeenJobs {
+  const readId = (id: Input): string => (isUuid(id.value) ? id.value.toLowerCase() : id.refuse('a job id'));
+  const lists = Object.keys(input.object(SEEN_KEYS)).map(
+    (key) => [key, accept.oneOrMore(readId)(input.at(key))] as const,
+  );
+  return lists.reduce((sum, [, ids]) => sum + ids.length, 0) <= MAX_SEEN_JOBS
+    ? Object.fromEntries(lists)
+    : input.refuse(`must list at most ${MAX_SEEN_JOBS} jobs.`);
+}
+
+export function isSingleJobAction(action: Action): action is SingleJobAction {
+  return isOneOf(JOB_KINDS, action.kind) && 'id' in action;
 }
 
 function readDestination(input: Input): Destination {
@@ -143,19 +163,15 @@ function readDestination(input: Input): Destination {
   return (toLane ?? toPriority) ? { toLane, toPriority } : input.refuse('needs toLane, toPriority or both.');
 }
 
-export function jobActionOf(kind: JobActionKind): JobAction | 'discard' {
-  if (kind === 'abandon') return 'cancel';
-  return kind === 'run_now' ? 'reschedule' : kind;
-}
-
 /**
  * Narrows the filter to jobs that were enqueued before `asOf`. For a redrive or a discard, the time at which a
  * job ended counts instead.
  */
-function excludeNewerJobs(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
+export function excludeNewerJobs(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
   const key = kind === 'redrive' || kind === 'discard' ? 'ended' : 'created';
   const until = filter[key]?.until;
-  if (filter.id || (until && until <= asOf)) return filter;
+  // A job keeps its id when it is redriven and ends again.
+  if ((filter.id && key === 'created') || (until && until <= asOf)) return filter;
   return { ...filter, [key]: { ...filter[key], until: asOf } };
 }
 

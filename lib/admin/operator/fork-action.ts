@@ -1,6 +1,6 @@
 /**
  * Validates, previews and performs the action with which an operator forks a job. Called by `readAction` and
- * perform-action.ts. The preview makes the same checks as the fork, so it also shows a refusal.
+ * perform-action.ts and preview-action.ts. The preview makes the same checks as the fork, so it also shows a refusal.
  */
 import type { JobScheduler } from '../../client/job-scheduler.js';
 import { readJobId } from '../../client/job-arguments.js';

@@ -44,13 +44,10 @@ import type { DeadLetterSummary, StatisticsStore } from '../../store/operations/
 import type { StreamStore } from '../../store/streams/stream-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
-import {
-  startedSentence,
-  interruptedSentence,
-  performAction,
-  previewAction,
-  type Services,
-} from './perform-action.js';
+import { interruptedSentence, startedSentence } from './action-words.js';
+import { performAction } from './perform-action.js';
+import { previewAction } from './preview-action.js';
+import type { Services } from './services.js';
 import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
 import type { TenantRemoval, TenantRemover } from '../../client/tenants/tenant-remover.js';
 import { tenantField, type TenantId, tenantText } from '../../jobs/rules/tenants.js';
@@ -169,7 +166,7 @@ export class Operator {
       return outcome;
     } catch (error) {
       if (isRatchetError(error, 'BULK_INTERRUPTED'))
-        await this.#record(id, toEvent(interruptedSentence(action, error.changed)), tenant);
+        await this.#record(id, toEvent(interruptedSentence(action, error)), tenant);
       throw error;
     }
   }

@@ -7,7 +7,7 @@ import type { JobInfo } from '../../client/job-info.js';
 import { MAX_SHOWN_MESSAGES } from '../../store/operations/statistics-store.js';
 import { countMessages } from '../../store/rules/error-groups.js';
 import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import type { Action, ActionOutcome } from './action.js';
+import { type Action, type ActionOutcome, excludeNewerJobs } from './action.js';
 import type { Redaction } from './redaction.js';
 
 const PAGE_JOBS = 1_000;
@@ -19,8 +19,11 @@ export async function withMessages(
   statistics: RatchetStatistics,
   redaction: Redaction,
 ): Promise<ActionOutcome> {
-  if (!('filter' in action) || action.filter.errorGroup === undefined) return preview;
-  const jobs = await newestJobs(statistics, action.filter);
+  if (!('filter' in action) || action.filter.errorGroup === undefined || !preview.asOf) return preview;
+  const jobs = await newestJobs(
+    statistics,
+    excludeNewerJobs(action.kind, action.filter, new Date(preview.asOf)),
+  );
   const messages = countMessages(jobs.map(({ id, error = '' }) => ({ error, count: 1, exampleId: id })))
     .slice(0, MAX_SHOWN_MESSAGES)
     .map((message) => redaction.of(message, jobs.find(({ id }) => id === message.exampleId)?.name));

@@ -1,4 +1,4 @@
-/** Validates the action with which an operator sends a signal. Called by `readAction` and perform-action.ts. */
+/** Validates the action with which an operator sends a signal. Called by `readAction`, and for the preview and the action. */
 import { ratchetError } from '../../errors/catalogue.js';
 import { showValue } from '../../errors/wording.js';
 import { findInexactNumber } from '../../support/input/json-numbers.js';

@@ -7,17 +7,11 @@ import { showValue } from '../../errors/wording.js';
 import { defined } from '../../support/collections/defined.js';
 import { accept } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
-import type { JobFilter } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/rules/job-rules.js';
-import { statusesFor } from '../../jobs/job-status.js';
+import { jobActionOf } from '../../admin/operator/obstacles.js';
+import { idsIn, withActedStatuses } from '../../admin/operator/seen-jobs.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
-import {
-  type Action,
-  type BulkAction,
-  type JobActionKind,
-  jobActionOf,
-  readAction,
-} from '../../admin/operator/action.js';
+import { type Action, type BulkAction, type JobActionKind, readAction } from '../../admin/operator/action.js';
 import { readFilterText, readPriority } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
@@ -155,9 +149,10 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
     );
   if (flags.has('yes')) return { ...(await act(call, app, { kind, filter, ...to })), hints };
 
-  const preview = await operator.preview({ kind, filter, ...to }, { exact: true });
-  const status = previewStatuses({ kind, filter });
-  const { jobs } = await operator.jobs({ status, ...filter }, { limit: PREVIEW_JOB_COUNT });
+  const { seen, asOf, ...preview } = await operator.preview({ kind, filter, ...to }, { exact: true });
+  const shown = seen ? { id: idsIn(seen) } : withActedStatuses({ kind, filter });
+  const { jobs } = preview.matched ? await operator.jobs(shown, { limit: PREVIEW_JOB_COUNT }) : { jobs: [] };
+  const cutoff = kind === 'redrive' || kind === 'discard' ? '--ended-until' : '--created-until';
   return {
     json: { ...preview, preview: true },
     counts: { matched: preview.matched },
@@ -165,18 +160,14 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       [preview.sentence],
       section('Messages', messageLines(preview.messages, preview.matched)),
       section('Newest matching jobs', jobTable(jobs)),
-      ['This is a preview, and nothing was changed. Add --yes to apply the action.'],
+      [
+        'This is a preview, and nothing was changed. Add --yes to apply the action.',
+        `To leave out the jobs that appear after this preview, also add ${cutoff} ${asOf ?? ''}`,
+      ],
     ),
     hints,
     exit: 'unconfirmed',
   };
-}
-
-/** Returns the statuses of the jobs that a preview lists. */
-function previewStatuses({ kind, filter }: BulkAction): JobFilter['status'] {
-  if (kind === 'resume') return 'paused';
-  // A filter by limit cannot be combined with the statuses of the history.
-  return kind === 'discard' && filter.limit !== undefined ? 'failed' : statusesFor(jobActionOf(kind));
 }
 
 /**

@@ -57,7 +57,7 @@ export async function addUp(
     if (isAborted(signal) && cause === signal?.reason) return { ...total, aborted: true };
     // A failure in the first chunk has no counts to report, so the caller gets the original error.
     throw hasStarted
-      ? ratchetError('BULK_INTERRUPTED', action, total.matched, total.changed, { cause })
+      ? ratchetError('BULK_INTERRUPTED', action, total.matched, total.changed, { cause }, total.children)
       : cause;
   }
 }

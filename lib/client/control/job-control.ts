@@ -250,12 +250,14 @@ export class JobControl {
     this.intake?.warnCannotJoin('scheduler.redrive');
     const query = await this.#queryOfOne(id);
     if (!query) throw ratchetError('JOB_NOT_FOUND', id);
-    const children = new ChildRedrives(this.store).within(query);
-    const parent = await children.workflow(id);
-    if (parent && !(await children.isKeyHeld(parent)))
-      for (const { jobs } of children.childrenOf([await children.repairOf(parent)]))
-        await this.#addUp('redrive', undefined, this.#changeAll(REDRIVE, jobs));
-    const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
+    const { children } = await this.#addUp('redrive', undefined, this.#redriveChildrenOf(id, query));
+    const redriven = await this.#withRowHeldError('redrive', id, () =>
+      this.store.redrive(id).catch((cause: unknown) => {
+        throw children && !isLockTimeout(cause)
+          ? ratchetError('BULK_INTERRUPTED', 'redrive', 0, 0, { cause }, children)
+          : cause;
+      }),
+    );
     switch (redriven.outcome) {
       case 'redriven':
         this.#announceReserved([redriven]);
@@ -268,6 +270,15 @@ export class JobControl {
       case 'not_found':
         throw ratchetError('JOB_NOT_FOUND', id);
     }
+  }
+
+  async *#redriveChildrenOf(id: string, query: JobQuery): AsyncGenerator<Chunk> {
+    const search = new ChildRedrives(this.store).within(query);
+    const parent = await search.workflow(id);
+    if (!parent || (await search.isKeyHeld(parent))) return;
+    for (const { jobs } of search.childrenOf([await search.repairOf(parent)]))
+      for await (const { changed, failure } of this.#changeAll(REDRIVE, jobs))
+        yield { matched: 0, changed: 0, children: changed, failure, hasMore: true };
   }
 
   /** The error must not show the id of another tenant's job. */
@@ -450,10 +461,11 @@ export class JobControl {
     if (!query) return false;
     if (action.kind === 'move') await this.#checkDestination(action, query);
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
-      const { changed, failure } = await this.store.control(action, query);
+      const { changed, leftOut, failure } = await this.store.control(action, query);
       await this.debounceOrder?.check(action, changed);
       this.#notify(action, changed);
       if (changed.length > 0) return true;
+      if (leftOut) return false;
       if (failure) throw failure.cause;
       const job = await this.store.get(id);
       // A resume reports whether the job was paused. A pause and a move report the state in which the job is now.

@@ -55,9 +55,18 @@ export const RESULT_ERRORS = {
   BULK_INTERRUPTED: {
     name: 'BulkInterruptedError',
     retryable: true,
-    describe: (action: string, matched: number, changed: number, options: { cause: unknown }) => ({
+    describe: (
+      action: string,
+      matched: number,
+      changed: number,
+      options: { cause: unknown },
+      children: number = 0,
+    ) => ({
       text:
-        `${action}: The database failed after ${counted(changed, 'job')} had been changed. ` +
+        `${action}: The database failed after ${[
+          ...(changed > 0 || children === 0 ? [counted(changed, 'job')] : []),
+          ...(children > 0 ? [counted(children, 'child job')] : []),
+        ].join(' and ')} had been changed. ` +
         'All changes so far are kept. Repeat the call with the same filter to continue with the remaining jobs.',
       fields: {
         /** The action that was interrupted, such as `cancel` or `redrive`. */
@@ -66,6 +75,8 @@ export const RESULT_ERRORS = {
         matched,
         /** The number of jobs that were certainly changed. The statement that failed may have changed more. */
         changed,
+        /** For `redrive`: the number of failed children that were certainly redriven, although they do not match the filter. */
+        children,
       },
       options,
     }),

@@ -286,7 +286,11 @@ export type ControlAction =
   /** Resumes paused jobs, and withdraws the pause request of running jobs. */
   | { readonly kind: 'resume' }
   | { readonly kind: 'redrive' }
-  /** Changes the due time of pending and paused jobs. `runAt` takes precedence over `delayMs`. */
+  /**
+   * Changes the due time of pending and paused jobs, and of the retries of their steps. `runAt` takes precedence over
+   * `delayMs`. A due job keeps its time if the new time is later but not in the future. A suspended job is left out,
+   * unless one of its steps waits for a retry.
+   */
   | { readonly kind: 'reschedule'; readonly delayMs: number; readonly runAt?: Date }
   /**
    * Sets the lane, the priority or both. A job that already has those values is matched, but not changed. Only sent to
@@ -348,7 +352,7 @@ export interface ControlStep {
   readonly changed: readonly ControlledJob[];
   /**
    * For `redrive`, the number of matched jobs that were skipped, because their parent job's steps have already
-   * been reversed by compensations, or because they are `superseded`.
+   * been reversed by compensations, or because they are `superseded`. For `reschedule`, the number of suspended jobs.
    */
   readonly leftOut?: number;
   /** How many of the jobs in `leftOut` are debounced, owe no undo, and have a later job of their key that is live or has succeeded. */

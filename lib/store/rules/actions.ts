@@ -4,10 +4,12 @@
  */
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { type ControlAction, isMoved } from '../jobs/job-control.js';
+import { RETRY_WAIT, type WaitBranch } from '../steps/step-store.js';
 import {
   dueAt,
   ended,
   executionOf,
+  isAtWait,
   type JobChange,
   type JobState,
   released,
@@ -31,12 +33,14 @@ export function isControllable(job: JobState, action: ControlAction['kind']): bo
  *
  * @param firstStepAt - When the job's first step began. A node may claim a job in advance and start it without telling
  * the store. This time is then the only evidence that the job has started.
+ * @param branches - The branches of the job's waits. Only a reschedule needs them.
  */
 export function afterAction(
   job: JobState,
   action: ControlAction,
   now: Date,
   firstStepAt?: Date,
+  branches: readonly Timer[] = [],
 ): JobChange | undefined {
   if (!isControllable(job, action.kind)) return undefined;
   const isRunning = job.status === 'running';
@@ -54,7 +58,7 @@ export function afterAction(
     case 'resume':
       return { state: isRunning ? { ...marked, pauseRequested: false } : { ...marked, status: 'pending' } };
     case 'reschedule':
-      return { state: { ...job, scheduledAt: dueAt(action, now) } };
+      return afterReschedule(job, dueAt(action, now), now, branches);
     case 'move': {
       const { lane = job.lane, priority = job.priority } = action;
       return isMoved(job, action) ? undefined : { state: { ...job, lane, priority } };
@@ -64,6 +68,31 @@ export function afterAction(
       return { state: { ...released(job), ...fresh, pausedAt: undefined, claimSeq: job.claimSeq + 1 } };
     }
   }
+}
+
+type Timer = Pick<WaitBranch, 'step' | 'until'>;
+
+const isRetry = ({ step }: Timer): boolean => step.startsWith(RETRY_WAIT);
+
+/** Returns the branches of a job's waits after a reschedule, which moves the retries of steps and no other timer. */
+export function withRetriesAt<Branch extends Timer>(branches: readonly Branch[], until: Date): Branch[] {
+  return branches.map((branch) => (isRetry(branch) ? { ...branch, until } : branch));
+}
+
+function afterReschedule(
+  job: JobState,
+  due: Date,
+  now: Date,
+  branches: readonly Timer[],
+): JobChange | undefined {
+  if (isAtWait(job, now)) {
+    if (!branches.some(isRetry)) return undefined;
+    const timers = withRetriesAt(branches, due).flatMap(({ until }) => until ?? []);
+    return { state: { ...job, scheduledAt: timers.reduce((first, next) => (next < first ? next : first)) } };
+  }
+  // The due time is also the job's position, so making a due job due again must not put it behind later jobs.
+  const scheduledAt = due <= now && job.scheduledAt < due ? job.scheduledAt : due;
+  return { state: { ...job, scheduledAt, waits: false } };
 }
 
 function afterCancel(job: JobState, undo: JobState['undo'], now: Date): JobChange | undefined {

@@ -79,5 +79,13 @@ export function planRedrive<Step extends StepOutline>(records: Iterable<Step>): 
   };
 }
 
+/** Counts the children whose batch has ended, and is enqueued again because the job starts over. */
+export function childrenToRunAgain(records: Iterable<StepOutline>): number {
+  const { restartsAt, toRunAgain } = planRedrive(records);
+  return toRunAgain
+    .filter(({ kind, no }) => kind === 'batch' && no >= (restartsAt?.no ?? Infinity))
+    .reduce((sum, { value = '{}' }) => sum + ((JSON.parse(value) as { total?: number }).total ?? 0), 0);
+}
+
 const hasFailedJobs = ({ kind, value = '{}' }: StepOutline): boolean =>
   kind === 'batch' && Boolean((JSON.parse(value) as { failed?: number }).failed);

@@ -230,11 +230,32 @@ export class ChildRedrives {
       const ids = batches.map(({ id }) => id);
       const found = await this.store.failedInBatches(ids, MAX_LISTED_CHILDREN, this.#scope.tenant);
       const failedById = new Map(found.map((failed) => [failed.batchId, failed]));
+      const current = await this.#afterOtherRedrives(batches, failedById);
       const tallies = await this.#tallyChildren(found);
       // A batch that is nested in another one of these batches has been examined meanwhile.
-      for (const batch of batches.filter(({ id }) => !this.#batches.has(id)))
+      for (const batch of current.filter(({ id }) => !this.#batches.has(id)))
         this.#batches.set(batch.id, judgeBatch(batch, failedById.get(batch.id), tallies.get(batch.id)));
     }
+  }
+
+  /**
+   * Reads the batches again that have counted more failed jobs than were found afterwards. Another redrive may have taken
+   * the missing jobs in between, and those jobs are not lost.
+   */
+  async #afterOtherRedrives(
+    batches: readonly FailedBatch[],
+    failedById: ReadonlyMap<string, FailedInBatch>,
+  ): Promise<readonly FailedBatch[]> {
+    const isShort = ({ id, failed }: FailedBatch): boolean => failed > (failedById.get(id)?.count ?? 0);
+    const ids = batches.filter(isShort).flatMap(({ parentId }) => parentId ?? []);
+    if (ids.length === 0) return batches;
+    const freshById = new Map<string, FailedBatch>();
+    for await (const parents of this.#pages({ ids }, { onlyParents: true }))
+      for (const batch of parents.flatMap((parent) => parent.batches)) freshById.set(batch.id, batch);
+    // If the parent is not found, the other redrive has reached that parent too.
+    return batches.map((batch) =>
+      isShort(batch) ? (freshById.get(batch.id) ?? { ...batch, status: 'running', failed: 0 }) : batch,
+    );
   }
 
   /** Examines the failed jobs with steps in these batches, and returns the results by batch id. */
@@ -324,14 +345,20 @@ export async function* failedWorkflowPages(
   } while (after !== undefined);
 }
 
+/** Counts the jobs of a batch that no redrive reaches, because they were canceled or discarded, or belong to another tenant. */
+export function lostJobsOf({ failed, canceled }: FailedBatch, found: FailedInBatch | undefined): number {
+  return canceled + Math.max(0, failed - (found?.count ?? 0));
+}
+
 /** Predicts whether a batch succeeds after the redrive of its failed jobs. */
 function judgeBatch(
-  { status, failed, canceled, maxFailures = Infinity }: FailedBatch,
+  batch: FailedBatch,
   redriven: FailedInBatch | undefined,
   { lost: lostChildren, cause, children }: Tally = { lost: 0, children: [] },
 ): ExaminedBatch {
-  // A child stays failed if it belongs to another tenant, only continues its undo, or has a batch that fails again.
-  const lost = canceled + Math.max(0, failed - (redriven?.count ?? 0)) + lostChildren;
+  const { status, canceled, maxFailures = Infinity } = batch;
+  // A child also stays failed if it only continues its undo, or has a batch that fails again.
+  const lost = lostJobsOf(batch, redriven) + lostChildren;
   // Only the redrive of a child reopens a batch that has ended.
   const willFail = lost > maxFailures || (status === 'failed' && !redriven);
   const height = children

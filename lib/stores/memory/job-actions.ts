@@ -200,13 +200,13 @@ export function actOn(
   const leavesKey = takesKey && isUndoneWithoutKey(job.state, undoAfterRedrive(recordsOf(job)));
   if (takesKey && jobs.holderOf(leavesKey ? supersededKey(businessKey) : businessKey, job)) return undefined;
   const startedAt = job.steps?.firstStepAt ?? (isFirstChild(job.id, parentIdOf(job.job)) ? now : undefined);
-  const change = afterAction(job.state, action, now, startedAt);
+  const change = afterAction(job.state, action, now, startedAt, job.steps?.branches);
   if (!change) return undefined;
   const controlled = controlledJobOf(withTenant(job.job, tenantInText(job.job.metadata)), job.state, change);
   if (action.kind === 'cancel') stopHandler(data, job, now);
   if (leavesKey) jobs.giveUpKey(job);
   jobs.apply(job, change);
-  data.steps.updateAfterAction(job, action.kind, now);
+  data.steps.updateAfterAction(job, action, now);
   if (action.kind !== 'redrive') return controlled;
   markSupersededBatches(data, job);
   job.scheduleHold = holdAfterRedrive(job.state, data.schedules.isOfDormantSchedule(job));

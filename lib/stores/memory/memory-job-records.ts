@@ -167,9 +167,10 @@ export class MemoryJobRecords implements JobRecords {
           ? { matched: this.#controllable(action.kind, query, now), next: undefined }
           : this.#nextChunk(action.kind, query, cursor, now);
       const taken = matched.filter((job) => action.kind !== 'redrive' || !isLeftOut(this.session.data, job));
-      const leftOut = matched.length - taken.length;
-      const superseded = leftOut && matched.filter((job) => isSuperseded(this.session.data, job)).length;
+      const superseded =
+        matched.length - taken.length && matched.filter((job) => isSuperseded(this.session.data, job)).length;
       const changed = taken.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
+      const leftOut = matched.length - (action.kind === 'reschedule' ? changed : taken).length;
       return {
         matched: matched.length,
         changed,

@@ -76,11 +76,11 @@ describe('a step', () => {
       did('after the sleep');
     });
     const job = await start();
-    for (const times of [1, 2]) {
-      await hasLeft(scheduler, job, times);
-      expect(await scheduler.reschedule(job.id, { delay: 0 })).toBe(true);
-    }
-    await hasLeft(scheduler, job, 3);
+    await hasLeft(scheduler, job, 1);
+    expect(await scheduler.reschedule(job.id, { delay: 0 })).toBe(true);
+    await hasLeft(scheduler, job, 2);
+    expect(await scheduler.reschedule(job.id, { delay: 0 })).toBe(false);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'waiting', executions: 2 });
     expect(done).toEqual(['call', 'call']);
   });
 

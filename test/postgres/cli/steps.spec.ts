@@ -38,7 +38,6 @@ describe('the command line and steps', () => {
     expect(listed + explained).not.toMatch(/9999-\d\d-\d\dT|private/);
 
     expect(await out(`run-now ${job.id}`)).toContain('will still wait at step "answer"');
-    await hasLeft(scheduler, job, 2);
     expect(await out('signal answered --key 7')).toContain(
       'The signal has no payload. No job is waiting for this signal now',
     );

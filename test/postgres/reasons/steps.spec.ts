@@ -131,7 +131,7 @@ describe('explain and diagnose, for jobs with steps', () => {
     await scene.explained(id, 'sleeping');
     await app.close();
     await scene.worker({ flow: [defineJob('flow', { version: 2 }), () => undefined] }, { nodeId: 'w2' });
-    await scene.scheduler.reschedule(id, { delay: 0 });
+    await scene.sql('update ratchet.job set scheduled_at = now()');
     await scene.explained(id, 'version_too_new', { version: 3, newestVersion: 2 });
     await scene.found('version_too_new', { data: { version: 3 } });
   });

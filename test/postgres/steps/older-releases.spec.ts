@@ -106,7 +106,8 @@ describe('a transaction around the handler commits each row once', () => {
       insert into entry (what) values ('order');
       update ratchet.step set state = 'succeeded', ended_at = now() where name = 'order';
       delete from ratchet.step where name like '@retry%';
-      delete from ratchet.step_wait`);
+      delete from ratchet.step_wait;
+      update ratchet.job set waits = false`);
     await scheduler.reschedule(job.id, { delay: 0 });
     await job.result();
     expect(await rows()).toEqual(['order']);

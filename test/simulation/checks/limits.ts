@@ -125,7 +125,11 @@ function queuedPairsOf(facts: Facts): [Job, Job][] {
   });
   return queued.flatMap((a) => {
     const dueMs = a.enqueue.toMs + (a.enqueue.action.delayMs ?? 0) + facts.toleranceMs;
-    const isFixed = a.enqueue.outcome === 'yes' && facts.requestsOn(a.job, 'reschedule').length === 0;
+    // "Run now" never puts a job behind others.
+    const mayBeLater = facts
+      .requestsOn(a.job, 'reschedule')
+      .some(({ action }) => (action as { delayMs: number }).delayMs > 0);
+    const isFixed = a.enqueue.outcome === 'yes' && !mayBeLater;
     return queued
       .filter((b) => isFixed && b.queue === a.queue && dueMs < b.enqueue.fromMs)
       .map((b): [Job, Job] => [a.job, b.job]);

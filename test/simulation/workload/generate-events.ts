@@ -161,8 +161,11 @@ function generateJobActions(choose: Choices, app: App, { atMs, job, definition }
     job.trouble?.kind === 'slow' || (job.ignoresSignal && job.workMs > 500) ? 0.7 : 0.2;
   if (choose.uses('cancels', cancelProbability)) actions.push({ kind: 'cancel', label });
   if (choose.uses('pauses', 0.15)) actions.push({ kind: 'pause', label, forMs: choose.ms(200, 15_000) });
-  if (choose.uses('reschedules', 0.15))
-    actions.push({ kind: 'reschedule', label, delayMs: choose.ms(1, 10_000) });
+  if (choose.uses('reschedules', 0.15)) {
+    const delayMs = choose.ms(1, 10_000);
+    // The shortest delays stand for "run now".
+    actions.push({ kind: 'reschedule', label, delayMs: delayMs < 20 ? 0 : delayMs });
+  }
   return actions.map((action) => ({ ...action, atMs: atMs + choose.ms(20, 15_000) }));
 }
 

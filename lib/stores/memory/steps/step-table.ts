@@ -5,15 +5,11 @@
  */
 import { SIGNAL_RETENTION_MS } from '../../../jobs/definition/steps.js';
 import type { ControlAction } from '../../../store/jobs/job-control.js';
+import { withRetriesAt } from '../../../store/rules/actions.js';
+import { dueAt } from '../../../store/rules/job-state.js';
 import { reaches, type StoredSignal } from '../../../store/rules/waits.js';
 import { undoAfterRedrive } from '../../../store/rules/workflows.js';
-import {
-  type Moment,
-  type NewSignal,
-  NOTES,
-  RETRY_WAIT,
-  type WaitBranch,
-} from '../../../store/steps/step-store.js';
+import { type Moment, type NewSignal, NOTES, type WaitBranch } from '../../../store/steps/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
@@ -152,18 +148,14 @@ export class StepTable {
    * the new time. A redrive is noted among the job's step records, and the method then checks again whether any step
    * has a compensation to run.
    */
-  updateAfterAction(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
-    const { steps, scheduledAt: until } = job;
+  updateAfterAction(job: MemoryJob, action: ControlAction, now: Date): void {
+    const { steps } = job;
     if (!steps) return;
-    if (action === 'reschedule') {
+    if (action.kind === 'reschedule') {
       for (const [step, branches] of steps.waits)
-        if (step.startsWith(RETRY_WAIT))
-          steps.waits.set(
-            step,
-            branches.map((branch) => ({ ...branch, until })),
-          );
+        steps.waits.set(step, withRetriesAt(branches, dueAt(action, now)));
     }
-    if (action !== 'redrive') return;
+    if (action.kind !== 'redrive') return;
     steps.note(NOTES.redriven, undefined, now);
     this.jobs.update(job, { undo: undoAfterRedrive(steps.records) });
   }

@@ -22,8 +22,15 @@ import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
-import { changeWorkflows, leftOutAmong, supersededAmong } from '../steps/workflows.js';
-import { type ChangedJob, type ChangeResult, changeWithin, MAX_ATTEMPTS, readHeads } from './change-jobs.js';
+import { leftOutAmong, redriveJobs, supersededAmong } from '../steps/workflows.js';
+import {
+  type ChangedJob,
+  changeJobs,
+  type ChangeResult,
+  changeWithin,
+  MAX_ATTEMPTS,
+  readHeads,
+} from './change-jobs.js';
 import { ruleOf } from './action-rule.js';
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter } from './job-filter.js';
@@ -37,12 +44,15 @@ export const MAX_LOCK_WAIT_MS = 2_000;
 /** A write also times out on an overloaded server, where one attempt can take that long. So an action only gives up after this many timeouts. */
 const MIN_TIMEOUTS = 3;
 
+const { branches: _, ...HEAD_WITH_BRANCHES } = HEAD;
+
 type Deferred = NonNullable<ControlCursor['deferred']>;
 
 /**
  * Applies an action to those of the jobs that match `filter`.
  *
  * @param changed - Receives the changes as they are made, so that the caller knows them even after an error.
+ * @param spared - Receives the ids of the jobs that the action's rule leaves unchanged.
  */
 async function actOn(
   database: Database,
@@ -50,22 +60,24 @@ async function actOn(
   action: ControlAction,
   filter?: JobFilter,
   changed: ChangedJob[] = [],
+  spared: string[] = [],
 ): Promise<ChangeResult> {
+  const projection = action.kind === 'reschedule' ? HEAD_WITH_BRANCHES : HEAD;
+  const change = action.kind === 'redrive' ? redriveJobs : changeJobs;
   const giveUpAtMs = realTime.monotonicMs() + MAX_LOCK_WAIT_MS;
   const refused: JobHead[] = [];
   let left = ids;
   let timeouts = 0;
   for (let round = 1; left.length > 0; round += 1) {
-    const options = { projection: HEAD, sort: { _id: 1 }, hint: '_id_', batchSize: left.length + 1 } as const;
+    const options = { projection, sort: { _id: 1 }, hint: '_id_', batchSize: left.length + 1 } as const;
     const jobs = await database.jobs.find(allOf({ _id: { $in: left } }, filter), options).toArray();
     const rule = ruleOf(action);
     // A job that has changed since this read may no longer match, so the next round reads it with the filter again.
     const read = new Set<JobHead>(jobs);
     const outdated: JobHead[] = [];
-    const result = await changeWorkflows(database, jobs, action.kind, (job, now) => {
-      if (read.has(job)) return rule(job, now);
-      outdated.push(job);
-      return undefined;
+    const result = await change(database, jobs, (job, now) => {
+      if (!read.has(job)) return void outdated.push(job);
+      return rule(job, now) ?? void spared.push(job._id);
     });
     changed.push(...result.changed);
     refused.push(...result.refused);
@@ -157,14 +169,16 @@ export async function controlStep(
   const leftOut = new Set(isRedrive ? [...(await leftOutAmong(database, ids)), ...superseded] : []);
   const taken = ids.filter((id) => !leftOut.has(id));
   const changed: ChangedJob[] = [];
-  const failure = await actOn(database, taken, action, filter, changed).then(
+  const spared: string[] = [];
+  const failure = await actOn(database, taken, action, filter, changed, spared).then(
     () => undefined,
     (cause: unknown) => ({ cause: toStoreError(cause) }),
   );
   // The deferred parents follow in the same step while it has room.
   const goesOn = next?.isScanned && !failure && ids.length + (next.deferred?.length ?? 0) <= CHUNK_JOBS;
   const rest = goesOn ? await controlStep(database, action, given, next).catch(() => undefined) : undefined;
-  const leftOutCount = leftOut.size + (rest?.leftOut ?? 0);
+  const leftOutCount =
+    leftOut.size + (action.kind === 'reschedule' ? spared.length : 0) + (rest?.leftOut ?? 0);
   const supersededCount = superseded.length + (rest?.superseded ?? 0);
   return {
     ...(failure && { failure }),

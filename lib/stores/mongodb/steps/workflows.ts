@@ -6,7 +6,6 @@ import type { ClientSession } from 'mongodb';
 import { batchIdOf } from '../../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import {
-  type ControlAction,
   type FailedInBatch,
   type FailedWorkflow,
   type FailedWorkflows,
@@ -32,7 +31,7 @@ import {
   undoAfterRedrive,
   withoutResults,
 } from '../../../store/rules/workflows.js';
-import { RETRY_WAIT, type StepRecord } from '../../../store/steps/step-store.js';
+import type { StepRecord } from '../../../store/steps/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -54,7 +53,6 @@ import { scanJobs } from '../jobs/scan-jobs.js';
 import { supersededIds } from '../jobs/superseded-jobs.js';
 import { dormantAmong } from '../schedules/dormant-document.js';
 import { LIVE, progressOfBatches } from './batches.js';
-import { firstTimerOf } from './job-changes.js';
 import { batchesOf } from './step-documents.js';
 import { LOGGED_JOB, readRecords } from './step-log.js';
 
@@ -62,30 +60,8 @@ const WORKFLOW_PAGE = 500;
 const HAS_STEPS: JobFilter = { versionMark: { $gt: 0 } };
 const IN_BATCH: JobFilter = { 'batch.id': { $exists: true } };
 
-/** Works like `changeJobs`, and also changes the jobs' steps and batches. The rule must not accept a job that was read again. */
-export async function changeWorkflows(
-  database: Database,
-  jobs: readonly JobHead[],
-  action: ControlAction['kind'],
-  rule: JobRule,
-): Promise<ChangeResult> {
-  if (action === 'redrive') return await redriveJobs(database, jobs, rule);
-  const ids = jobs.filter(({ firstTimer }) => action === 'reschedule' && firstTimer).map(({ _id }) => _id);
-  const waiting = await findByIds(database.jobs, ids, { projection: { branches: 1 } });
-  const branchesById = new Map(waiting.map(({ _id, branches }) => [_id, branches]));
-  return await changeJobs(database, jobs, (job, now) => {
-    const change = rule(job, now);
-    // A reschedule moves the pending retries of steps to the new time.
-    const branches = branchesById
-      .get(job._id)
-      ?.map((one) => (one.step.startsWith(RETRY_WAIT) ? { ...one, until: change?.state.scheduledAt } : one));
-    return change && branches
-      ? { ...change, fields: { ...change.fields, branches, firstTimer: firstTimerOf(branches) } }
-      : change;
-  });
-}
-
-async function redriveJobs(
+/** Works like `changeJobs` for a redrive, and also changes the jobs' steps and batches. The rule must not accept a job that was read again. */
+export async function redriveJobs(
   database: Database,
   jobs: readonly JobHead[],
   rule: JobRule,

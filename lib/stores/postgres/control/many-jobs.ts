@@ -129,8 +129,9 @@ export async function countControllable(
  * - `changed`: the jobs that were changed.
  *
  * The statement returns one row for each matched job. Its tag is `changed`, `held` (locked by this step, but not
- * changed), `skipped` (not locked by this step), or a tag of `sparedByRedrive`. One more row has the tag `end`. That
- * row contains the id after which the next step continues, if any, and the start time of the bulk action.
+ * changed), `skipped` (not locked by this step), `left_out` (a suspended job in a reschedule), or a tag of
+ * `sparedByRedrive`. One more row has the tag `end`. That row contains the id after which the next step continues, if
+ * any, and the start time of the bulk action.
  *
  * The scan reads a window of rows by primary key, and applies the filter outside the window's LIMIT. So a step never
  * reads more than one window, and all steps together read the table once. Rows are looked up with `any (array[…])`,
@@ -179,7 +180,7 @@ select 'changed' as tag, ${CHANGED_COLUMNS}, null as depth from changed c
 union all
 select tag, id::text, null, null, null, null, null, null, null, depth::text from spared
 union all
-select case when ${isAmong('m.id', 'taken')} then 'held' else 'skipped' end, m.id::text, null, null, null, null, null, null, null, null
+select case when ${isAmong('m.id', 'taken')} then '${action.kind === 'reschedule' ? 'left_out' : 'held'}' else 'skipped' end, m.id::text, null, null, null, null, null, null, null, null
   from matched m where not ${isAmong('m.id', 'changed')} and not ${isAmong('m.id', 'spared')}
 union all
 select 'end', (select last from page)::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
@@ -259,11 +260,7 @@ function effects(schema: string, action: ControlAction, parameters: Parameters):
       const due = runAt
         ? parameters.add(isoText(runAt), 'timestamptz')
         : `(select now from clock) + ${parameters.add(delayMs, 'float8')} * interval '1 millisecond'`;
-      return `${changing(schema, `scheduled_at = ${due}`)},
-retries as (
-  update ${schema}.step_wait w set until = ${due} from taken t
-   where t.waits is not null and w.job_id = any (array[t.id]) and starts_with(w.step, '${RETRY_WAIT}')
-)`;
+      return rescheduling(schema, due);
     }
     case 'move': {
       const lane = action.lane === undefined ? 'j.lane' : parameters.add(action.lane, 'text');
@@ -277,6 +274,23 @@ retries as (
 ${notedKeyQueues(schema, 'taken')}`;
     }
   }
+}
+
+/** The rule is that of `afterReschedule`. */
+function rescheduling(schema: string, due: string): string {
+  const now = '(select now from clock)';
+  const isSuspended = `(j.waits is true and j.scheduled_at > ${now})`;
+  const isRetry = `starts_with(w.step, '${RETRY_WAIT}')`;
+  const waits = `${schema}.step_wait w where w.job_id = j.id`;
+  const assignments = `
+    scheduled_at = case when ${isSuspended} then least(${due}, (select min(w.until) from ${waits} and not ${isRetry}))
+                        when ${due} <= ${now} then least(${due}, j.scheduled_at) else ${due} end,
+    waits = case when j.waits then ${isSuspended} else j.waits end`;
+  return `${changing(schema, assignments, `(not ${isSuspended} or exists (select from ${waits} and ${isRetry} offset 0))`)},
+retries as (
+  update ${schema}.step_wait w set until = ${due} from taken t
+   where t.waits is not null and w.job_id = any (array[t.id]) and ${isRetry}
+)`;
 }
 
 function changing(schema: string, assignments: string, condition = 'true'): string {

@@ -2,7 +2,7 @@
 import { uuidv7 } from 'uuidv7';
 import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, HOUR_MS, type Scene } from './scene.js';
-import { awaitChildren, suspendAtWait, openWait } from './steps/helpers.js';
+import { awaitChildren, openWait } from './steps/helpers.js';
 import { required } from './subject.js';
 
 const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
@@ -57,11 +57,11 @@ export function describeWaitGraph({ it, expect }: Cases): void {
   });
 
   it('a parent that also waits for a timer has no links to its children', async (scene) => {
-    const { parentId } = await makeCycle(scene);
-    await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, { ids: [parentId] });
-    const parent = await new Limited(scene, [ORDERED]).admitOne();
+    const limited = await Limited.declare(scene, ORDERED);
+    await limited.insert(1, 'a');
+    const parent = await limited.admitOne();
     await openWait(scene, parent, [{ branch: 'timer', delayMs: HOUR_MS }], 'sleep', 3);
-    await suspendAtWait(scene, parent);
-    expect(await scene.waitGraph.linksFrom([parentId])).toEqual([]);
+    await awaitChildren(scene, parent, 1, { limits: limited.permits('a') });
+    expect(await scene.waitGraph.linksFrom([parent.id])).toEqual([]);
   });
 }

@@ -137,6 +137,14 @@ export function describeWaits({ it, expect }: Cases): void {
     expect([await steps.isAwaited(paid()), await steps.isInUse()]).toEqual([false, false]);
   });
 
+  it('a reschedule leaves out a job that only sleeps', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [{ branch: 'time', delayMs: HOUR_MS }], 'sleep');
+    await suspendAtWait(scene, job);
+    const { changed, leftOut } = await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, {});
+    expect([changed, leftOut, (await scene.jobs.get(job.id))?.status]).toEqual([[], 1, 'waiting']);
+  });
+
   it('a reschedule moves the retry of a step, but no other timer', async (scene) => {
     const job = await scene.node.claimOne();
     for (const name of [`${RETRY_WAIT}charge`, 'sleep'])

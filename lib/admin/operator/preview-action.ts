@@ -1,0 +1,175 @@
+/**
+ * Describes what an operator's action would do, and changes nothing. Called by `Operator`. A preview of jobs returns `asOf`
+ * and `seen`, with which the action leaves out every job that the preview has not described.
+ */
+import { counted } from '../../errors/wording.js';
+import type { BulkPreview, WorkflowCounts } from '../../jobs/job-filter.js';
+import { leavesOutWaiting } from '../../jobs/job-status.js';
+import { readActionFilter } from '../../client/job-arguments.js';
+import type { JobInfo } from '../../client/job-info.js';
+import { ChildRedrives, failedWorkflowPages } from '../../store/steps/child-redrives.js';
+import { childrenToRunAgain } from '../../store/rules/redrive-plan.js';
+import type { JobCount } from '../../store/operations/statistics-store.js';
+import {
+  type Action,
+  type ActionOutcome,
+  type BulkAction,
+  excludeNewerJobs,
+  isSingleJobAction,
+  MAX_SEEN_JOBS,
+  type SingleJobAction,
+} from './action.js';
+import {
+  buildSentence,
+  nothingSentence,
+  outdatedNote,
+  waitingNote,
+  WORDING,
+  workflowNotes,
+} from './action-words.js';
+import { previewFork } from './fork-action.js';
+import { lostRepairsNote } from './lost-repairs.js';
+import { jobActionOf, obstacleOf, suspendedAt } from './obstacles.js';
+import {
+  examineJob,
+  idsIn,
+  nextMoment,
+  searchAll,
+  seenAmong,
+  selectJobs,
+  withActedStatuses,
+} from './seen-jobs.js';
+import { actOnFilter, type Services } from './services.js';
+import { countWorkflows, laneNote, parentNote, sideEffectsOf } from './side-effects.js';
+
+/**
+ * If an action is estimated to affect fewer jobs than this, its preview counts them exactly. An estimate is based on a
+ * sample and can miss this many jobs, and "about 0 jobs" would be misleading.
+ */
+const MIN_ESTIMATED_JOBS = 10_000;
+
+const wouldDo = ({ kind }: Action): string => `Would ${WORDING[kind].verb}`;
+
+/** @param exact - Counts the jobs exactly, however many there are. */
+export async function previewAction(
+  services: Services,
+  action: Action,
+  exact: boolean,
+): Promise<ActionOutcome> {
+  if (action.kind === 'fork') return previewFork(services, action);
+  if ('filter' in action) return previewOnFilter(services, action, exact);
+  if (isSingleJobAction(action)) return previewOnJob(services, action);
+  return { sentence: buildSentence(wouldDo(action), action) + (await sideEffectsOf(services, action)).note };
+}
+
+async function previewOnJob(services: Services, action: SingleJobAction): Promise<ActionOutcome> {
+  const { job, obstacle } = await examineJob(services, action);
+  // A job that ends again has a later time, whatever the clocks of the nodes say.
+  const asOf = job.endedAt && { asOf: new Date(job.endedAt.getTime() + 1).toISOString() };
+  if (obstacle) return { sentence: nothingSentence(action, obstacle), matched: 0, seen: {} };
+  // The preview of a move throws if the priority is disabled.
+  if (action.kind === 'move')
+    await actOnFilter(services, { ...action, filter: { id: action.id } }, { preview: true });
+  const { note, ...counts } = await sideEffectsOf(services, action);
+  const sentence = buildSentence(wouldDo(action), action) + note;
+  return { sentence, ...counts, ...asOf, seen: { [job.status]: [job.id] } };
+}
+
+async function previewOnFilter(
+  services: Services,
+  given: BulkAction,
+  exact: boolean,
+): Promise<ActionOutcome> {
+  const now = await nextMoment(services);
+  const asOf = given.asOf ?? now;
+  const action = { ...given, filter: excludeNewerJobs(given.kind, given.filter, asOf) };
+  const filter = await selectJobs(services, action);
+  const { count, estimated } = filter
+    ? await countJobs(services, { ...action, filter }, exact)
+    : { count: 0, estimated: false };
+  const listed =
+    filter && count > 0
+      ? count <= MAX_SEEN_JOBS
+        ? await searchAll(services, withActedStatuses({ ...action, filter }), count)
+        : undefined
+      : [];
+  const jobs = listed?.filter((job) => !obstacleOf(action, job, now.getTime()));
+  const ids = jobs?.map(({ id }) => id);
+  const selected =
+    filter && ids?.length !== 0 ? { ...action, filter: { ...filter, ...(ids && { id: ids }) } } : undefined;
+  const found: BulkPreview = {
+    ...(selected ? await countEffects(services, selected, estimated ? count : undefined) : { matched: 0 }),
+    ...(await countWaiting(services, action, exact)),
+  };
+  const suspended =
+    action.kind === 'run_now' ? (listed?.filter((job) => suspendedAt(job) !== undefined).length ?? 0) : 0;
+  const outdated = outdatedAmong(action, listed);
+  const verb = estimated ? `${wouldDo(action)} about` : wouldDo(action);
+  return {
+    sentence:
+      buildSentence(verb, given, Math.max(0, found.matched - (found.leftOut ?? 0))) +
+      outdatedNote('Would leave out', outdated.length) +
+      workflowNotes(action.kind, { ...found, ...(suspended > 0 && { leftOut: suspended }) }) +
+      (selected && found.startOver ? await childrenAgainNote(services, selected) : '') +
+      (selected?.kind === 'discard' ? await lostRepairsNote(services, selected.filter, jobs) : '') +
+      waitingNote(found.waitingLeftOut) +
+      (selected ? await parentNote(services, selected).catch(() => '') : '') +
+      (await laneNote(services, action)),
+    ...found,
+    estimated,
+    asOf: asOf.toISOString(),
+    ...(outdated.length > 0 && { outdated: outdated.length }),
+    ...(jobs && { seen: seenAmong(jobs, action.seen, outdated) }),
+  };
+}
+
+function outdatedAmong({ seen }: BulkAction, listed: readonly JobInfo[] | undefined): string[] {
+  const unchanged = new Set(listed?.map(({ id }) => id));
+  return seen ? idsIn(seen).filter((id) => !unchanged.has(id)) : [];
+}
+
+async function countJobs(services: Services, action: BulkAction, exact: boolean): Promise<JobCount> {
+  const kind = jobActionOf(action.kind);
+  const filter = withActedStatuses(action);
+  // Only the exact preview of a move checks for a disabled priority.
+  const estimate =
+    exact || kind === 'move'
+      ? undefined
+      : await services.statistics.count(filter, kind === 'discard' ? undefined : kind);
+  if (estimate && (!estimate.estimated || estimate.count >= MIN_ESTIMATED_JOBS)) return estimate;
+  return { count: await services.scheduler.count(filter), estimated: false };
+}
+
+async function countEffects(
+  services: Services,
+  action: BulkAction,
+  estimate: number | undefined,
+): Promise<BulkPreview> {
+  if (estimate === undefined) return await actOnFilter(services, action, { preview: true });
+  const { kind, filter } = action;
+  const children: WorkflowCounts | false =
+    kind === 'redrive' &&
+    (await new ChildRedrives(services.store).count(readActionFilter(kind, kind, filter)));
+  return { matched: estimate, ...(await countWorkflows(services, action)), ...children };
+}
+
+async function countWaiting(
+  { statistics, scheduler }: Services,
+  { filter }: BulkAction,
+  exact: boolean,
+): Promise<Pick<BulkPreview, 'waitingLeftOut'>> {
+  if (!leavesOutWaiting([filter.status ?? []].flat())) return {};
+  const waiting = { ...filter, status: 'waiting' } as const;
+  const count = exact ? await scheduler.count(waiting) : (await statistics.count(waiting)).count;
+  return count > 0 ? { waitingLeftOut: count } : {};
+}
+
+/** A workflow that starts over enqueues its later batches again. */
+async function childrenAgainNote({ store }: Services, { filter }: BulkAction): Promise<string> {
+  let count = 0;
+  for await (const page of failedWorkflowPages(store, readActionFilter('redrive', 'redrive', filter)))
+    for (const { records } of page) count += childrenToRunAgain(records);
+  return count > 0
+    ? ` This would run ${counted(count, 'child job')} again, including those that have succeeded.`
+    : '';
+}

@@ -1,0 +1,238 @@
+/** Tests that an operator's action does what its preview has said, whatever happens to the jobs in between. */
+import { describe, expect, it, jest } from '@jest/globals';
+import * as fc from 'fast-check';
+import { defineJob, type JobContext, type JobHandle, UnrecoverableError } from 'nestjs-ratchet';
+import { type ActionOutcome, readAction } from '../../../lib/admin/operator/action.js';
+import { Operator } from '../../../lib/admin/operator/operator.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { until } from '../../support/until.js';
+
+const apps = new HandlerApps();
+const Task = defineJob<string>('task');
+const Parent = defineJob<{ children: string[]; undoes?: true; allows?: number }>('parent');
+const BY = { actor: 'ann', via: 'dashboard' } as const;
+const LATER = { delay: '1d' } as const;
+
+/** A task fails while its payload is in `broken`. */
+async function boot() {
+  const broken = new Set(['bad']);
+  const task = (name: string) => {
+    if (broken.has(name)) throw new UnrecoverableError('broken');
+  };
+  const parent = async (
+    { children, undoes, allows }: { children: string[]; undoes?: true; allows?: number },
+    ctx: JobContext,
+  ) => {
+    if (undoes) await ctx.step('reserve', () => 1, { compensate() {} });
+    await ctx.all('tasks', Task, children, allows ? { maxFailures: allows } : {});
+    await ctx.step('ship', () => task('bad'));
+  };
+  const { app, scheduler } = await apps.boot({ task: [Task, task], parent: [Parent, parent] });
+  const operator = app.get(Operator);
+  const ended = async <Job extends Pick<JobHandle, 'id'>>(job: Job) => {
+    await until(async () => (await scheduler.get(job.id))?.endedAt);
+    return job;
+  };
+  const preview = (action: object) => operator.preview(readAction(action));
+  /** Sends the action as the dashboard does. */
+  const confirm = (action: object, { asOf, seen }: ActionOutcome) =>
+    operator.act(readAction(JSON.parse(JSON.stringify({ ...action, asOf, seen }))), BY);
+  const failedChildren = async () => (await scheduler.find({ name: Task, status: 'failed' })).jobs;
+  return { app, scheduler, operator, broken, ended, preview, confirm, failedChildren };
+}
+
+describe('an action after its preview', () => {
+  it.each(['id', 'filter'])(
+    'does not discard a job that was redriven and has succeeded, by %s',
+    async (by) => {
+      const { scheduler, broken, ended, preview, confirm } = await boot();
+      const job = await ended(await scheduler.enqueue(Task, 'bad'));
+      const action = { kind: 'discard', ...(by === 'id' ? { id: job.id } : { filter: { id: job.id } }) };
+      const previewed = await preview(action);
+      broken.clear();
+      await scheduler.redrive(job.id);
+      await ended(job);
+
+      expect(await confirm(action, previewed)).toMatchObject({
+        changed: 0,
+        outdated: 1,
+        sentence: expect.stringContaining('changed since it was shown'),
+      });
+      expect(await scheduler.get(job.id)).toMatchObject({ status: 'succeeded' });
+    },
+  );
+
+  it('changes no job that the preview has not described', async () => {
+    const { app, scheduler, ended, preview, confirm } = await boot();
+    const changes = {
+      pause: (id: string) => scheduler.pause(id),
+      resume: (id: string) => scheduler.resume(id),
+      cancel: (id: string) => scheduler.cancel(id),
+      move: (id: string) => scheduler.move(id, { priority: 'high' }),
+      async run(id: string) {
+        const status = (await scheduler.get(id))?.status;
+        if (status === 'failed') await scheduler.redrive(id);
+        else if (status === 'pending') await scheduler.reschedule(id, { delay: 0 });
+        else return;
+        await ended({ id });
+      },
+    };
+    const change = fc.tuple(
+      fc.nat(5),
+      fc.constantFrom(...(Object.keys(changes) as (keyof typeof changes)[])),
+    );
+    let round = 0;
+    await fc.assert(
+      fc.property(
+        fc.array(change, { maxLength: 8 }),
+        fc.array(change, { minLength: 3, maxLength: 8 }),
+        fc.constantFrom('discard', 'redrive', 'cancel', 'pause', 'resume', 'move'),
+        fc.constantFrom('tag', 'ids', 'priority'),
+        async (before, between, kind, by) => {
+          const tag = `round ${(round += 1)}`;
+          const add = async (name: string) =>
+            (await scheduler.enqueue(Task, name, { ...LATER, tags: [tag] })).id;
+          const ids: string[] = [];
+          for (const name of ['bad', 'bad', 'bad', 'good', 'good', 'good']) ids.push(await add(name));
+          const filter = { tag: { tag }, ids: { id: ids.join() }, priority: { tag, priority: 'high' } }[by];
+          const action = { kind, filter, ...(kind === 'move' && { toLane: 'other' }) };
+          const read = () => Promise.all(ids.map((id) => scheduler.get(id)));
+          for (const [index, name] of before) await changes[name](ids[index]!);
+
+          const seen = await read();
+          const previewed = await preview(action);
+          connectionOf(app).jobs.travel(round * 10);
+          for (const [index, name] of between) await changes[name](ids[index]!);
+          ids.push(await add('good'));
+          const current = await read();
+          const outcome = await confirm(action, previewed);
+          await until(async () =>
+            (await read()).every((job, index) => job?.endedAt || !current[index]?.endedAt || !job),
+          );
+          const after = await read();
+
+          const touched = ids.flatMap((_, index) =>
+            JSON.stringify(after[index]) === JSON.stringify(current[index]) ? [] : index,
+          );
+          const statuses = {
+            discard: ['succeeded', 'failed', 'canceled'],
+            redrive: ['failed'],
+            cancel: ['pending', 'paused'],
+            pause: ['pending'],
+            resume: ['paused'],
+            move: ['pending', 'paused'],
+          }[kind];
+          const described = seen.flatMap((job, index) =>
+            job && statuses.includes(job.status) && (by !== 'priority' || job.priority === 'high')
+              ? index
+              : [],
+          );
+          expect(previewed.matched).toBe(described.length);
+          expect(described).toEqual(expect.arrayContaining(touched));
+          for (const index of touched) expect(current[index]?.endedAt).toEqual(seen[index]?.endedAt);
+          expect([outcome.changed, outcome.outdated ?? 0]).toEqual([
+            touched.length,
+            described.length - touched.length,
+          ]);
+        },
+      ),
+      { numRuns: 40 },
+    );
+  });
+});
+
+describe('the preview', () => {
+  it('of "run now" on a job that has succeeded promises nothing', async () => {
+    const { scheduler, ended, preview } = await boot();
+    const { id } = await ended(await scheduler.enqueue(Task, 'good'));
+
+    expect(await preview({ kind: 'run_now', id })).toMatchObject({
+      matched: 0,
+      sentence: `Nothing to bring forward: job ${id} has the status succeeded.`,
+    });
+  });
+
+  it('of a discard names the failed parent that no redrive could repair afterwards', async () => {
+    const { scheduler, ended, preview, failedChildren } = await boot();
+    const parent = await ended(
+      await scheduler.enqueue(Parent, { children: ['good', 'bad', 'bad'], allows: 1 }),
+    );
+    const [child] = await failedChildren();
+    const sentenceOf = async (target: object) => (await preview({ kind: 'discard', ...target })).sentence;
+    const lost = `no redrive can repair the failed parent job ${parent.id}`;
+
+    expect(await sentenceOf({ filter: { name: 'task' } })).toContain(lost);
+    expect(await sentenceOf({ filter: { status: 'failed' } })).not.toContain('repair');
+    expect(await sentenceOf({ id: child!.id })).not.toContain('repair');
+    await scheduler.discard(child!.id);
+    expect(await sentenceOf({ id: (await failedChildren())[0]!.id })).toContain(lost);
+  });
+
+  it('of a discard finds such parents among more jobs than a preview lists', async () => {
+    const { scheduler, ended, preview } = await boot();
+    for (const children of [['bad'], ['good', 'bad']])
+      await ended(await scheduler.enqueue(Parent, { children }));
+    await scheduler.enqueueMany(
+      Task,
+      Array.from({ length: 1_000 }, () => ({ payload: 'good', options: LATER })),
+    );
+    await scheduler.cancel({ name: Task });
+
+    const { sentence, seen } = await preview({ kind: 'discard', filter: { name: 'task' } });
+    expect([sentence, seen]).toEqual([
+      expect.stringContaining('repair 2 failed parent jobs, such as'),
+      undefined,
+    ]);
+  });
+
+  it('of the redrive of an undone parent counts the children that run again', async () => {
+    const { scheduler, ended, preview } = await boot();
+    const { id } = await ended(await scheduler.enqueue(Parent, { children: ['a', 'b', 'c'], undoes: true }));
+
+    for (const target of [{ id }, { filter: { name: 'parent' } }])
+      expect((await preview({ kind: 'redrive', ...target })).sentence).toContain('3 child jobs again');
+  });
+});
+
+describe('the report of a redrive', () => {
+  it.each(['id', 'filter'])(
+    'counts the children if the database fails before the parent, by %s',
+    async (by) => {
+      const { app, scheduler, operator, ended } = await boot();
+      const { id } = await ended(await scheduler.enqueue(Parent, { children: ['bad', 'bad', 'bad'] }));
+      const { jobs } = connectionOf(app);
+      const control = jobs.control.bind(jobs);
+      jest.spyOn(jobs, 'control').mockImplementationOnce(control).mockRejectedValue(new Error('closed'));
+      jest.spyOn(jobs, 'redrive').mockRejectedValue(new Error('closed'));
+      const action = readAction({
+        kind: 'redrive',
+        ...(by === 'id' ? { id } : { filter: { name: 'parent' } }),
+      });
+
+      await expect(operator.act(action, BY)).rejects.toMatchObject({
+        code: 'BULK_INTERRUPTED',
+        children: 3,
+        message: expect.stringContaining('after 3 child jobs had been changed'),
+      });
+      expect((await operator.actions())[0]?.sentence).toMatch(/^Redrove 3 failed child jobs, but not yet /);
+    },
+  );
+
+  it.each(['children', 'parent'])(
+    'predicts no failure if another redrive has just taken the %s',
+    async (taken) => {
+      const { app, scheduler, broken, ended } = await boot();
+      const parent = await ended(await scheduler.enqueue(Parent, { children: ['bad', 'bad'] }));
+      broken.clear();
+      const { jobs } = connectionOf(app);
+      const failedInBatches = jobs.failedInBatches.bind(jobs);
+      jest.spyOn(jobs, 'failedInBatches').mockImplementationOnce(async (...given) => {
+        await scheduler.redrive({ name: taken === 'parent' ? Parent : Task });
+        return failedInBatches(...given);
+      });
+
+      expect(await scheduler.redrive({ name: Parent })).not.toHaveProperty('failAgain');
+      await scheduler.handle(parent.id).result();
+    },
+  );
+});
