@@ -11,6 +11,8 @@ import { type ErrorTable, type HttpAnswer, UNAVAILABLE } from '../errors/table/r
 import { errorHeadline } from '../errors/describe-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 
+const SERVED_TRANSPORTS = ['http', 'rpc', 'graphql'];
+
 function answerTo(error: unknown): HttpAnswer | undefined {
   if (!(error instanceof RatchetError)) return undefined;
   // An app's subclass of RatchetError has a code without a row.
@@ -28,6 +30,7 @@ abstract class AnsweredError {
 /**
  * Answers Ratchet's errors with the fitting HTTP status, on Express and Fastify. For example, an unknown job gives 404, a
  * held business key 409, and an invalid time zone 400. The body is `{ statusCode, code, message }`, and quotes no value.
+ * A microservice and a GraphQL resolver fail with the same body. Other transports, such as a gateway, keep Nest's own answer.
  *
  * @example
  * providers: [{ provide: APP_FILTER, useClass: RatchetExceptionFilter }]
@@ -38,18 +41,28 @@ export class RatchetExceptionFilter implements ExceptionFilter<RatchetError> {
 
   constructor(@Inject(HttpAdapterHost) private readonly adapters: HttpAdapterHost) {}
 
-  catch(error: RatchetError, host: ArgumentsHost): Observable<never> | undefined {
+  catch(error: RatchetError, host: ArgumentsHost): Observable<never> | Promise<void> | undefined {
+    const transport = host.getType<string>();
+    if (transport === 'ws') return answerAsNestDoes(error, host);
+    // On any other transport, Nest handles an error itself if the filter returns nothing.
+    if (!SERVED_TRANSPORTS.includes(transport)) return undefined;
     const [statusCode, message] = answerTo(error) ?? [500, 'Internal server error'];
     const line = `A request failed with status ${statusCode}: ${errorHeadline(error)}`;
     if (statusCode >= 500) this.#logger.error(line);
     else this.#logger.debug(line);
     const body = { statusCode, code: error.code, message };
     // A microservice sends its client the error of an Observable. A thrown error would be an unhandled rejection there.
-    if (host.getType() === 'rpc') return throwError(() => body);
+    if (transport === 'rpc') return throwError(() => body);
     const exception = new HttpException(body, statusCode);
     // A GraphQL resolver has no response to write to.
-    if (host.getType() !== 'http') throw exception;
+    if (transport === 'graphql') throw exception;
     new BaseExceptionFilter(this.adapters.httpAdapter).catch(exception, host);
     return undefined;
   }
+}
+
+/** Nest chooses a filter without regard to the transport, and a gateway then sends only what that filter sends. */
+async function answerAsNestDoes(error: RatchetError, host: ArgumentsHost): Promise<void> {
+  const { BaseWsExceptionFilter } = await import('@nestjs/websockets');
+  new BaseWsExceptionFilter().catch(error, host);
 }
