@@ -29,9 +29,14 @@ export interface RequestState<T> {
 
 export const isLive = new Shared(true);
 export const isConnected = new Shared(true);
+/** True if the last request of a poll has failed on the server or is overdue, as when the database is down. */
+export const isStale = new Shared(false);
+const stalePolls = new Set<() => void>();
 const refreshCount = new Shared(0);
 
 const REQUEST_TIMEOUT_MS = 30_000;
+/** A request to a database that has stopped replying fails only after 20 s. */
+const OVERDUE_MS = 8_000;
 const RETRY_MS = 3_000;
 const MAX_POLL_INTERVAL_MS = 30_000;
 let skewMs = 0;
@@ -96,14 +101,22 @@ export function useAnswer<Route extends keyof Answers>(
     const pollIfVisible = (): void => {
       if (isDue && isLive.value && !document.hidden) void ask();
     };
+    const setStale = (stale: boolean): void => {
+      stalePolls[stale ? 'add' : 'delete'](pollIfVisible);
+      // The route `session` also answers without the database.
+      if (route !== 'session') isStale.set(stalePolls.size > 0);
+    };
     const ask = async (): Promise<void> => {
       isDue = false;
       const beganMs = performance.now();
+      timer = window.setTimeout(() => setStale(true), OVERDUE_MS);
       const answer: RequestState<Answer<Route>> = await get(route, query).then(
         (data) => ({ data }),
         (fault: unknown) => ({ fault: fault as Fault }),
       );
       if (isGone) return;
+      clearTimeout(timer);
+      setStale((answer.fault?.status ?? 0) >= 500);
       setState((last) => ({ path, data: last.path === path ? last.data : undefined, ...answer }));
       const tookMs = performance.now() - beganMs;
       const waitMs = waitAfter(answer.fault, everyMs, Math.min(tookMs, tookBeforeMs));
@@ -118,6 +131,8 @@ export function useAnswer<Route extends keyof Answers>(
     document.addEventListener('visibilitychange', pollIfVisible);
     return () => {
       isGone = true;
+      // `isStale` stays until the next view has an answer, because a click does not bring the database back.
+      stalePolls.delete(pollIfVisible);
       clearTimeout(timer);
       document.removeEventListener('visibilitychange', pollIfVisible);
     };

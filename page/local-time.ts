@@ -32,10 +32,15 @@ export function withOffsets(filter: Readonly<Record<string, string>>): Record<st
 
 /** Converts the UTC times in a server message to the browser's time zone. */
 export function inLocalTime(sentence: string): string {
-  return sentence.replace(IN_SENTENCE, (whole, word?: string, time?: string) => {
-    const ms = Date.parse(time ?? '');
-    return Number.isNaN(ms) ? whole : `${word ?? ''} ${WITH_ZONE.format(ms)}`;
-  });
+  return sentence.replace(IN_SENTENCE, (whole, word?: string, time?: string) =>
+    time ? `${word ?? ''} ${localTime(time)}` : whole,
+  );
+}
+
+/** Formats a time in the browser's time zone. A text that is not a time stays as it is. */
+export function localTime(time: string): string {
+  const ms = Date.parse(time);
+  return Number.isNaN(ms) ? time : WITH_ZONE.format(ms);
 }
 
 /**

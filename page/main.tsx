@@ -4,7 +4,7 @@
  */
 import { type FunctionComponent, render } from 'preact';
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
-import { isConnected, isLive, refresh, useAnswer } from './api.js';
+import { isConnected, isLive, isStale, refresh, useAnswer } from './api.js';
 import { Confirmations, MayAct, RefusedActions } from './parts/actions.js';
 import { Icon, type IconName } from './parts/icon.js';
 import { Empty } from './parts/layout.js';
@@ -118,7 +118,9 @@ function Content({ place, query }: ViewProps & { place: ViewEntry | undefined })
 function Switches() {
   const live = useShared(isLive);
   const connected = useShared(isConnected);
-  const [tone, word] = !live ? ['gray', 'Frozen'] : connected ? ['green', 'Live'] : ['amber', 'Offline'];
+  const stale = useShared(isStale);
+  const trouble = !connected ? 'Offline' : stale && 'Not updating';
+  const [tone, word] = !live ? ['gray', 'Frozen'] : trouble ? ['amber', trouble] : ['green', 'Live'];
   const toggle = (): void => {
     isLive.set(!live);
     if (!live) refresh();

@@ -20,11 +20,12 @@ function readRoute(): { view: string; query: Query } {
   return { view, query: withOffsets(filled(Object.fromEntries(new URLSearchParams(search)))) };
 }
 
-/** Returns the query without the keys whose value is missing or blank. A tenant can consist of spaces. */
+/** Returns the query without the keys whose value is missing or blank. A tenant, a key or a step can consist of spaces. */
 export function filled(query: Query): Record<string, string> {
   return Object.fromEntries(
     Object.entries(query).filter(
-      (entry): entry is [string, string] => !!(entry[0] === 'tenant' ? entry[1] : entry[1]?.trim()),
+      (entry): entry is [string, string] =>
+        !!(['tenant', 'key', 'heldAt'].includes(entry[0]) ? entry[1] : entry[1]?.trim()),
     ),
   );
 }

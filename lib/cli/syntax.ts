@@ -23,6 +23,7 @@ export interface CommandSyntax {
 const MISSING_LIMIT = 'Specify the name of a limit. The command "limits" lists all limits.';
 const ENQUEUE_FLAGS = {
   payload: { value: 'JSON', help: "the job's payload; only the worker validates it against the schema" },
+  payloadVersion: { value: 'N', help: "the payload's version (default: that of the live handlers)" },
   lane: { value: 'NAME', help: 'the lane (default: that of the live handlers)' },
   priority: { value: 'NAME', help: 'lowest, low, normal, high or critical (default: as for --lane)' },
   businessKey: { value: 'KEY', help: 'create no job while a live job holds this key' },
@@ -105,16 +106,7 @@ export const SYNTAX = {
     usages: [['NAME', 'enqueue one job; for example report.build --payload \'{"month":"2026-11"}\'']],
     flags: [
       ...(Object.keys(ENQUEUE_FLAGS) as FlagName[]),
-      ...([
-        'payloadFile',
-        'payloadVersion',
-        'delay',
-        'runAt',
-        'idempotencyKey',
-        'onConflict',
-        'orderKey',
-        'pick',
-      ] as const),
+      ...(['payloadFile', 'delay', 'runAt', 'idempotencyKey', 'onConflict', 'orderKey', 'pick'] as const),
     ],
     ownFlags: ENQUEUE_FLAGS,
     maxWords: 1,

@@ -4,6 +4,7 @@
  * A mistake in a filter must never make an action affect more jobs than the caller meant.
  */
 import { ratchetError } from '../errors/catalogue.js';
+import { recordedStepText } from '../errors/step-errors.js';
 import { defined } from '../support/collections/defined.js';
 import { hasTransaction } from '../support/input/no-transaction.js';
 import {
@@ -40,7 +41,11 @@ import type { KnownJob } from './results/lane-waits.js';
 import { transactionRule } from './enqueue/transaction-option.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
-const UNSTARTED_STATUSES = ['pending', 'waiting', 'paused'] as const;
+/** The statuses that these conditions imply. A canceled or prefetched job may also have no execution. */
+const IMPLIED_STATUSES = {
+  started: ['pending', 'waiting', 'paused'],
+  held: ['pending', 'waiting'],
+} as const;
 const DEFAULT_LIMIT = 50;
 const MAX_LIMIT = 1_000;
 const ALL_SET = { refuseUndefined: 'all keys' } as const;
@@ -57,7 +62,7 @@ const OWNERS_SET = {
  */
 export function readFilter(call: string, filter: unknown, route?: InstanceRoute): JobQuery {
   return readInput(filter, 'filter', filterRefusal(call), (input) =>
-    narrowToUnstarted(queryOf(input, false, route)),
+    withImpliedStatuses(queryOf(input, false, route)),
   );
 }
 
@@ -92,19 +97,22 @@ export function readActionFilter(
         .at('errorGroup')
         .refuse(`cannot be used with ${action}, which applies only to live jobs, not to the dead letter.`);
     }
-    if (query.started === undefined) return query;
-    const unstarted = narrowToUnstarted({ statuses: acted, ...query });
-    if (unstarted.statuses?.length === 0)
-      input
-        .at('started')
-        .refuse(`cannot be used here, because this ${action} applies to no pending, waiting or paused job.`);
-    return unstarted;
+    const implying = implyingIn(query).at(-1);
+    if (!implying) return query;
+    const narrowed = withImpliedStatuses({ statuses: acted, ...query });
+    if (narrowed.statuses?.length === 0) {
+      const statuses = IMPLIED_STATUSES[implying].join(', ').replace(/, (?=\w+$)/, ' or ');
+      input.at(implying).refuse(`cannot be used here, because this ${action} applies to no ${statuses} job.`);
+    }
+    return narrowed;
   });
 }
 
-/** Adds the statuses that `started: false` implies, because a canceled or prefetched job may also have no execution. */
-function narrowToUnstarted(query: JobQuery): JobQuery {
-  return query.started === false ? narrowedTo(UNSTARTED_STATUSES, query) : query;
+const implyingIn = (query: JobQuery) =>
+  (['started', 'held'] as const).filter((condition) => query[condition] !== undefined);
+
+function withImpliedStatuses(query: JobQuery): JobQuery {
+  return implyingIn(query).reduce((rest, condition) => narrowedTo(IMPLIED_STATUSES[condition], rest), query);
 }
 
 /**
@@ -133,8 +141,12 @@ function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefi
     scheduled: timeRange,
     ended: timeRange,
     started: accept.when((value): value is false => value === false, 'false'),
+    held: accept.when((value): value is true => value === true, 'true'),
+    heldAt: accept.text(JOB_LIMITS.nameLength * 2),
+    version: accept.integer(1, JOB_LIMITS.version),
+    node: accept.oneOrMore(accept.text(JOB_LIMITS.nameLength)),
   } satisfies RulesFor<JobFilter>;
-  const { id, status, name, lane, priority, tag, businessKey, errorGroup, ...sameName } = input
+  const { id, status, name, lane, priority, tag, businessKey, errorGroup, node, heldAt, ...sameName } = input
     .orEmpty()
     .fields(rules, forAction ? ALL_SET : OWNERS_SET);
   refuseUnsetTenant(input);
@@ -158,7 +170,9 @@ function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefi
     tags: tag,
     businessKeys: businessKey,
     errorGroups: errorGroup?.map((group) => group.toLowerCase()),
+    nodes: node,
     ...sameName,
+    ...(heldAt !== undefined && { held: true as const, heldText: recordedStepText(heldAt) }),
   });
 }
 

@@ -150,15 +150,17 @@ function readsOf({
         return [...new Set([...handled, ...(await statistics.jobNames())])].sort();
       }),
     ),
+    tenancy: routeWithParams([], async () => ({
+      hasTenants: await shared.get('tenancy', () => operator.hasTenants()),
+    })),
     job: routeWithParams(['id'], ({ id = '' }) => operator.job(id.trim())),
     batch: routeWithParams(['id'], ({ id = '' }) => operator.batch(id.trim())),
     schedules: routeWithParams(['after', 'limit', 'search'], ({ after, limit, search }) =>
       operator.schedules({ after, search, limit: limitOf(limit) }),
     ),
-    'schedule-dates': routeWithParams(['id'], async ({ id = '' }) => {
-      const schedule = await recurring.get(id);
-      return { from: schedule?.from, until: schedule?.until };
-    }),
+    schedule: routeWithParams(['id'], async ({ id = '' }) => ({
+      schedule: (await operator.schedule(id, { limit: 1 })).schedule,
+    })),
     occurrences: routeWithParams(['id', 'limit'], ({ id = '', limit }) =>
       recurring.occurrences(id, { limit: limitOf(limit) }),
     ),

@@ -43,6 +43,9 @@ export class HiddenValues {
     job: (details) => this.#hideInJob(details),
     jobs: async (page) => ({ ...page, jobs: await this.#hideInEach(page.jobs, jobFacts) }),
     'dead-letter': (summary) => this.#hideInDeadLetter(summary),
+    schedule: async ({ schedule }) => ({
+      schedule: schedule && (await this.#hideInEach([schedule], scheduleFacts))[0],
+    }),
     schedules: async (page) => ({
       ...page,
       schedules: await this.#hideInEach(page.schedules, scheduleFacts),
@@ -63,9 +66,9 @@ export class HiddenValues {
     names: 'has no values',
     nodes: 'has no values',
     occurrences: 'has no values',
-    'schedule-dates': 'has no values',
     series: 'has no values',
     'status-counts': 'has no values',
+    tenancy: 'has no values',
   };
 
   constructor(

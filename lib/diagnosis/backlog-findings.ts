@@ -2,10 +2,11 @@
  * Says which job names and tenants fill a large backlog, and how to get a flood out of the way. Called by job-findings.ts.
  * All numbers come from `JobsFacts.sample`, so each text says that they are estimates.
  */
+import { type FindingFilter, filterFlags } from '../store/findings/filter-words.js';
 import { command } from '../store/findings/fixes.js';
 import { quoted } from '../store/findings/words.js';
 import type { JobsFacts, NodeFacts, SampledJobs, WaitingJobs } from '../store/operations/reason-store.js';
-import { listItem } from '../support/input/list-text.js';
+import { defined } from '../support/collections/defined.js';
 import type { FindingDraft } from './explanation.js';
 import { slotsOf, sum } from './nodes.js';
 
@@ -15,8 +16,8 @@ const MIN_SAMPLED = 60;
 const MIN_PERCENT = 10;
 const FLOOD_LANE = 'flood';
 
-/** Describes the jobs that fill the lane of an old job. `fix` moves those jobs, if one tenant or name stands out. */
-export function describeFlood(oldest: WaitingJobs, { sample = [], cluster }: JobsFacts) {
+/** Describes the jobs that fill the lane of an old job. If one tenant or name stands out, `filter` selects its jobs, and `fix` moves them. */
+export function describeFlood(oldest: WaitingJobs, { sample = [], cluster, now }: JobsFacts) {
   const { lane } = oldest;
   const nodes = cluster.nodes.filter(({ silent, lanes }) => !silent && lanes.includes(lane));
   const handled = new Set(nodes.flatMap(({ handlers }) => handlers));
@@ -35,15 +36,15 @@ export function describeFlood(oldest: WaitingJobs, { sample = [], cluster }: Job
     nodes.some(({ handlers, profile }) =>
       profile?.placements?.some(([own], at) => own === lane && handlers[at] !== name),
     );
-  if (lane === FLOOD_LANE || !(tenant || (name && isShared))) return { sentence, data, fix: '' };
-  const filter = [...(tenant ? [`--tenant=${tenant}`] : []), ...(name ? [`--name=${listItem(name)}`] : [])];
-  const move = command(
-    'move',
-    ...filter,
-    `--lane=${listItem(lane)}`,
-    '--scheduled-until=0s',
-    `--to-lane=${FLOOD_LANE}`,
-  );
+  const filter: FindingFilter = {
+    ...defined({ tenant, name }),
+    lane,
+    // A job with `atMostOnce` counts as limited in the sample, although users see it as pending.
+    status: data.state === 'due' ? 'pending' : ['pending', 'waiting'],
+    scheduled: { until: now },
+  };
+  if (lane === FLOOD_LANE || !(tenant || (name && isShared))) return { sentence, data, filter, fix: '' };
+  const move = command('move', ...filterFlags(filter), `--to-lane=${FLOOD_LANE}`);
   const fix = nodes.every(sharesWithFallback)
     ? `If your nodes set \`serveLanes\`, add "${FLOOD_LANE}" to that option first. To let the other jobs start, run ${move}. ` +
       'Unless a node serves that lane, the moved jobs continue on one node, within a few minutes. Until then, the lane is reported as unserved. '
@@ -51,6 +52,7 @@ export function describeFlood(oldest: WaitingJobs, { sample = [], cluster }: Job
   return {
     sentence,
     data,
+    filter,
     fix: `${fix}A lower priority would not be enough, because overdue jobs gain priority. `,
   };
 }
@@ -63,7 +65,7 @@ function sharesWithFallback(node: NodeFacts): boolean {
 
 /** Reports the lanes with many paused jobs, and those of `lateLanes` in which many jobs wait for limits. */
 export function* heldBacklogFindings(
-  { sample = [] }: JobsFacts,
+  { sample = [], now }: JobsFacts,
   lateLanes: ReadonlySet<string>,
 ): Iterable<FindingDraft> {
   const held = sample.filter(
@@ -73,11 +75,15 @@ export function* heldBacklogFindings(
     const found = describe(jobs);
     if (!found) continue;
     const { sentence, data } = found;
+    const filter: FindingFilter =
+      data.state === 'paused'
+        ? { status: 'paused', lane: data.lane }
+        : { status: 'waiting', lane: data.lane, scheduled: { until: now } };
     const fix =
       data.state === 'paused'
-        ? `Run ${command('jobs', '--status=paused', `--lane=${listItem(data.lane)}`)} to list them. They stay until you resume or cancel them.`
+        ? `Run ${command('jobs', ...filterFlags(filter))} to list them. They stay until you resume or cancel them.`
         : `Run ${command('limits')} to see which limits hold them back.`;
-    yield { code: 'backlog_held', severity: 'info', sentence, fix, data };
+    yield { code: 'backlog_held', severity: 'info', sentence, fix, data, filter };
   }
 }
 

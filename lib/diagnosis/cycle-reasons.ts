@@ -9,12 +9,14 @@ import type { WaitCycle, WaitLink } from '../store/steps/wait-graph.js';
 import type { Because, FindingDraft } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
 import { command } from '../store/findings/fixes.js';
+import { idsFilter } from '../store/findings/finding.js';
+import { defined } from '../support/collections/defined.js';
 import { withShownKey } from '../jobs/rules/permits.js';
 
 const MAX_DESCRIBED_LINKS = 6;
 
 export function withCycle(because: Because, { job, cycle: stored }: JobFacts): Because {
-  const cycle = stored?.map(withShownKey);
+  const cycle = stored?.map((link) => withShownKey(link));
   if (!cycle || (because.reason !== 'batch' && because.reason !== 'limit')) return because;
   const where = cycle.some(({ jobId }) => jobId === job.id) ? 'is one of several' : 'is held up by';
   return {
@@ -28,14 +30,15 @@ export function withCycle(because: Because, { job, cycle: stored }: JobFacts): B
 }
 
 export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<FindingDraft> {
-  for (const cycle of cycles.map((links) => links.map(withShownKey))) {
-    const { limit, key, waitsFor: jobId } = linkToBreak(cycle) ?? {};
+  for (const cycle of cycles.map((links) => links.map((link) => withShownKey(link)))) {
+    const { limit, key, tenant, waitsFor: jobId } = linkToBreak(cycle) ?? {};
     yield {
       code: 'line_blocked',
       severity: 'critical',
       sentence: `Jobs are waiting for each other in a cycle, so none of them can continue. ${describe(cycle)}.`,
       fix: howToBreak(cycle),
-      data: { limit, ...(key !== undefined && { key }), jobId, cycle },
+      data: { limit, ...defined({ key, tenant }), jobId, cycle },
+      filter: idsFilter(cycle.map((link) => ({ id: link.jobId }))),
     };
   }
 }
@@ -43,10 +46,10 @@ export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<FindingDraf
 function describe(cycle: WaitCycle): string {
   const clauses = cycle
     .slice(0, MAX_DESCRIBED_LINKS)
-    .map(({ waitsFor, limit, key }) =>
+    .map(({ waitsFor, limit, key, tenant }) =>
       limit === undefined
         ? `waits for its child ${waitsFor}`
-        : `is queued behind job ${waitsFor} at ${limitNamed({ limit, key })}`,
+        : `is queued behind job ${waitsFor} at ${limitNamed({ limit, key, tenant })}`,
     );
   const more = cycle.length - clauses.length;
   const rest = more > 0 ? `. The cycle continues through ${counted(more, 'more job')}` : '';

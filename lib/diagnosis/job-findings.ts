@@ -18,8 +18,11 @@ import { mainInstanceOf } from './entry-reasons.js';
 import type { FindingDraft } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
 import { asPositional, command, START_A_WORKER } from '../store/findings/fixes.js';
-import { candidatesFor, isFull, sum } from './nodes.js';
-import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
+import { type FindingFilter, filterFlags } from '../store/findings/filter-words.js';
+import { idsFilter } from '../store/findings/finding.js';
+import { RECENTLY_MS } from '../store/rules/facts.js';
+import { candidatesFor, isFull, slotUsers, sum } from './nodes.js';
+import { type Obstacle, obstacleTo, pauseOf, queuedJobs } from './reasons.js';
 import { repairHeld } from './step-reasons.js';
 import { jobsCounted, listed, msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 
@@ -47,17 +50,19 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
     const limits = openBreakers.flatMap((open) =>
       open.names.some((name) => names.includes(name)) ? open.limit : [],
     );
+    const filter = { status: 'failed', ended: { from: new Date(now.getTime() - RECENTLY_MS) } } as const;
     yield {
       code: 'jobs_failed',
       severity: 'warning',
       sentence: `In the last hour, ${jobsCounted(count)} failed permanently: ${listed(names)}.`,
       fix:
-        `Run ${command('jobs', '--errors')} to see the errors. ` +
+        `Run ${command('jobs', ...filterFlags(filter))} to see the errors. ` +
         (limits.length > 0
           ? `Some of these jobs use a limit with an open circuit breaker (${listed(limits)}), so their service may still be down. Do not redrive them until the breaker has closed. ` +
             'If no job is waiting to be its trial, redrive a single job by its id.'
-          : 'Fix the cause, and then redrive the jobs.'),
+          : `Fix the cause, and then run ${command('redrive', ...filterFlags(filter))}.`),
       data: { count, names, ...(limits.length > 0 && { openBreakers: limits }) },
+      filter,
     };
   }
   for (const { id, fault } of brokenSchedules) {
@@ -86,16 +91,19 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
 /** Yields one finding for each step, because after a rollback other jobs are held than before it. */
 function* heldFindings({ heldJobs = [] }: JobsFacts): Iterable<FindingDraft> {
   for (const jobs of Map.groupBy(heldJobs, ({ name, error }) => `${name}\n${heldStepIn(error)}`).values()) {
-    const { id: exampleId = 'ID', name = '', error = '', undoing } = jobs[0] ?? {};
+    const { id: exampleId = 'ID', name = '', error = '' } = jobs[0] ?? {};
     const step = heldStepIn(error);
+    const filter: FindingFilter = step ? { name, heldAt: step } : { name, held: true };
+    const areUndoing = jobs.every(({ undoing }) => undoing);
     yield {
       code: 'steps_changed',
       severity: 'critical',
       sentence:
         `At least ${counted(jobs.length, 'job')} named ${quoted(name)} ${jobs.length === 1 ? 'is' : 'are'} held, because the last replay did not reach the recorded step ${quoted(step)}. ` +
         `One such job is ${exampleId}. A job fails after it has been held for 24 hours.`,
-      fix: repairHeld(exampleId, step, undoing),
+      fix: repairHeld(filterFlags(filter), 'each job', step, areUndoing),
       data: { name, step, count: jobs.length, exampleId },
+      filter,
     };
   }
 }
@@ -111,6 +119,7 @@ function* undoFindings({ owedUndos = [] }: JobsFacts): Iterable<FindingDraft> {
         `Run ${command('explain', exampleId)} to see why the latest job failed. Fix the cause, and then redrive the job. ` +
         'If you have reversed the effects yourself, discard the job.',
       data: { name, count: jobs.length, exampleId },
+      filter: { status: 'failed', ...idsFilter(jobs) },
     };
   }
 }
@@ -158,6 +167,7 @@ function* waitingFindings(facts: JobsFacts): Iterable<FindingDraft> {
       ...finding,
       sentence: `${finding.sentence} At least ${counted(count, 'job is', 'jobs are')} waiting.`,
       data: { ...finding.data, count, exampleId, dueAt },
+      ...filterOf(obstacle),
     };
   }
   for (const jobs of oldest.values()) {
@@ -179,12 +189,20 @@ function* waitingFindings(facts: JobsFacts): Iterable<FindingDraft> {
       fix:
         (flood?.fix ?? '') +
         (hasNoSlot
-          ? `Run ${command('jobs', '--status=running')} to see which jobs use the slots. ` +
+          ? `Run ${command('jobs', ...filterFlags(slotUsers(candidatesFor(jobs, cluster))))} to see which jobs use the slots. ` +
             'If those jobs hang, restart their process. Otherwise wait, raise `concurrency` or add a node.'
           : `Run ${command('explain', exampleId)} to see why that job has not started.`),
       data: { lane, waitedMs, exampleId, ...counts, ...flood?.data },
+      ...(flood && { filter: flood.filter }),
     };
   }
+}
+
+/** The other obstacles are about a lane or a node. No filter selects the jobs that need a module option. */
+function filterOf(obstacle: Obstacle): Pick<FindingDraft, 'filter'> {
+  if (obstacle.reason === 'no_handler') return { filter: queuedJobs(obstacle.name) };
+  if (obstacle.reason !== 'version_too_new' || obstacle.lacksFeatures) return {};
+  return { filter: { ...queuedJobs(obstacle.name), version: obstacle.version } };
 }
 
 function countsOf(

@@ -4,6 +4,7 @@
  */
 import { counted } from '../errors/wording.js';
 import { SIGNAL_RETENTION_MS } from '../jobs/definition/steps.js';
+import { idsFilter } from '../store/findings/finding.js';
 import { command } from '../store/findings/fixes.js';
 import type { Examination, JobsFacts } from '../store/operations/reason-store.js';
 import type { FindingDraft } from './explanation.js';
@@ -38,7 +39,12 @@ export async function keptFindings(
     deadLetter: ago(Math.min(...periods.map(({ deadLetterMs }) => deadLetterMs))),
     signals: ago(SIGNAL_RETENTION_MS),
   });
-  const finding = (need: keyof typeof NEEDS, count: number, exampleId = 'ID'): FindingDraft => {
+  const finding = (
+    need: keyof typeof NEEDS,
+    count: number,
+    kept: readonly { id: string }[],
+  ): FindingDraft => {
+    const exampleId = kept[0]?.id ?? 'ID';
     const [severity, clause, advice] = NEEDS[need];
     return {
       code: 'retention_kept',
@@ -46,12 +52,13 @@ export async function keptFindings(
       sentence: `Retention keeps at least ${counted(count, need === 'signal' ? 'expired signal' : 'expired job')} ${clause}.`,
       fix: `Run ${command('explain', exampleId)}. ${advice}`,
       data: { need, count, exampleId },
+      filter: idsFilter(kept),
     };
   };
   const findings = [...Map.groupBy(jobs, ({ need }) => need)].map(([need, kept]) =>
-    finding(need, kept.length, kept[0]?.id),
+    finding(need, kept.length, kept),
   );
   if (signals > 0 && oldestJob && oldestJob.createdAt < ago(OLD_JOB_MS))
-    findings.push(finding('signal', signals, oldestJob.id));
+    findings.push(finding('signal', signals, [oldestJob]));
   return findings;
 }

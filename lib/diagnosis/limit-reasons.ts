@@ -9,7 +9,7 @@ import { DEBOUNCE_SUFFIX } from '../jobs/rules/job-rules.js';
 import type { WaitingForLimit } from '../store/jobs/job-control.js';
 import type { JobFacts, JobsFacts, OpenBreaker } from '../store/operations/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
-import { command, commandOn } from '../store/findings/fixes.js';
+import { command, commandOn, keyFlags } from '../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 import { withShownKey } from '../jobs/rules/permits.js';
 
@@ -92,9 +92,9 @@ function describeCause(
         sentence: `The job is waiting for ${where}, which is on hold.${time ? ` The hold ends in ${time}.` : ''}`,
         fix:
           `Wait, or run ${commandOn('resume-limit', limit)} to end all holds of the limit.` +
-          (keyFlag(waitingFor).length === 0
+          (keyFlags(waitingFor).length === 0
             ? ''
-            : ` If only this ${unitOf(waitingFor)} is on hold, you can instead run ${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`),
+            : ` If only this ${unitOf(waitingFor)} is on hold, you can instead run ${commandOn('resume-limit', limit, ...keyFlags(waitingFor))}.`),
       };
     case 'breaker':
       return {
@@ -106,7 +106,7 @@ function describeCause(
           ' Waiting uses no retries.',
         fix:
           'Wait until a trial job succeeds. To close the breaker now, run ' +
-          `${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`,
+          `${commandOn('resume-limit', limit, ...keyFlags(waitingFor))}.`,
       };
     case 'blocked':
       if (!first)
@@ -136,7 +136,7 @@ function describeCause(
         sentence: `The job is waiting, because ${where} has reached its maximum concurrency.${others}`,
         fix:
           `Wait, or raise the concurrency with ${commandOn('set-limit', limit, '--concurrency', 'N')}.${ownNumbersAdvice(waitingFor, '--concurrency', 'N')} ` +
-          `To see the current usage, run ${commandOn('limits', limit, ...keyFlag(waitingFor))}.`,
+          `To see the current usage, run ${commandOn('limits', limit, ...keyFlags(waitingFor))}.`,
       };
     case 'claim':
       return undefined;
@@ -148,7 +148,10 @@ export function* limitFindings({
   pausedLimits = [],
   openBreakers = [],
   blockedQueues = [],
+  partlyKeyedLimits = [],
 }: JobsFacts): Iterable<FindingDraft> {
+  const shown = <Queue extends LimitAndKey>(queue: Queue) =>
+    withShownKey(queue, partlyKeyedLimits.includes(queue.limit));
   for (const { limit, pausedAt, count, approximate } of pausedLimits) {
     yield {
       code: 'limit_paused',
@@ -158,8 +161,8 @@ export function* limitFindings({
       data: { limit, pausedAt, count },
     };
   }
-  for (const breaker of openBreakers.map(withShownKey)) yield breakerFinding(breaker, now);
-  for (const queue of blockedQueues.map(withShownKey)) {
+  for (const breaker of openBreakers.map(shown)) yield breakerFinding(breaker, now);
+  for (const queue of blockedQueues.map(shown)) {
     yield {
       code: 'line_blocked',
       severity: 'warning',
@@ -190,27 +193,23 @@ function breakerFinding({ approximate, ...breaker }: OpenBreaker, now: Date): Fi
     fix:
       'Check the service that the jobs call. The breaker closes when a trial job succeeds. ' +
       'If the service is healthy, cancel the job that keeps failing as the trial. The log names that job. ' +
-      `If the service works again and you cannot wait, run ${commandOn('resume-limit', limit, ...keyFlag(breaker))}.`,
+      `If the service works again and you cannot wait, run ${commandOn('resume-limit', limit, ...keyFlags(breaker))}.`,
     data: breaker,
   };
 }
 
-export function limitNamed(queue: LimitAndKey): string {
-  const name = queue.key ?? queue.tenant;
-  return `${name === undefined ? '' : `${unitOf(queue)} ${quoted(name)} of `}limit ${quoted(queue.limit)}`;
+export function limitNamed({ limit, key, tenant }: LimitAndKey): string {
+  return Object.entries({ key, tenant, limit })
+    .flatMap(([unit, name]) => (name === undefined ? [] : `${unit} ${quoted(name)}`))
+    .join(' of ');
 }
 
 const unitOf = ({ key }: LimitAndKey): string => (key === undefined ? 'tenant' : 'key');
 
-const keyFlag = ({ key, tenant }: LimitAndKey): string[] =>
-  Object.entries({ tenant, key }).flatMap(([flag, value]) =>
-    value === undefined ? [] : `--${flag}=${value}`,
-  );
-
 const ownNumbersAdvice = (queue: LimitAndKey, ...setting: string[]): string =>
-  keyFlag(queue).length === 0
+  keyFlags(queue).length === 0
     ? ''
-    : ` To change only this ${unitOf(queue)}, or if the ${unitOf(queue)} has its own values, run ${commandOn('set-limit', queue.limit, ...keyFlag(queue), ...setting)}.`;
+    : ` To change only this ${unitOf(queue)}, or if the ${unitOf(queue)} has its own values, run ${commandOn('set-limit', queue.limit, ...keyFlags(queue), ...setting)}.`;
 
 const resumeAdvice = (limit: string): string =>
   `To resume the limit, run ${commandOn('resume-limit', limit)}.`;
@@ -221,4 +220,4 @@ const resumeAdvice = (limit: string): string =>
  */
 const unblockAdvice = (queue: LimitAndKey, failedId: string): string =>
   `fix the cause and run ${command('redrive', failedId)}. ` +
-  `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', queue.limit, ...keyFlag(queue))}.`;
+  `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', queue.limit, ...keyFlags(queue))}.`;

@@ -7,6 +7,7 @@ import { AGREE_ON_SCHEDULE, describeDisagreement, liveNodes, votesOf } from '../
 import type { NodeVitals } from '../store/nodes/node-vitals.js';
 import { quote } from '../store/findings/quotes.js';
 import type { NodeFacts, NodesFacts } from '../store/operations/reason-store.js';
+import { filterFlags } from '../store/findings/filter-words.js';
 import { clockSkew } from '../store/findings/finding.js';
 import type { FindingDraft } from './explanation.js';
 import {
@@ -167,12 +168,14 @@ function* checkHeldSlots(
         : `${who} has been running job ${quoted(job.name)} (${job.jobId}) for ${roundedDuration(job.runningMs)}. The job ${mayBeStuck(job)}.`,
       fix: freeStuckJob(job),
       data: { ...job },
+      filter: { id: job.jobId },
     };
   }
   for (const laneStats of blocked) {
     const waits = laneStats.awaited
       ? `, which await the results of jobs named ${listed(laneStats.awaited)}`
       : '';
+    const filter = { status: 'running', node: node.id, name: laneStats.handlers } as const;
     yield {
       code: 'lane_blocked',
       severity: 'critical',
@@ -181,9 +184,10 @@ function* checkHeldSlots(
       // its slot.
       fix: laneStats.awaited
         ? FREE_AWAITED_JOBS
-        : `Run ${command('jobs', '--status=running')} to find these jobs. If they hang, restart the process so that they run again, ` +
+        : `Run ${command('jobs', ...filterFlags(filter))} to find these jobs. If they hang, restart the process so that they run again, ` +
           'and give them a `timeout`. If they are only slow, raise `concurrency`.',
       data: { ...laneStats },
+      filter,
     };
   }
 }

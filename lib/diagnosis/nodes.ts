@@ -6,6 +6,7 @@
  */
 import { payloadVersion } from '../jobs/definition/steps.js';
 import type { ClusterFacts, NodeFacts, Work } from '../store/operations/reason-store.js';
+import type { FindingFilter } from '../store/findings/filter-words.js';
 import { msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 
 /** A node counts as stalled when its event loop has been blocked for this long. */
@@ -46,6 +47,12 @@ export function lackedFeatures(node: NodeFacts, { features = [] }: Pick<Work, 'f
 }
 
 export const idsOf = (nodes: readonly NodeFacts[]): string[] => nodes.map(({ id }) => id);
+
+/** Selects the running jobs of the nodes that could claim a job. */
+export const slotUsers = ({ live, claiming }: Pick<Candidates, 'live' | 'claiming'>): FindingFilter => ({
+  status: 'running',
+  ...(claiming.length > 0 && claiming.length < live.length && { node: idsOf(claiming) }),
+});
 
 export const sum = (numbers: readonly number[]): number => numbers.reduce((total, one) => total + one, 0);
 

@@ -9,12 +9,12 @@ import { RETRIES_CAPPED } from '../jobs/definition/recurrence.js';
 import { UNREADABLE } from '../encryption/values.js';
 import type { RatchetErrorCode } from '../errors/catalogue.js';
 import { counted, nearest } from '../errors/wording.js';
-import { listItem } from '../support/input/list-text.js';
 import { isoText } from '../jobs/values/json-writer.js';
 import { DATABASE_FAULT, KEY_FAULT, MAX_OUTAGE_MS } from '../jobs/rules/outage.js';
 import { priorityOf } from '../jobs/definition/priority.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
 import type { ClusterFacts, JobFacts, Work } from '../store/operations/reason-store.js';
+import { type FindingFilter, filterFlags } from '../store/findings/filter-words.js';
 import { withCycle } from './cycle-reasons.js';
 import { decryptionFix, RESTORE_KEY } from './encryption-reasons.js';
 import type { Because, ObstacleData, ReasonData } from './explanation.js';
@@ -44,6 +44,7 @@ import {
   isFull,
   maxHeartbeatGapMs,
   serves,
+  slotUsers,
   stallOf,
   sum,
   versionOn,
@@ -378,6 +379,12 @@ function noNode(context: WorkCase): Obstacle | undefined {
   return { reason: 'no_node', sentence, fix: START_A_WORKER, ...last };
 }
 
+/** Selects the jobs of a name that have yet to get a node. A job that a node has claimed meanwhile has no obstacle. */
+export const queuedJobs = (name: string): FindingFilter => ({
+  name,
+  status: ['pending', 'waiting', 'paused'],
+});
+
 function noHandler(context: WorkCase): Obstacle | undefined {
   if (context.withHandler.length > 0) return undefined;
   const { name } = context.job;
@@ -394,8 +401,8 @@ function noHandler(context: WorkCase): Obstacle | undefined {
     fix:
       'Check that the class with the @Job or @Recurring method is in the "providers" of a module, and deploy a worker that has that class. ' +
       'A lazily loaded module must call RatchetHandlers.register, because its decorators are not read. ' +
-      `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
-      `If the jobs have steps to undo, run ${command('abandon', `--name=${listItem(name)}`)} instead, because an undo needs the handler.`,
+      `To cancel all jobs with this name permanently, run ${command('cancel', ...filterFlags(queuedJobs(name)))}. ` +
+      `If the jobs have steps to undo, run ${command('abandon', ...filterFlags(queuedJobs(name)))} instead, because an undo needs the handler.`,
     name,
     ...last,
   };
@@ -540,7 +547,7 @@ function handlersHung({ job, claiming }: JobCase): Because | undefined {
   };
 }
 
-function slotsFull({ job: { lane }, claiming, ahead }: JobCase): Because | undefined {
+function slotsFull({ job: { lane }, live, claiming, ahead }: JobCase): Because | undefined {
   const working = claiming.filter((node) => !stallOf(node));
   if (!working.every((node) => isFull(node, lane))) return undefined;
   const nodes = idsOf(working);
@@ -555,7 +562,7 @@ function slotsFull({ job: { lane }, claiming, ahead }: JobCase): Because | undef
     fix:
       hung > 0
         ? STOP_AT_SIGNAL
-        : `Wait, raise \`concurrency\` or add a node. Run ${command('jobs', '--status=running')} to see which jobs use the slots.`,
+        : `Wait, raise \`concurrency\` or add a node. Run ${command('jobs', ...filterFlags(slotUsers({ live, claiming: working })))} to see which jobs use the slots.`,
     lane,
     nodes,
     hung,

@@ -12,7 +12,7 @@ import type { StepWait } from '../store/jobs/job-control.js';
 import { type JobFacts, MAX_COUNTED } from '../store/operations/reason-store.js';
 import { NOTES, RETRY_WAIT } from '../store/steps/step-store.js';
 import type { Because } from './explanation.js';
-import { command, commandOn } from '../store/findings/fixes.js';
+import { command, commandOn, keyFlags } from '../store/findings/fixes.js';
 import { errorSuffix } from '../store/findings/quotes.js';
 import { msBetween, quoted, roundedDuration } from '../store/findings/words.js';
 
@@ -143,9 +143,6 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
   const keptFrom = new Date(now.getTime() - SIGNAL_RETENTION_MS);
   const removedBefore = countsFromAt && countsFromAt < keptFrom ? keptFrom : undefined;
   const early = facts.steps?.earlySignal;
-  const flags = Object.entries({ key, tenant }).flatMap(([flag, value]) =>
-    value === undefined ? [] : value.startsWith('-') ? `--${flag}=${value}` : [`--${flag}`, value],
-  );
   const clauses = [
     `${hasWaited(since, now)} at step ${quoted(step)} for signal ${quoted(name)}`,
     key !== undefined && ` with key ${quoted(key)}`,
@@ -161,7 +158,7 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
     reason: 'signal',
     sentence: `${clauses.filter(Boolean).join('')}.`,
     fix:
-      `Wait, or send the signal with ${commandOn('signal', name, ...flags, '--payload', 'JSON')}.` +
+      `Wait, or send the signal with ${commandOn('signal', name, ...keyFlags({ key, tenant }), '--payload', 'JSON')}.` +
       (early ? ' To receive early signals in future jobs, set or raise the option `since` of the wait.' : ''),
     step,
     since,
@@ -201,22 +198,28 @@ export function changedSteps(
       `The job is held, because the handler of job ${quoted(name)} does not fit its recorded step ${quoted(step)}. ` +
       `This uses no retry, but the job fails ${left} unless the code fits by then. The job ${due}`,
     ...delay,
-    fix: delay.fix ?? repairHeld(id, step, undoing),
+    fix: delay.fix ?? repairHeld([id], 'the job', step, undoing),
     step,
     error,
     since,
   };
 }
 
-export function repairHeld(id: string, step: string, isUndoing = false): string {
+/** @param target - The arguments with which a command selects the held jobs. */
+export function repairHeld(
+  target: string[],
+  which: 'the job' | 'each job',
+  step: string,
+  isUndoing = false,
+): string {
   return (
     `If the step was renamed, deploy its new name with the option { formerly: ${step ? JSON.stringify(step) : "'old name'"} }. ` +
-    'Otherwise deploy code that has this step, usually by rolling the last deploy back, and guard new steps with `ctx.changed`. The job then continues by itself, ' +
-    `or at once with ${command('run-now', id)}. ` +
+    'Otherwise deploy code that has this step, usually by rolling the last deploy back, and guard new steps with `ctx.changed`. ' +
+    `Then ${which} continues by itself, or at once with ${command('run-now', ...target)}. ` +
     (isUndoing
       ? ''
-      : `To end the job instead, run ${command('cancel', id)}. Its undo then waits for code that fits. `) +
-    `To end the job without ${isUndoing ? 'the rest of its' : 'an'} undo, run ${command('abandon', id)}.`
+      : `To end ${which} instead, run ${command('cancel', ...target)}. Its undo then waits for code that fits. `) +
+    `To end ${which} without ${isUndoing ? 'the rest of its' : 'an'} undo, run ${command('abandon', ...target)}.`
   );
 }
 

@@ -119,7 +119,7 @@ export function describeChange(
   nextSentence: string,
 ): string {
   return (
-    `${owner} ${how} the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. ` +
+    `${owner} ${how}${recordedStepText(step)}` +
     `If ${newCall ? `${newCall} is the same step under another name` : 'the step was renamed'}, ` +
     `give it the option { formerly: ${showValue(step, MAX_SHOWN_STEP_LENGTH)} }. ` +
     (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
@@ -127,6 +127,10 @@ export function describeChange(
     (waitedMs ? ` ${slowBranchAdvice(waitedMs)}.` : '')
   );
 }
+
+/** Returns the words with which the error of a held job names its step. The filter `heldAt` searches for them. */
+export const recordedStepText = (step: string): string =>
+  ` the recorded step ${showValue(step, MAX_SHOWN_STEP_LENGTH)}. `;
 
 /** The longest name of a step fits, even if each of its 200 characters is escaped. */
 const MAX_SHOWN_STEP_LENGTH = 1_202;

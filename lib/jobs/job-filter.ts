@@ -40,12 +40,20 @@ export interface JobFilter {
    * handler is suspended, has started.
    */
   readonly started?: false | undefined;
+  /** Matches the workflows that are held, because their handler does not fit their recorded steps. */
+  readonly held?: true | undefined;
+  /** Matches the workflows that are held at the recorded step with this name. */
+  readonly heldAt?: string | undefined;
   /**
    * Matches jobs by their definition or its name. The jobs of failure handlers are named `<name>#failed`. A definition
    * that belongs to another instance is rejected with `WRONG_INSTANCE`.
    */
   readonly name?: OneOrMore<string | JobDefinition> | undefined;
+  /** Matches the jobs that were enqueued with this version of their definition. */
+  readonly version?: number | undefined;
   readonly lane?: OneOrMore<string> | undefined;
+  /** Matches the jobs that are running on the node with this id, or that have ended there. */
+  readonly node?: OneOrMore<string> | undefined;
   readonly priority?: OneOrMore<JobPriority> | undefined;
   /** Matches the jobs of this tenant. In another tenant's context, no job matches. */
   readonly tenant?: TenantId;

@@ -532,6 +532,7 @@ function operatorProvider(): Provider {
         buckets,
         limits,
         redact: options.redact,
+        hasTenants: options.engine.context?.tenant !== undefined,
         examination: options.encryption || options.mayLackKeys ? store.reasons.examination : undefined,
         store: definitionTags({ store, options, handlers, ...rest }).inRecords(),
         steps: store.steps,

@@ -4,20 +4,10 @@
  * the dashboard has no equivalent, or if the user may not run that action.
  */
 import type { VNode } from 'preact';
-import type { JobActionKind } from '../../lib/admin/operator/action.js';
-import { type FixCommand, parseFixCommand } from '../../lib/admin/operator/fix-commands.js';
-import { isUuid } from '../../lib/support/input/values.js';
+import { parseFixCommand } from '../../lib/admin/operator/fix-commands.js';
+import { actionFor, linkFor } from '../../lib/admin/operator/fix-controls.js';
 import { linkTo } from '../route.js';
 import { ActionButton, type Question, SIGNAL_FIELDS, titleOf, useMayRun, verbOf } from './actions.js';
-
-const JOB_KINDS = new Map<string, JobActionKind>([
-  ['cancel', 'cancel'],
-  ['abandon', 'abandon'],
-  ['redrive', 'redrive'],
-  ['pause', 'pause'],
-  ['resume', 'resume'],
-  ['run-now', 'run_now'],
-]);
 
 const NUMBER_FIELDS = [
   { name: 'concurrency', label: 'Concurrency', hint: 'such as 20' },
@@ -52,70 +42,20 @@ function controlFor(
 ): { element: VNode; verb: string } | undefined {
   const command = parseFixCommand(code);
   if (!command) return undefined;
-  const [text, href] = linkFor(command) ?? [];
-  if (href) {
+  const link = linkFor(command);
+  if (link) {
     const element = (
-      <a class="link" href={href}>
-        {text}
+      <a class="link" href={linkTo(link.view, link.query)}>
+        {link.text}
       </a>
     );
     return { element, verb: 'open' };
   }
-  const question = questionFor(command);
-  if (!question || !mayRun(question.action.kind)) return undefined;
+  const action = actionFor(command);
+  if (!action || !mayRun(action.kind)) return undefined;
+  const fields = [...NUMBER_FIELDS, ...SIGNAL_FIELDS].filter(({ name }) => name in action);
+  const question = { action, fields };
   return { element: <ActionButton label={labelOf(question, parentId)} {...question} />, verb: 'use' };
-}
-
-function linkFor({ verb, words: [name], flags }: FixCommand): [text: string, href: string] | undefined {
-  if (verb === 'diagnose') return ['the overview', linkTo('')];
-  if (verb === 'explain' && isUuid(name)) return [`job ${name}`, linkTo('job', { id: name })];
-  if (verb === 'limits' && name) return ['the limit', linkTo('limit', { name, key: flags['key'] })];
-  if (verb !== 'jobs') return undefined;
-  if ('errors' in flags) return ['the dead letter', linkTo('dead-letter')];
-  return [flags['status'] ? `the ${flags['status']} jobs` : 'the jobs', linkTo('jobs', flags)];
-}
-
-function questionFor({ verb, words: [first, second], flags }: FixCommand): Question | undefined {
-  const kind = JOB_KINDS.get(verb);
-  if (kind && isUuid(first)) return second === undefined ? { action: { kind, id: first } } : undefined;
-  if (kind && first === undefined) return { action: { kind, filter: flags } };
-  if (verb === 'move') {
-    const { 'to-lane': toLane, 'scheduled-until': scheduledUntil, ...filter } = flags;
-    return { action: { kind: verb, filter: { ...filter, scheduledUntil }, toLane } };
-  }
-  if (first === undefined) return undefined;
-  const key = flags['key'] === undefined ? {} : { key: flags['key'] };
-  switch (second === undefined ? verb : `${verb} ${first}`) {
-    case 'resume lane':
-      return { action: { kind: 'resume_lane', lane: second as string } };
-    case 'resume node':
-      return { action: { kind: 'undrain_node', id: second as string } };
-    case 'resume schedule':
-      return { action: { kind: 'resume_schedule', id: second as string } };
-    case 'resume-limit':
-      return { action: { kind: 'resume_limit', limit: first, ...key } };
-    case 'unblock-limit':
-      return { action: { kind: 'unblock_limit', limit: first, ...key } };
-    case 'clear-limit':
-      return { action: { kind: 'clear_limit', limit: first, ...key } };
-    case 'set-limit':
-      return {
-        action: { kind: 'set_limit', limit: first, ...key },
-        fields: NUMBER_FIELDS.filter(({ name }) => name in flags),
-      };
-    case 'signal':
-      return {
-        action: {
-          kind: 'signal',
-          signal: first,
-          ...key,
-          ...(flags['tenant'] && { tenant: flags['tenant'] }),
-        },
-        fields: SIGNAL_FIELDS,
-      };
-    default:
-      return undefined;
-  }
 }
 
 function capitalize(word: string): string {
@@ -125,6 +65,7 @@ function capitalize(word: string): string {
 /** The same advice can offer an action for a whole limit and for one of its keys, so the labels must differ. */
 function labelOf({ action }: Question, parentId: string | undefined): string {
   if (parentId && 'id' in action && action.id === parentId) return verbOf(action.kind, 'parent job');
-  const isForKey = 'limit' in action && action.key !== undefined && action.kind !== 'unblock_limit';
-  return isForKey ? `${titleOf(action)} for this key` : titleOf(action);
+  if (!('limit' in action) || action.kind === 'unblock_limit' || !(action.key ?? action.tenant))
+    return titleOf(action);
+  return `${titleOf(action)} for this ${action.key ? 'key' : 'tenant'}`;
 }

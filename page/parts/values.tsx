@@ -76,15 +76,11 @@ export function Time({ at, exact = false }: { at: string | undefined; exact?: bo
 }
 
 /**
- * Shows a name, truncated to the available width. `<bdi>` stops the name from changing the direction of the surrounding
- * text.
+ * Shows a name in full, on several lines if necessary. A tooltip would need a mouse. `<bdi>` stops the name from changing
+ * the direction of the surrounding text.
  */
 export function Name({ text = NONE }: { text: string | undefined }) {
-  return (
-    <bdi class="name" title={text}>
-      {text}
-    </bdi>
-  );
+  return <bdi class="name">{text}</bdi>;
 }
 
 export function JobLink({ id }: { id: string }) {

@@ -3,8 +3,9 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { isUuid } from '../../lib/support/input/values.js';
 import { JOB_PRIORITIES } from '../../lib/jobs/definition/priority.js';
 import type { FilterKey } from '../../lib/admin/operator/filter-text.js';
-import { refresh } from '../api.js';
-import { withOffsets } from '../local-time.js';
+import { refresh, useAnswer } from '../api.js';
+import { counted } from '../format.js';
+import { localTime, withOffsets } from '../local-time.js';
 import { Icon } from '../parts/icon.js';
 import { Name } from '../parts/values.js';
 import { filled, linkTo, type Query, queryText } from '../route.js';
@@ -38,9 +39,10 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
   };
   // An app without tenants gets no field for them. Once shown, the field stays, so that it keeps the focus.
   const hasTenants = useRef(false);
-  hasTenants.current ||= !!(filter['tenant'] ?? seen.tenant?.length);
+  const tenancy = useAnswer('tenancy', {}, false).data;
+  hasTenants.current ||= !!(tenancy?.hasTenants || filter['tenant'] || seen.tenant?.length);
   const others = Object.entries(filter).filter(
-    ([key]) => key !== 'status' && key !== 'name' && !FIELDS.some((field) => field.key === key),
+    ([key]) => !['status', 'name', 'held'].includes(key) && !FIELDS.some((field) => field.key === key),
   );
   const search = (wanted: Query): void => {
     setTyped(wanted);
@@ -80,6 +82,16 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
             </datalist>
           </label>
         ))}
+        <label class={filter['held'] ? undefined : 'unused'}>
+          Held
+          <select
+            value={typed['held'] ?? ''}
+            onChange={({ currentTarget }) => search({ ...typed, held: currentTarget.value })}
+          >
+            <option value="">any</option>
+            <option value="true">only held</option>
+          </select>
+        </label>
         <button type="button" aria-expanded={isUnfolded} onClick={() => unfold(!isUnfolded)}>
           Filters
         </button>
@@ -97,11 +109,17 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
             href={linkTo('jobs', { ...filter, [key]: undefined })}
             aria-label={`Remove the filter ${key}`}
           >
-            <Name text={WORDS[`${key}: ${value}`] ?? `${key}: ${value}`} />
+            <Name text={conditionText(key, value)} />
             <Icon name="close" />
           </a>
         ))}
       </div>
     </>
   );
+}
+
+function conditionText(key: string, value: string): string {
+  if (key === 'id') return counted(value.split(',').length, 'job id');
+  if (/(From|Until)$/.test(key) && value.endsWith('Z')) return `${key}: ${localTime(value)}`;
+  return WORDS[`${key}: ${value}`] ?? `${key}: ${value}`;
 }

@@ -63,8 +63,6 @@ function JobPage(story: Found) {
   const session = useAnswer('session', { id: job.id }, false).data;
   // The general list comes from example jobs, and may hide an action that the guard allows for this job.
   const refused = refusedForAll.filter((kind) => !session?.mayAct || session.refusedActions?.includes(kind));
-  const isHeld =
-    (explanation.reason === 'undoing' ? explanation.meanwhile : explanation.reason) === 'steps_changed';
   return (
     <>
       <Heading
@@ -73,7 +71,7 @@ function JobPage(story: Found) {
             <Name text={job.name} />
             <Badge status={job.status} />
             {job.undoing && <Badge status="undoing" />}
-            {isHeld && <Badge status="held" />}
+            {job.held && <Badge status="held" />}
           </span>
         }
         note={<span class="mono">{job.id}</span>}
@@ -89,7 +87,7 @@ function JobPage(story: Found) {
           ))}
         </RefusedActions.Provider>
       </Heading>
-      <section class={`notice ${toneOf(isHeld ? 'critical' : job.status)}`} aria-label="Explanation">
+      <section class={`notice ${toneOf(job.held ? 'critical' : job.status)}`} aria-label="Explanation">
         <Icon name="info" />
         <div>
           <p>{inLocalTime(explanation.sentence)}</p>
@@ -118,7 +116,7 @@ function JobPage(story: Found) {
           <RunningBatches {...story} />
           {story.steps.length > 0 && (
             <RefusedActions.Provider value={refused}>
-              <Timeline {...story} isHeld={isHeld} />
+              <Timeline {...story} />
             </RefusedActions.Provider>
           )}
           <Stream {...story} />
@@ -217,7 +215,8 @@ function Details({ job, explanation }: Found) {
           'Max retries': job.maxRetries,
           Crashes: job.crashes || undefined,
           Tenant: job.tenant && jobs(job.tenant, { tenant: job.tenant }),
-          'Business key': job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey }),
+          'Business key':
+            job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey, tenant: job.tenant }),
           Tags: job.tags[0] && <Tags tags={job.tags} link={(tag) => linkTo('jobs', { tag: literal(tag) })} />,
           Parent: job.parentId && <JobLink id={job.parentId} />,
           'Continued as': job.continuedAs && <JobLink id={job.continuedAs} />,

@@ -27,9 +27,9 @@ const MAX_TAGS = 3;
 const COLUMNS: readonly Column<Row>[] = [
   {
     title: 'Status',
-    cell: ({ status, undoing }) => (
+    cell: ({ status, undoing, held }) => (
       <>
-        <Badge status={status} />
+        <Badge status={status} /> {held && <Badge status="held" />}
         {undoing && <small>being undone</small>}
       </>
     ),
@@ -241,13 +241,13 @@ function Summary({ job, filter }: { job: Row; filter: Query }) {
         </small>
       )}
       {payloadPreview !== undefined && payloadPreview !== HIDDEN && (
-        <small class="mono payload" title={escapeDirection(payloadPreview)}>
+        <small class="mono payload cut" title={escapeDirection(payloadPreview)}>
           {escapeDirection(payloadPreview)}
         </small>
       )}
       {hasLargePayload && <small>The payload is too large for a preview.</small>}
       {cancelReason && (
-        <small>
+        <small class="cut">
           {cancelReason === HIDDEN ? (
             <Hidden what="Reason for canceling" />
           ) : (
@@ -256,12 +256,12 @@ function Summary({ job, filter }: { job: Row; filter: Query }) {
         </small>
       )}
       {error && !cancelReason && status !== 'succeeded' && (
-        <small>
+        <small class="cut">
           {error === HIDDEN ? <Hidden what="Error" /> : <bdi class="red toned">{headline(error)}</bdi>}
         </small>
       )}
       {waitingFor && (
-        <small class="waits">
+        <small>
           Waiting for <WaitsFor reason={waitingFor} />
           {waitingFor.behind?.[0] && (
             <>

@@ -49,8 +49,8 @@ export function Limit({ query: { name, key, tenant } }: ViewProps) {
               !limit.heldUntil &&
               keys.some(({ heldUntil, breaker }) => heldUntil ?? breaker) && (
                 <ActionButton
-                  label={limit.breaker?.openKeys ? 'Close all breakers' : 'End all holds'}
-                  action={{ kind: 'resume_limit', limit: limit.name }}
+                  label={`${limit.breaker?.openKeys ? 'Close all breakers' : 'End all holds'}${tenant ? ' of this tenant' : ''}`}
+                  action={{ kind: 'resume_limit', limit: limit.name, tenant }}
                 />
               )}
           </Heading>
@@ -94,11 +94,11 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
               </small>
               {changed && <p class="muted">Declared in code: {numbersText(declared) || 'no maximum'}.</p>}
               {changedKeys && (
-                <small class="waits">
+                <small>
                   {changedKeys === 1 ? '1 key has its' : `${count(changedKeys)} keys have their`} own values
                 </small>
               )}
-              {breaker && <small class="waits">Circuit breaker: {breakerText(breaker)}</small>}
+              {breaker && <small>Circuit breaker: {breakerText(breaker)}</small>}
             </>
           ),
         },

@@ -2,9 +2,9 @@
  * The Overview, which is the start page: problems that need attention, the current job counts, and charts of recent
  * activity.
  */
+import { placeOfFinding } from '../../lib/admin/operator/fix-controls.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, NONE, short, span, sum } from '../format.js';
-import { ActionButton } from '../parts/actions.js';
 import { Chart } from '../parts/chart.js';
 import { FixAdvice } from '../parts/fix-advice.js';
 import { Icon } from '../parts/icon.js';
@@ -13,46 +13,13 @@ import { toneOf } from '../parts/values.js';
 import { linkTo, literal, type ViewProps } from '../route.js';
 import { totalOf } from './lanes.js';
 
-type Finding = Answer<'findings'>[number];
-
 const WINDOWS = ['5m', '1h', '6h', '24h'];
-const FIRST_FINDINGS = 3;
 /** The allowed tick distances of a duration axis: round numbers of milliseconds, seconds, minutes, hours and days. */
 const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, index, units) =>
   [1, 2, 5, 10, 20, 50, 100, 200, 500]
     .map((times) => times * unit)
     .filter((step) => step * 2 <= (units[index + 1] ?? Infinity)),
 );
-
-/**
- * Maps the URL of a view to the codes of the problems (findings of `diagnose`) that link to it. A problem has no link
- * if it must be fixed in the database or in the app.
- */
-const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
-  [linkTo('nodes')]: [
-    'no_node',
-    'node_silent',
-    'node_stalled',
-    'node_failing',
-    'node_drained',
-    'encryption_waiting',
-    'encryption_partial',
-    'bucket_stuck',
-    // Jobs with a hung handler are no longer listed as running, so this finding links to the nodes.
-    'hung_jobs',
-  ],
-  [linkTo('lanes')]: [
-    'lane_paused',
-    'lane_unserved',
-    'lane_fallback',
-    'priority_disabled',
-    'backlog_old',
-    'backlog_held',
-  ],
-  [linkTo('jobs', { status: 'running' })]: ['lane_blocked', 'job_stuck'],
-  [linkTo('schedules')]: ['schedule_broken', 'schedule_disputed'],
-  [linkTo('dead-letter')]: ['jobs_failed', 'undo_owed'],
-};
 
 export function Overview({ query }: ViewProps) {
   const { window = '5m', lane } = query;
@@ -157,7 +124,19 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       </div>
     );
   }
-  const rows = findings.map(({ code, severity, sentence, fix, runbook, data }) => (
+  return (
+    <Card title={findings[0]?.severity === 'info' ? 'Good to know' : 'Needs attention'}>
+      {findings.map((finding) => (
+        <Problem {...finding} />
+      ))}
+    </Card>
+  );
+}
+
+function Problem(finding: Answer<'findings'>[number]) {
+  const { code, severity, sentence, fix, runbook } = finding;
+  const place = placeOfFinding(finding);
+  return (
     <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
       <Icon name={severity} />
       <div>
@@ -168,40 +147,13 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
         <p class="muted">Runbook: {runbook}</p>
       </div>
       <small class="mono">{code}</small>
-      {code === 'jobs_failed' && !data['openBreakers'] && (
-        <ActionButton label="Redrive jobs" action={{ kind: 'redrive', filter: { endedFrom: '1h' } }} />
+      {place && (
+        <a class="button" href={linkTo(place.view, place.query)}>
+          Show
+        </a>
       )}
-      <Show code={code} data={data} />
     </div>
-  ));
-  return (
-    <Card title={findings[0]?.severity === 'info' ? 'Good to know' : 'Needs attention'}>
-      {rows.slice(0, FIRST_FINDINGS)}
-      {rows.length > FIRST_FINDINGS && (
-        <details>
-          <summary class="more">{rows.length - FIRST_FINDINGS} more</summary>
-          {rows.slice(FIRST_FINDINGS)}
-        </details>
-      )}
-    </Card>
   );
-}
-
-function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data'>) {
-  const ofLimit = code === 'limit_paused' || code === 'breaker_open' || code === 'line_blocked';
-  // The job list has a "Cancel all" button, so the link must filter the list by the job name that this problem is
-  // about.
-  const link =
-    code === 'no_handler' || code === 'version_too_new' || code === 'steps_changed'
-      ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
-      : ofLimit
-        ? linkTo('limit', { name: limit as string, key: key as string | undefined })
-        : Object.entries(FINDING_LINKS).find(([, codes]) => codes.includes(code))?.[0];
-  return link ? (
-    <a class="button" href={link}>
-      Show
-    </a>
-  ) : null;
 }
 
 function Tile({

@@ -1,4 +1,5 @@
-/** The list of recurring schedules, and the view of a single schedule with the outcomes of its occurrences. */
+/** The list of recurring schedules, and the view of a single schedule with its status, its actions and the outcomes of its occurrences. */
+import type { ComponentChildren } from 'preact';
 import { MAX_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
 import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
@@ -7,6 +8,8 @@ import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, Hidden, JobLink, Name, Time } from '../parts/values.js';
 import { linkTo, type ViewProps } from '../route.js';
+
+type Row = Answer<'schedules'>['schedules'][number];
 
 export function Schedules({ query: { after, search } }: ViewProps) {
   return (
@@ -17,7 +20,15 @@ export function Schedules({ query: { after, search } }: ViewProps) {
         <Loaded from={useAnswer('schedules', { after, search })}>
           {(page) => (
             <>
-              <ScheduleTable {...page} search={search} />
+              <ScheduleTable schedules={page.schedules}>
+                {search === undefined ? (
+                  <Empty icon="clock" title="No schedules">
+                    Add <code>@Recurring</code> to a method to create a schedule.
+                  </Empty>
+                ) : (
+                  <Empty icon="clock" title="No schedules match this search" />
+                )}
+              </ScheduleTable>
               <Pager
                 first={after && linkTo('schedules', { search })}
                 next={page.after && linkTo('schedules', { after: page.after, search })}
@@ -52,7 +63,15 @@ function ScheduleSearch({ shown }: { shown: string | undefined }) {
   );
 }
 
-function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: string | undefined }) {
+function ScheduleTable({
+  schedules,
+  children,
+  onDeleted,
+}: {
+  schedules: readonly Row[];
+  children?: ComponentChildren;
+  onDeleted?: () => void;
+}) {
   return (
     <Table
       rows={schedules}
@@ -131,24 +150,18 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
               {(paused || !ended) && (
                 <ActionButton action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
               )}
-              {dormant && <ActionButton action={{ kind: 'delete_schedule', id }} />}
+              {dormant && <ActionButton action={{ kind: 'delete_schedule', id }} onDone={onDeleted} />}
             </>
           ),
         },
       ]}
     >
-      {search === undefined ? (
-        <Empty icon="clock" title="No schedules">
-          Add <code>@Recurring</code> to a method to create a schedule.
-        </Empty>
-      ) : (
-        <Empty icon="clock" title="No schedules match this search" />
-      )}
+      {children}
     </Table>
   );
 }
 
-function Dates({ from, until }: Answer<'schedule-dates'>) {
+function Dates({ from, until }: Pick<Row, 'from' | 'until'>) {
   return (
     <>
       {from && (
@@ -165,14 +178,7 @@ function Dates({ from, until }: Answer<'schedule-dates'>) {
   );
 }
 
-function statusOf({
-  dormant,
-  ended,
-  fault,
-  paused,
-  enabled,
-  handlerMissing,
-}: Answer<'schedules'>['schedules'][number]): string {
+function statusOf({ dormant, ended, fault, paused, enabled, handlerMissing }: Row): string {
   if (dormant) return 'dormant';
   if (ended) return 'ended';
   if (fault) return 'broken';
@@ -182,13 +188,17 @@ function statusOf({
 }
 
 export function Schedule({ query: { id } }: ViewProps) {
-  const { data: dates } = useAnswer('schedule-dates', { id });
+  // A failure is not shown twice, because the card of the occurrences reports it.
+  const schedule = useAnswer('schedule', { id }).data?.schedule;
   return (
     <>
-      <Heading title={<Name text={id} />} note="The last 50 occurrences of this schedule.">
-        {dates && <Dates {...dates} />}
-      </Heading>
-      <Card>
+      <Heading title={<Name text={id} />} note="The status of this schedule, and its last 50 occurrences." />
+      {schedule && (
+        <Card>
+          <ScheduleTable schedules={[schedule]} onDeleted={() => location.replace(linkTo('schedules'))} />
+        </Card>
+      )}
+      <Card title="Occurrences">
         <Loaded from={useAnswer('occurrences', { id })}>
           {(occurrences) => (
             <Table

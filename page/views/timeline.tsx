@@ -17,7 +17,7 @@ type Entry = JobReport['steps'][number];
 
 const PREVIEW_LENGTH = 200;
 
-export function Timeline({ job, steps, earlierSteps, isHeld }: JobReport & { isHeld: boolean }) {
+export function Timeline({ job, steps, earlierSteps }: JobReport) {
   return (
     <Card
       title="Steps"
@@ -28,7 +28,7 @@ export function Timeline({ job, steps, earlierSteps, isHeld }: JobReport & { isH
           <li key={`${entry.kind} ${entry.step}`} class={`${entry.kind}-entry ${toneOf(shownState(entry))}`}>
             <Head {...entry} jobId={job?.id ?? ''} />
             <Body {...entry} />
-            {isHeld && entry.kind === 'wait' && !entry.endedAt && (
+            {job?.held && entry.kind === 'wait' && !entry.endedAt && (
               <p class="muted">
                 A signal may have arrived already. This wait cannot end while the job is held.
               </p>

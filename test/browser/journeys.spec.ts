@@ -476,7 +476,7 @@ describe('the dashboard in a browser', () => {
     await sees('waited', row('#'));
     await shoot('steps');
 
-    await button('Send signal').click();
+    await button('Send signal', page.getByRole('region', { name: 'Steps' })).click();
     await page.getByLabel('Payload (JSON)').fill('{ signedBy');
     await sees('Put strings and keys in double quotes', page.getByRole('dialog'));
     await page.getByLabel('Payload (JSON)').fill('{ "signedBy": "Ann" }');

@@ -192,9 +192,9 @@ describe('a held workflow', () => {
   });
 
   describe.each([
-    { view: 'page', place: (id: string) => `job?id=${id}`, advice: explanation },
-    { view: 'finding', place: () => '', advice: finding },
-  ])('whose $view names the step', ({ view, place, advice }) => {
+    { view: 'page', place: (id: string) => `job?id=${id}`, advice: explanation, jobs: 'job' },
+    { view: 'finding', place: () => '', advice: finding, jobs: 'jobs' },
+  ])('whose $view names the step', ({ view, place, advice, jobs }) => {
     async function open() {
       const held = await bootHeld();
       await held.go(place(held.id));
@@ -205,21 +205,21 @@ describe('a held workflow', () => {
 
     it('succeeds after a click on "Run job now"', async () => {
       const { done, ended } = await open();
-      await confirm(button('Run job now', advice()), /sets the due time to now/, `held-${view}-run-now`);
+      await confirm(button(`Run ${jobs} now`, advice()), /sets the due time to now/, `held-${view}-run-now`);
       await ended();
       expect(done).toEqual(['scan', 'publish']);
     });
 
     it('is undone after a click on "Cancel job"', async () => {
       const { done, ended } = await open();
-      await confirm(button('Cancel job', advice()), /Would cancel/, `held-${view}-cancel`);
+      await confirm(button(`Cancel ${jobs}`, advice()), /Would cancel/, `held-${view}-cancel`);
       await expect(ended()).rejects.toMatchObject({ code: 'JOB_CANCELED' });
       expect(done).toEqual(['scan', 'undo']);
     });
 
     it('ends without an undo after a click on "Abandon job"', async () => {
       const { done, ended } = await open();
-      await confirm(button('Abandon job', advice()), /Would abandon/, `held-${view}-abandon`);
+      await confirm(button(`Abandon ${jobs}`, advice()), /Would abandon/, `held-${view}-abandon`);
       await expect(ended()).rejects.toMatchObject({ code: 'JOB_CANCELED' });
       expect(done).toEqual(['scan']);
     });

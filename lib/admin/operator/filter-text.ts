@@ -24,11 +24,16 @@ export const readPriority = wordOf(JOB_PRIORITIES);
 const rulesAt = (nowMs: number) => ({
   id: listOf(readTyped, splitWords),
   status: listOf(wordOf([...LIVE_STATUSES, ...TERMINAL_STATUSES]), splitWords),
-  started: single((input) =>
-    readTyped(input).toLowerCase() === 'false' ? (false as const) : input.refuse('false'),
-  ),
+  started: only(false),
+  held: only(true),
+  heldAt: single(readExact),
   name: listOf(readExact),
+  // On the command line, `--version` prints the version of Ratchet.
+  payloadVersion: single((input) =>
+    /^\d+$/.test(readTyped(input)) ? Number(input.value) : input.refuse('a whole number'),
+  ),
   lane: listOf(readExact),
+  node: listOf(readExact),
   priority: listOf(readPriority, splitWords),
   tenant: single(readExact),
   tag: listOf(readExact),
@@ -64,6 +69,7 @@ export function readFilterText(given: unknown, nowMs = wallClockMs()): JobFilter
   const {
     under,
     batch,
+    payloadVersion,
     createdFrom,
     createdUntil,
     scheduledFrom,
@@ -80,6 +86,7 @@ export function readFilterText(given: unknown, nowMs = wallClockMs()): JobFilter
   const filter = defined({
     limit: under,
     batchId: batch,
+    version: payloadVersion,
     ...unchanged,
     created: windowOf(createdFrom, createdUntil),
     scheduled: windowOf(scheduledFrom, scheduledUntil),
@@ -119,6 +126,12 @@ function wordOf<const T extends string>(words: readonly T[]): InputRule<T> {
 function listOf<T>(rule: InputRule<T>, split = splitList): InputRule<readonly T[]> {
   const readItems = (input: Input): T[] => split(readExact(input)).map((item) => rule(input.with(item)));
   return (input) => accept.oneOrMore(readItems)(input).flat();
+}
+
+function only<const T extends boolean>(value: T): InputRule<T> {
+  return single((input) =>
+    readTyped(input).toLowerCase() === `${value}` ? value : input.refuse(`${value}`),
+  );
 }
 
 function single<T>(rule: InputRule<T>): InputRule<T> {

@@ -9,6 +9,7 @@ export interface FixCommand {
   readonly verb: string;
   /** The arguments that are not flags. */
   readonly words: readonly string[];
+  /** The flags by their names in camel case. A placeholder for the user's choice is `undefined`. */
   readonly flags: Readonly<Record<string, string | undefined>>;
 }
 
@@ -29,7 +30,7 @@ export function parseFixCommand(code: string): FixCommand | undefined {
     const [, flag, value] = /^--([\w-]+)(?:=(.*))?$/s.exec(word) ?? [];
     if (word === '--') words.push(...rest.splice(0));
     else if (flag === undefined) words.push(word);
-    else flags[flag] = value;
+    else flags[flag.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())] = value;
     if (flag !== undefined && value === undefined && PLACEHOLDER.test(rest[0] ?? '')) rest.shift();
   }
   return { verb, words, flags };

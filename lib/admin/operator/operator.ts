@@ -18,7 +18,7 @@ import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Redact } from '../../support/logging/redact-secrets.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import type { NodeInfo } from '../../events/ratchet-monitor.js';
-import { ARCHIVE_OPTION } from '../../jobs/rules/features.js';
+import { ARCHIVE_OPTION, TENANT_OPTION } from '../../jobs/rules/features.js';
 import type { ArchiveStore } from '../../store/upkeep/archive-store.js';
 import type { Examination, NodeFacts } from '../../store/operations/reason-store.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -56,11 +56,14 @@ import { type Redacted, Redaction } from './redaction.js';
 import { type StreamTail, streamTailOf } from './stream-tail.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';
+import { MAX_KEY_COUNT } from '../../client/control/tenant-limits.js';
 import { checkSignalScope } from './signal-action.js';
 
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
   readonly remover: TenantRemover;
+  /** True if this process has the option `context.tenant`. */
+  readonly hasTenants: boolean;
   readonly redact: Redact;
   readonly searcher: Pick<StatisticsStore, 'search'>;
   readonly streams: Pick<StreamStore, 'outlines' | 'read'>;
@@ -217,6 +220,12 @@ export class Operator {
   async liveNodes(): Promise<NodeFacts[]> {
     const { cluster } = await this.#parts.archiving.examination.nodes();
     return cluster.nodes.filter(({ silent }) => !silent);
+  }
+
+  /** True if the app has the option `context.tenant`. The command line has no options, so the nodes count too. */
+  async hasTenants(): Promise<boolean> {
+    if (this.#parts.hasTenants) return true;
+    return (await this.liveNodes()).some(({ features }) => features?.includes(TENANT_OPTION));
   }
 
   /** Rotates the encryption key, and records who did so. */
@@ -395,7 +404,14 @@ export class Operator {
     },
   ): Promise<LimitDetails> {
     const limits = this.#parts.limits.forAllTenants();
-    return { limit: await limits.get(name), keys: await limits.keys(name, defined({ ...options })) };
+    const limit = await limits.get(name);
+    if (limit.perTenant && options?.key !== undefined && options.tenant === undefined) {
+      // The jobs without a tenant have keys too, which `keys` cannot select.
+      const busiest = await limits.keys(name, { limit: MAX_KEY_COUNT });
+      const keys = busiest.filter(({ key, tenant }) => key === options.key && tenant === undefined);
+      if (keys.length > 0) return { limit, keys };
+    }
+    return { limit, keys: await limits.keys(name, defined({ ...options })) };
   }
 
   /**

@@ -243,8 +243,8 @@ export function jobTable(listed: readonly (JobInfo & { readonly instance?: strin
   });
 }
 
-function statusOf({ status, undoing }: JobInfo): string {
-  return undoing ? `${status} (being undone)` : status;
+function statusOf({ status, undoing, held }: JobInfo): string {
+  return `${status}${undoing ? ' (being undone)' : ''}${held ? ' (held)' : ''}`;
 }
 
 function waitsFor({ waitingFor }: JobInfo): string | undefined {

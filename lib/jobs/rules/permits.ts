@@ -185,8 +185,11 @@ export function shownKey(stored = '', isTenant = false): { readonly key?: string
 }
 
 /** Returns the value with its stored key in the form that users see. */
-export function withShownKey<T extends { readonly key?: string | undefined }>(value: T): T {
-  return value.key ? { ...value, key: undefined, ...shownKey(value.key) } : value;
+export function withShownKey<T extends { readonly key?: string | undefined }>(
+  value: T,
+  isTenant = false,
+): T & { readonly tenant?: string } {
+  return value.key ? { ...value, key: undefined, ...shownKey(value.key, isTenant) } : value;
 }
 
 /**

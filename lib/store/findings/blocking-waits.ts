@@ -33,7 +33,10 @@ export async function findBlockingWaits(
         `Job ${quoted(job.name)} (${job.id}) blocks the later jobs of its key under the ordered limit ${quoted(queue.limit)} ` +
         `while it waits at step ${quoted(wait.step)}. Job ${exampleId} has been due for ${roundedDuration(msBetween(dueAt, now))}.`,
       fix: 'If other jobs may run while a job waits, set `ordered: false` on the limit. To free this key now, end the wait or cancel the waiting job.',
-      data: { limit: queue.limit, key: queue.key, jobId: job.id, name: job.name, step: wait.step },
+      data: {
+        ...{ limit: queue.limit, key: queue.key, ...(queue.tenant && { tenant: queue.tenant }) },
+        ...{ jobId: job.id, name: job.name, step: wait.step },
+      },
     });
   }
   return [...findings.values()];

@@ -2,6 +2,7 @@
  * Declares the findings that `diagnose` returns. `diagnosis/` checks nodes and jobs, and each store checks its own
  * schema and server. The check for clock skew is in this file, because both `diagnosis/` and the stores use it.
  */
+import type { FindingFilter } from './filter-words.js';
 import { roundedDuration } from './words.js';
 
 /**
@@ -86,7 +87,19 @@ export interface Finding {
   readonly runbook: string;
   /** The values that appear in `sentence`, for use in code. */
   readonly data: Readonly<Record<string, unknown>>;
+  /**
+   * Selects the jobs that have the problem, for `find` or an action. Absent if the problem is about something else, such
+   * as a node or a limit. A list of ids has at most 100 entries.
+   */
+  readonly filter?: FindingFilter | undefined;
 }
+
+/** More ids would not fit into the address of the dashboard's job list. */
+const MAX_FILTER_IDS = 100;
+
+export const idsFilter = (jobs: readonly { readonly id: string }[]): FindingFilter => ({
+  id: jobs.slice(0, MAX_FILTER_IDS).map(({ id }) => id),
+});
 
 /** A finding as a check reports it. `diagnose` adds `runbook`. */
 export type FindingDraft = Omit<Finding, 'runbook'>;

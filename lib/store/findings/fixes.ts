@@ -1,7 +1,7 @@
 /**
  * Holds the advice that `explain` and `diagnose` share, and builds the shell commands that they and the command line
  * suggest. Users paste these commands into a shell, so every name must be quoted as a single argument.
- * The dashboard turns the commands into buttons, so a new kind of command needs a case in admin/operator/fix-commands.ts.
+ * The dashboard turns the commands into buttons, so a new kind of command needs a case in admin/operator/fix-controls.ts.
  */
 import { shellWord } from '../../errors/wording.js';
 
@@ -27,6 +27,13 @@ export function asPositional(name: string): string[] {
 export function commandOn(verb: string, name: string, ...flags: string[]): string {
   const words = asPositional(name);
   return words.length > 1 ? command(verb, ...flags, ...words) : command(verb, ...words, ...flags);
+}
+
+/** Returns the flags that select a key and a tenant. Each value is attached, so that the dashboard can find it. */
+export function keyFlags({ key, tenant }: { readonly key?: string; readonly tenant?: string }): string[] {
+  return Object.entries({ tenant, key }).flatMap(([flag, value]) =>
+    value === undefined ? [] : `--${flag}=${value}`,
+  );
 }
 
 export const START_A_WORKER =

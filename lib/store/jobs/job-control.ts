@@ -49,6 +49,8 @@ export interface JobView extends ShownAttributes {
    * ends.
    */
   readonly undoing?: true;
+  /** Set if the job is held, because its handler does not fit its recorded steps. `error` names the step. */
+  readonly held?: true;
   /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
   readonly unreadable?: Error;
 }
@@ -205,7 +207,14 @@ export interface JobQuery {
   readonly statuses?: readonly JobStatus[];
   /** Matches the jobs whose `executions` is 0. Only sent with `statuses`, and to stores with the feature `started`. */
   readonly started?: false;
+  /** Matches the jobs whose view has `held`. Only sent with `statuses`. */
+  readonly held?: true;
+  /** Matches the jobs whose error contains this text, which names a step. Only sent with `held`. */
+  readonly heldText?: string;
   readonly names?: readonly string[];
+  /** `version` and `nodes` match the fields `version` and `node` of the job's view. */
+  readonly version?: number;
+  readonly nodes?: readonly string[];
   readonly lanes?: readonly string[];
   readonly priorities?: readonly PriorityRank[];
   /** Matches the jobs whose extras have this `tenant`. Only sent to stores with the feature `tenants`. */

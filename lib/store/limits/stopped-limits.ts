@@ -7,7 +7,7 @@ const MAX_KEYS = 1_000;
 
 export async function readStoppedLimits(
   store: Pick<LimitStore, 'list' | 'keys'>,
-): Promise<Pick<JobsFacts, 'pausedLimits' | 'openBreakers'>> {
+): Promise<Pick<JobsFacts, 'pausedLimits' | 'openBreakers' | 'partlyKeyedLimits'>> {
   const limits = await store.list();
   const openBreakers: OpenBreaker[] = [];
   for (const info of limits) {
@@ -31,5 +31,8 @@ export async function readStoppedLimits(
   const pausedLimits = limits.flatMap(({ name: limit, pausedAt, waiting: count, approximate }) =>
     pausedAt && count > 0 ? { limit, pausedAt, count, approximate } : [],
   );
-  return { pausedLimits, openBreakers };
+  const partlyKeyedLimits = limits.flatMap(({ name, perTenant, keyed }) =>
+    perTenant && keyed.concurrency !== keyed.rateLimit ? name : [],
+  );
+  return { pausedLimits, openBreakers, partlyKeyedLimits };
 }

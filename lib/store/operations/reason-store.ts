@@ -277,6 +277,11 @@ export interface JobsFacts {
   }[];
   /** The limits that have an open or half-open circuit breaker. */
   readonly openBreakers?: readonly OpenBreaker[];
+  /**
+   * The `perTenant` limits in which only one setting has keys, so that the other setting stores a bare tenant as its key.
+   * Only needed with `openBreakers` or `blockedQueues`.
+   */
+  readonly partlyKeyedLimits?: readonly string[];
   /** The keys of limits whose jobs are blocked by a failed job, because of `onFailure: 'hold'`. */
   readonly blockedQueues?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
     readonly jobId: string;

@@ -1,5 +1,4 @@
 /** Builds the facts about one job for `explain` and `diagnose`. The memory store and the MongoDB store call these functions. */
-import { HELD_PREFIX } from '../../errors/step-errors.js';
 import { reservedFor } from '../../jobs/rules/features.js';
 import { extrasOf, forkedFromOf, tenantOf } from '../../jobs/values/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/rules/job-rules.js';
@@ -12,7 +11,7 @@ import type { JobView } from '../jobs/job-control.js';
 import { debounceKeyIn } from '../jobs/new-job.js';
 import type { ClusterFacts, JobFacts, JobsFacts, Work } from '../operations/reason-store.js';
 import type { ScheduleHold } from './dormancy.js';
-import { isLive, type JobState } from './job-state.js';
+import { isHeldWorkflow, isLive, type JobState } from './job-state.js';
 
 /** Crashes and failures are reported for this long. */
 export const RECENTLY_MS = 3_600_000;
@@ -51,10 +50,10 @@ export function aheadUntil(
 /** Returns the job's entry for `JobsFacts.heldJobs`, or no entry if the job is not held. */
 export function asHeld(
   job: { readonly id: string; readonly name: string },
-  { status, outageSince, error, undo }: Pick<JobState, 'status' | 'outageSince' | 'error' | 'undo'>,
+  state: Pick<JobState, 'status' | 'outageSince' | 'error' | 'undo'>,
 ): NonNullable<JobsFacts['heldJobs']> {
-  const isHeld = status === 'pending' && outageSince && error?.startsWith(HELD_PREFIX);
-  return isHeld && error
+  const { error, undo } = state;
+  return isHeldWorkflow(state) && error
     ? [{ id: job.id, name: job.name, error, ...(undo === 'begun' && { undoing: true }) }]
     : [];
 }

@@ -3,6 +3,7 @@
  * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
  * is still unchanged. PostgreSQL has the same rules in SQL, and `test/postgres/store/rules/` checks that the two agree.
  */
+import { HELD_PREFIX } from '../../errors/step-errors.js';
 import { STEPS_MARK } from '../../jobs/definition/steps.js';
 import { FEATURE_LIMIT } from '../../jobs/rules/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
@@ -125,6 +126,15 @@ export function statusAt(job: JobState, now: Date): JobStatus {
   // A job that is only reserved for the nodes that know a feature has no limit that users could see.
   const hasLimits = job.limits !== undefined && job.limits.turns[0]?.limit !== FEATURE_LIMIT;
   return isAtWait(job, now) || (hasLimits && job.scheduledAt <= now) ? 'waiting' : 'pending';
+}
+
+/** True if the job is postponed, because its handler does not fit its recorded steps. */
+export function isHeldWorkflow({
+  status,
+  outageSince,
+  error,
+}: Pick<JobState, 'status' | 'outageSince' | 'error'>): boolean {
+  return status === 'pending' && outageSince !== undefined && error?.startsWith(HELD_PREFIX) === true;
 }
 
 export function dueAt({ runAt, delayMs }: { runAt?: Date | undefined; delayMs: number }, now: Date): Date {

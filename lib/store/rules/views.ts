@@ -6,7 +6,14 @@ import { resultGapsOf } from '../../jobs/values/gaps.js';
 import type { Canceled, ControlledJob, EndedJob, ExecutionView, JobView } from '../jobs/job-control.js';
 import { defined } from '../../support/collections/defined.js';
 import { parsed, shownAttributesOf } from './claims.js';
-import { type EnqueuedJob, type Execution, type JobChange, type JobState, statusAt } from './job-state.js';
+import {
+  type EnqueuedJob,
+  type Execution,
+  isHeldWorkflow,
+  type JobChange,
+  type JobState,
+  statusAt,
+} from './job-state.js';
 
 /** An execution, with the outcome that its worker reported after the execution was closed. */
 export interface ExecutionWithLate extends Execution {
@@ -41,6 +48,7 @@ export function jobViewOf(job: EnqueuedJob, state: JobState, now: Date): JobView
     ...shownAttributesOf(job),
     pauseRequested: state.pauseRequested,
     ...(state.undo === 'begun' && { undoing: true }),
+    ...(isHeldWorkflow(state) && { held: true }),
   };
 }
 

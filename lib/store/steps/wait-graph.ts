@@ -15,6 +15,8 @@ export interface WaitLink {
   readonly limit?: string | undefined;
   /** The key of the ordered queue. Absent if the limit has no keys. */
   readonly key?: string | undefined;
+  /** The tenant that `key` belongs to. `explain` and `diagnose` take it from the stored key. */
+  readonly tenant?: string;
   /** Set if the queue has `onFailure: 'hold'`, so pausing its first job does not unblock the queue. */
   readonly holdsWhenPaused?: true | undefined;
 }

@@ -8,6 +8,7 @@ import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/jobs/job-control.js';
 import { compareIds, parentIdOf, parsed } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
+import { isHeldWorkflow } from '../../store/rules/job-state.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 import { bareKey } from '../../jobs/rules/job-rules.js';
@@ -50,7 +51,10 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     isOneOf(stored.statusAt(now), query.statuses) &&
     (query.started === undefined || state.executions === 0) &&
     (query.tenant === undefined || tenantInText(job.metadata) === query.tenant) &&
+    (!query.held || (isHeldWorkflow(state) && !!state.error?.includes(query.heldText ?? ''))) &&
     isOneOf(job.name, query.names) &&
+    (query.version ?? job.version) === job.version &&
+    isOneOf(state.node, query.nodes) &&
     isOneOf(state.lane, query.lanes) &&
     isOneOf(state.priority, query.priorities) &&
     (isOneOf(withoutSupersededMark(job.businessKey), query.businessKeys) ||

@@ -49,8 +49,9 @@ describe('the finding backlog_old', () => {
     expect(await moveFlags()).toEqual({
       tenant: 'acme',
       lane: 'default',
-      'scheduled-until': '0s',
-      'to-lane': 'flood',
+      status: 'pending',
+      scheduledUntil: expect.stringMatching(/Z$/),
+      toLane: 'flood',
     });
   });
 

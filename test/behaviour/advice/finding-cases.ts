@@ -14,6 +14,7 @@ import type { AdviceTable } from './follow-advice.js';
 import { awkward, JOB_NAME, TENANTS } from './scene.js';
 import {
   blockedQueues,
+  BY_TENANT,
   BY_TENANT_BESIDE_KEYS,
   BY_TENANT_KEY,
   cycles,
@@ -44,10 +45,11 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
     { of: 'jobs whose only node is drained', run: 'resume', data: { count: 1 }, arrange: drainedNode },
   ],
   no_handler: [jobWithoutHandler('cancel'), jobWithoutHandler('abandon')],
-  steps_changed: heldWorkflows,
+  steps_changed: heldWorkflows.map((one) => ({ ...one, asksForYes: true })),
   limit_paused: [{ of: 'a paused limit', run: 'resume-limit', arrange: pausedLimit }],
-  breaker_open: openBreakers([BY_TENANT_KEY, BY_TENANT_BESIDE_KEYS]),
+  breaker_open: openBreakers([BY_TENANT, BY_TENANT_KEY, BY_TENANT_BESIDE_KEYS]),
   line_blocked: [
+    ...blockedQueues(BY_TENANT),
     ...blockedQueues(BY_TENANT_KEY),
     ...blockedQueues(BY_TENANT_BESIDE_KEYS),
     ...cycles('parent'),
@@ -59,6 +61,15 @@ export const FINDING_CASES: AdviceTable<Exclude<FindingCode, SchemaCode>> = {
       async arrange(scene) {
         const { enqueue } = await scene.worker(scene.fail);
         return { shows: [await enqueue(), 'The printer is on fire.'] };
+      },
+    },
+    {
+      of: 'a failed job',
+      run: 'redrive',
+      asksForYes: true,
+      async arrange(scene) {
+        const { enqueue } = await scene.worker(scene.fail);
+        return { id: await enqueue(), fixCause: scene.repair };
       },
     },
   ],

@@ -196,7 +196,7 @@ const BATCH: AdviceCase[] = [
       });
       const id = await enqueue();
       await scene.reaches('running', scene.childOf(id));
-      return { id, shows: ['The job has been running', `parent    ${id}`] };
+      return { id, shows: ['The job has been running', id], prints: `parent    ${id}` };
     },
   },
   {
@@ -208,7 +208,7 @@ const BATCH: AdviceCase[] = [
         more: { child: [Child, scene.hang] },
       });
       const id = await scene.reaches('batch', enqueue());
-      return { id, shows: [`parent    ${id}`] };
+      return { id, shows: [id], prints: `parent    ${id}` };
     },
   },
   {
@@ -323,8 +323,8 @@ const LIMITED: AdviceCase[] = [
     data: { cause: 'concurrency' },
     arrange: async (scene) => ({
       ...(await fullLimit(scene, scope)),
-      shows: ['Key:', `-tenant's`],
-      afterwards: (_, { out }) => expect(out).toMatch(/Key:\n.*RUNNING +WAITING\n.* 2 +1\n/),
+      shows: [`-tenant's`],
+      prints: /Key:\n.*RUNNING +WAITING\n.* 2 +1\n/,
     }),
   })),
   {

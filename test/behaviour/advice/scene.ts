@@ -51,6 +51,7 @@ export class Scene {
   readonly apps: HandlerApps;
   client!: INestApplicationContext;
   scheduler!: JobScheduler;
+  clientOptions: Options = {};
   #released = deferred();
   #isBroken = true;
 
@@ -67,6 +68,7 @@ export class Scene {
   async open(options: Options = {}): Promise<void> {
     this.#released = deferred();
     this.#isBroken = true;
+    this.clientOptions = options;
     ({ app: this.client, scheduler: this.scheduler } = await this.apps.boot(
       {},
       { worker: false, ...options },

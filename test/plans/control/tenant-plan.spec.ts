@@ -94,7 +94,7 @@ describe.each(['without', 'with'])('%s statistics', (when) => {
     });
 
     it('a step of discard reads only its chunk of the history', async () => {
-      const parameters = new Parameters();
+      const parameters = new Parameters('ratchet');
       const condition = conditionOn('history', { tenant }, parameters);
       const { matched, last } = matching(
         'history',

@@ -418,7 +418,7 @@ describe('a guard that refuses to reveal values', () => {
       job: ids.map((id) => `id=${id}`),
       jobs: ['name=secret,secret%23failed'],
       occurrences: ['id=secret'],
-      'schedule-dates': ['id=secret'],
+      schedule: ['id=secret'],
       batch: [`id=${MISSING_ID}`],
       limit: ['name=none'],
     };

@@ -13,7 +13,7 @@ const casesOf = (of: string, setUpSql = ''): AdviceCase[] =>
       const { database } = scene.apps.testStore as unknown as { database: TestDatabase };
       await database.query(setUpSql);
       await scene.open({ schema: 'other', migrations: 'off' });
-      return run === 'sql' ? { afterwards: (_, { out }) => database.query(out) } : {};
+      return run === 'sql' ? { afterwards: (_, out) => database.query(out) } : {};
     },
   }));
 

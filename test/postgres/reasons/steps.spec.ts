@@ -23,7 +23,7 @@ describe('explain and diagnose, for jobs with steps', () => {
       key: 'order 7',
       since: expect.any(Date),
       ...saying(/^The job has waited .* at step "answer" for signal "answered" with key "order 7"\.$/),
-      ...withFix("nestjs-ratchet signal answered --key 'order 7' --payload JSON"),
+      ...withFix("nestjs-ratchet signal answered '--key=order 7' --payload JSON"),
     });
     expect(why).not.toHaveProperty('removedBefore');
     expect(await scene.findings()).toEqual([]);

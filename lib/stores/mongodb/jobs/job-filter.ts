@@ -3,6 +3,7 @@
  * calls it. The condition for a status repeats the condition of a partial index, so that the server can use that index.
  */
 import type { Filter } from 'mongodb';
+import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { childId, MAX_BATCH_JOBS } from '../../../jobs/definition/batches.js';
 import { FEATURE_LIMIT } from '../../../jobs/rules/job-rules.js';
 import {
@@ -34,7 +35,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
   if (untagged) byTags.push(allOf(filterOf(untagged, now), { metadata: { $not: /"inheritedTags":\[/ } }));
   // The key of a `perTenant` limit is stored behind its tenant.
   const key = limitKey && {
-    $regex: `^(${SCOPE_PREFIX}[^\\x1f]*\\x1f)?${limitKey.replace(/[$(-+.?[-^{|}]/g, '\\$&')}\\z`,
+    $regex: `^(${SCOPE_PREFIX}[^\\x1f]*\\x1f)?${literal(limitKey)}\\z`,
   };
   const byKey = limitKey === undefined ? {} : { $or: [{ key }, { rateKey: key }] };
   return allOf(
@@ -43,7 +44,14 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     !!(statuses ?? ended ?? limit) && statusFilterOf(statusesOf(query), now),
     query.started === false && { executions: 0 },
     query.tenant !== undefined && { tenant: query.tenant },
+    query.held && {
+      status: 'pending',
+      outageSince: { $type: 'date' },
+      error: { $regex: `(?s)^${HELD_PREFIX}.*${literal(query.heldText ?? '')}` },
+    },
     names && { name: { $in: names } },
+    query.version !== undefined && { version: query.version },
+    query.nodes && { node: { $in: query.nodes } },
     lanes && { lane: { $in: lanes } },
     priorities && { priority: { $in: priorities } },
     businessKeys && keyFilterOf(query),
@@ -57,6 +65,9 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     within('endedAt', ended),
   );
 }
+
+/** Escapes a text for a regular expression of the server, which does not know all escapes of `RegExp.escape`. */
+const literal = (text: string): string => text.replace(/[$(-+.?[-^{|}]/g, '\\$&');
 
 export function keyFilterOf({ businessKeys: keys = [], tenant, hasScopedKeys }: JobQuery): JobFilter {
   const stored = tenant ? keys.flatMap((key) => [key, scopedKey(tenant, key)]) : keys;

@@ -126,7 +126,7 @@ async function findPage(
   const source = sourceOf(query, cursor?.after);
   if ('ids' in source)
     return { ids: source.ids, next: source.next ? { after: source.next, asOf: '' } : undefined };
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const start = cursor
     ? parameters.add(cursor.asOf, 'timestamptz')
     : storeClock(parameters.add(session.offsetMs, 'float8'));
@@ -218,7 +218,7 @@ class DiscardTransaction {
     const tables = endedTablesOf(query);
     if (ids.length === 0) return { taken: new Set(), skipped: [] };
     const { schema, offsetMs } = this.session;
-    const parameters = new Parameters(offsetMs);
+    const parameters = new Parameters(schema, offsetMs);
     const parts = tables.map((table) => {
       const id = `${ALIASES[table]}.id`;
       const pruning = table === 'history' ? ` and ${inUsedPartitions(`${schema}.job_history`)}` : '';

@@ -31,7 +31,7 @@ export async function failedWorkflows(
 ): Promise<FailedWorkflows> {
   if (!tablesOf(query).includes('dead')) return { workflows: [], next: undefined };
   const { schema } = session;
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const isFailedBatch = `r.kind = 'batch' and r.state = 'failed'`;
   const orOnce = alsoOnce ? ` or r.name = '${STARTED}' or r.name like '${ONCE}%'` : '';
   const condition = `d.version > ${HASHED_KEYS_MARK} and ${conditionOn('dead', query, parameters)}
@@ -73,7 +73,7 @@ export async function failedInBatches(
   maxIds: number,
   tenant?: string,
 ): Promise<FailedInBatch[]> {
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const lastId = withTail('b.id', `lpad(to_hex(${MAX_BATCH_JOBS}), 8, '0')`);
   const failed = `${tableOf(session.schema, 'dead')}
     where d.id > b.id and d.id <= ${lastId} and ${conditionOn('dead', { tenant }, parameters)}`;

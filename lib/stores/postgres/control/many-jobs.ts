@@ -113,7 +113,7 @@ export async function countControllable(
   query: JobQuery,
 ): Promise<number> {
   if (!isControllable({ kind }, query)) return 0;
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const table = controlTableOf({ kind });
   const text = `select count(*)::text as count from ${tableOf(session.schema, table)}
             where ${actedOn(kind)} and ${conditionOn(table, query, parameters)}`;
@@ -142,7 +142,7 @@ export function controlStatement(schema: string, request: ControlStatementReques
   const table = controlTableOf(action);
   const alias = ALIASES[table];
   const relation = tableOf(schema, table);
-  const parameters = new Parameters(request.offsetMs);
+  const parameters = new Parameters(schema, request.offsetMs);
   const now = storeClock(parameters.add(request.offsetMs, 'float8'));
   const asOf = request.asOf === undefined ? 'null' : parameters.add(request.asOf, 'timestamptz');
   const appearedAt = table === 'live' ? 'j.created_at' : 'd.ended_at';
@@ -518,7 +518,7 @@ export async function cancelWithin(
   transaction: StoreTransaction,
 ): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
   const { schema, offsetMs } = session;
-  const parameters = new Parameters(offsetMs);
+  const parameters = new Parameters(schema, offsetMs);
   const inside = transaction.mark === undefined ? 'true' : isInside(parameters.add(transaction.mark, 'text'));
   const text = `
 with clock as materialized (select ${storeClock(parameters.add(offsetMs, 'float8'))} as now),
@@ -538,7 +538,7 @@ export async function holdersWithin(
   query: JobQuery,
   transaction: StoreTransaction,
 ): Promise<KeyedJob[]> {
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const text = `
 select json_strip_nulls(json_build_object('id', j.id, 'businessKey', j.business_key, 'tenant', ${tenantIn('j')}, 'metadata', j.metadata))::text as job
   from ${session.schema}.job j where ${conditionOn('live', query, parameters)}`;

@@ -179,7 +179,7 @@ export async function countWorkflows(
   const table = action === 'redrive' ? 'dead' : 'live';
   if (!tablesOf(query).includes(table)) return {};
   const { schema } = session;
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const isUsed = `(exists (select from ${schema}.step) or exists (select from ${schema}.batch))`;
   const condition = conditionOn(table, query, parameters);
   const text =

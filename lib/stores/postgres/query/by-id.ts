@@ -24,7 +24,7 @@ import { orderIn } from '../sql/stored-extras.js';
 import { discardedKey } from '../sql/derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, estimatedBytes } from '../sql/statements.js';
-import { askedAt, liveStatus, viewStatus } from './live-status.js';
+import { askedAt, isHeldWorkflow, liveStatus, viewStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 
 const DAY_MS = 86_400_000;
@@ -66,7 +66,8 @@ const selectJob: MakeStatement = (schema) => ({
 select to_json(v)::text as row from (
   select ${SHOWN}, ${viewStatus(schema, 'jobs', askedAt('$3'))} as status,
          payload, result, error, progress, scheduled_at, begun_at, ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq,
-         pause_requested, undoing
+         pause_requested, undoing,
+         case when error is not null then (select ${isHeldWorkflow('j')} from ${schema}.job j where j.id = $1::uuid) end as held
     from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz and ended_at < $4::timestamptz)
 ) v`,
 });
@@ -161,6 +162,7 @@ export function decodeJob(row: Row): JobView {
     pauseRequested: v['pause_requested'] as boolean,
     ...(typeof v['tenant'] === 'string' && { tenant: v['tenant'] }),
     ...(v['undoing'] === true && { undoing: true }),
+    ...(v['held'] === true && { held: true }),
   });
 }
 

@@ -18,7 +18,7 @@ import { columnsOf, estimatedBytes, type Row, type SetUp } from '../sql/statemen
 import { withoutMark } from '../sql/version-marks.js';
 import { decodeJob } from './by-id.js';
 import { groupedLine, headline, isInErrorGroups } from './error-text.js';
-import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
+import { askedAt, isAtWait, isHeldWorkflow, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 import { WAITING, SUSPECT, PENDING, UNDO } from '../sql/job-codes.js';
 
@@ -52,10 +52,14 @@ export class Parameters {
   readonly #known = new Map<unknown, string>();
 
   /**
+   * @param schema - The quoted name of the schema, for conditions that read another table.
    * @param offsetMs - How far a test has moved the store's clock from the database's clock. Queries need the current
    * time to decide whether a job is shown as `pending` or `waiting`.
    */
-  constructor(private readonly offsetMs = 0) {}
+  constructor(
+    readonly schema: string,
+    private readonly offsetMs = 0,
+  ) {}
 
   /** Returns SQL for the store's current time. */
   now(): string {
@@ -107,7 +111,19 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   if (query.started === false) conditions.push(`${column('executions')} = 0`);
   if (query.tenant !== undefined)
     conditions.push(`${tenantIn(ALIASES[table])} = ${parameters.add(query.tenant, 'text')}`);
+  if (query.held) conditions.push(table === 'live' ? isHeldWorkflow('j') : 'false');
+  if (query.heldText && table === 'live')
+    conditions.push(`strpos(j.last_error, ${parameters.add(query.heldText, 'text')}) > 0`);
   anyOf('name', query.names, 'text');
+  if (query.version !== undefined)
+    conditions.push(
+      `${withoutMark(parameters.schema, ALIASES[table])} = ${parameters.add(query.version, 'int')}`,
+    );
+  if (table !== 'live') anyOf('node', query.nodes, 'text');
+  else if (query.nodes) {
+    const buckets = `select b.id from ${parameters.schema}.bucket b where b.node_id = any (${parameters.add(query.nodes, 'text[]')})`;
+    conditions.push(`j.bucket = any (array(${buckets}))`);
+  }
   anyOf('lane', query.lanes, 'text');
   anyOf('priority', query.priorities, 'smallint');
   const byTags = query.tags?.length ? [`${column('tags')} @> ${parameters.add(query.tags, 'text[]')}`] : [];
@@ -236,14 +252,14 @@ const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress|version)\b/g, '');
 const SHARED = `${AS_STORED}, payload, claim_seq`;
 
 /** The columns whose source differs between the three job tables. `OTHERS_OF` has their expressions for each table. */
-const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket, undoing';
+const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket, undoing, held';
 const OTHERS_OF: Readonly<Record<JobTable, (parameters: Parameters) => string>> = {
   live: (
     parameters,
   ) => `${liveStatus('j', parameters.now())}, null::jsonb, j.last_error, null::timestamptz, null::text,
-          j.pause_requested, j.bucket, j.undo = ${UNDO.begun}`,
-  history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid, false`,
-  dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid, false`,
+          j.pause_requested, j.bucket, j.undo = ${UNDO.begun}, ${isHeldWorkflow('j')}`,
+  history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid, false, false`,
+  dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid, false, false`,
 };
 
 /**
@@ -273,7 +289,7 @@ export function findJobs(
 ): ComposedQuery | undefined {
   const tables = tablesOf(query);
   if (tables.length === 0) return undefined;
-  const parameters = new Parameters(offsetMs);
+  const parameters = new Parameters(schema, offsetMs);
   const limit = parameters.add(page.limit + 1, 'bigint');
   const before = page.before === undefined ? undefined : parameters.add(page.before, 'uuid');
   // The planner has no statistics about tenants. If it sees a limit above the few rows that it expects, it sorts all jobs
@@ -303,7 +319,7 @@ with page as materialized (
   order by id desc limit ${limit}
 ),
 whole as materialized (
-  select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.undoing, g.claim_seq::text as claim_seq,
+  select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.undoing, g.held, g.claim_seq::text as claim_seq,
          ${withoutMark(schema, 'g')} as version, ${large},
          coalesce(g.node, (select b.node_id from ${schema}.bucket b where b.id = g.bucket)) as node
     from page g
@@ -336,7 +352,7 @@ export async function findPage(
 export async function countJobs(session: PostgresSession, query: JobQuery): Promise<number> {
   const tables = tablesOf(query);
   if (tables.length === 0) return 0;
-  const parameters = new Parameters(session.offsetMs);
+  const parameters = new Parameters(session.schema, session.offsetMs);
   const counts = tables.map(
     (table) =>
       `(select count(*) from ${tableOf(session.schema, table)} where ${conditionOn(table, query, parameters)})`,

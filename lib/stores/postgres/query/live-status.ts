@@ -7,6 +7,7 @@
  * - A suspended job, such as one that sleeps, is stored like a job that is due later. The job is shown as `waiting`
  *   until its signal arrives, its child jobs finish or its timer expires.
  */
+import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { STATUS } from '../sql/job-codes.js';
 import { isForFeature } from '../sql/permit-sql.js';
@@ -51,3 +52,7 @@ export const liveStatus = (j: string, now: string): string =>
 export const viewStatus = (schema: string, v: string, now: string): string =>
   `case when ${v}.status = 'waiting' or (${v}.status = 'pending' and ${v}.executions > 0 and ${v}.scheduled_at > ${now})
         then (select ${liveStatus('w', now)} from ${schema}.job w where w.id = ${v}.id) else ${v}.status end`;
+
+/** Returns an SQL condition that is true if the live job `j` is held, like `isHeldWorkflow` in store/rules/job-state.ts. */
+export const isHeldWorkflow = (j: string): string =>
+  `(${j}.outage_since is not null and ${j}.status in (${STATUS.pending}, ${STATUS.waiting}) and starts_with(${j}.last_error, '${HELD_PREFIX}'))`;

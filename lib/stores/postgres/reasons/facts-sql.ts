@@ -3,7 +3,6 @@
  * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
  * never with the number of jobs. So jobs are read only by id, from the start of an index up to a limit, or from sampled pages.
  */
-import { HELD_PREFIX } from '../../../errors/step-errors.js';
 import { HOLD_PACE } from '../../../jobs/rules/outage.js';
 import { MAX_BOOSTS } from '../../../jobs/definition/priority.js';
 import { EXTRAS_KEY } from '../../../jobs/values/job-extras.js';
@@ -25,7 +24,7 @@ import { pendingLanes } from '../cluster/lanes.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../sql/limit-facts.js';
 import { blocksKeyQueue, isForDebounce, RESERVED_PREFIX } from '../sql/permit-sql.js';
-import { isAtWait, viewStatus } from '../query/live-status.js';
+import { isAtWait, isHeldWorkflow, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql/statements.js';
 import { hasOnlyOrders } from '../sql/stored-extras.js';
 import { sampledRows, strideOf } from '../statistics/sample.js';
@@ -203,11 +202,11 @@ select ${NOW} as now,
  * lie behind a backlog, so the search for them also reads the jobs that are due within the longest hold.
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
-  const isHeld = `j.outage_since is not null and starts_with(j.last_error, '${HELD_PREFIX}') as is_held`;
+  const heldColumn = `${isHeldWorkflow('j')} as is_held`;
   const isDueSoon = `j.scheduled_at > ${NOW} and j.scheduled_at <= ${NOW} + interval '${HOLD_PACE.maxMs} milliseconds'`;
   const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
             ${HASHED_VERSION} as "hashedVersion", ${RESERVED_FOR} as features, j.lane, j.priority, j.scheduled_at,
-            j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait, ${isHeld}`;
+            j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait, ${heldColumn}`;
   const head = (limit: string, selected = columns, when = 'true'): string =>
     [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
       .map(
@@ -245,7 +244,7 @@ sampled as (
 held as (
   select id from sampled where is_held
   union
-  select j.id from streams s cross join lateral (${head(`(select ${MAX_CHECKED_DELAYED} / count(*) from streams)`, `j.id, ${isHeld}`, isDueSoon)}) j where is_held
+  select j.id from streams s cross join lateral (${head(`(select ${MAX_CHECKED_DELAYED} / count(*) from streams)`, `j.id, ${heldColumn}`, isDueSoon)}) j where is_held
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,

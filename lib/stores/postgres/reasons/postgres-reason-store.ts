@@ -174,7 +174,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       },
     );
     const stopped = await readStoppedLimits({
-      list: async () => (hasStoppedLimit ? listLimits(this.session) : []),
+      list: async () => (hasStoppedLimit || found.blockedQueues?.length ? listLimits(this.session) : []),
       keys: (limit, which) => limitKeys(this.session, limit, which),
     });
     return {

@@ -60,7 +60,7 @@ async function searchWindow(
   page: PageRequest,
 ): Promise<SearchedJobs> {
   const { schema, offsetMs } = session;
-  const parameters = new Parameters(offsetMs);
+  const parameters = new Parameters(schema, offsetMs);
   const windows: string[] = [];
   for (const table of tablesOf(query)) {
     const few = await fewRows(ask, session, table, query, parameters);
@@ -138,7 +138,7 @@ export async function estimateCount(
   const { rows, pages } = readBudgetOf(query);
   const budget = { rows: Math.ceil(rows / tables.length), pages: Math.ceil(pages / tables.length) };
   for (const table of tables) {
-    const parameters = new Parameters(session.offsetMs);
+    const parameters = new Parameters(session.schema, session.offsetMs);
     const hit = `${conditionOn(table, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
     const few = await fewRows(ask, session, table, query, parameters);
     const text = few
@@ -182,7 +182,7 @@ async function fewRows(
     statuses.includes('waiting') &&
     !statuses.includes('pending');
   if (!ids) {
-    const probed = new Parameters(offsetMs);
+    const probed = new Parameters(schema, offsetMs);
     const ranges = select('1', indexRanges(table, query, probed));
     if (ranges === '') return undefined;
     const waits = byWaits ? ` union all select 1 from ${schema}.step_wait` : '';

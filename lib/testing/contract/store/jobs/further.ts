@@ -240,6 +240,14 @@ export function describeJobs({ it, expect }: Cases): void {
     expect(idsOf(changed)).toEqual([id]);
   });
 
+  it('the filter nodes matches the jobs that run or have ended on a node', async (scene) => {
+    await scene.failOne();
+    await scene.node.claimOne();
+    await scene.node.inserted();
+    const count = (node: string) => scene.jobs.count({ nodes: [node] });
+    expect([await count(scene.node.ref.id), await count('other')]).toEqual([2, 0]);
+  });
+
   it('a claim has the first due time of a job after every retry and snooze, but not after a redrive', async (scene) => {
     let job = await scene.node.claimOne();
     const { scheduledAt } = job;

@@ -4,6 +4,7 @@
  */
 import { HELD_PREFIX } from '../../../../errors/step-errors.js';
 import { EXTRAS_KEY } from '../../../../jobs/values/job-extras.js';
+import type { JobQuery } from '../../../../store/jobs/job-control.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import { NOTES, ONCE, STARTED } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../jobs/bench.js';
@@ -290,14 +291,22 @@ export function describeUndo({ it, expect }: Cases): void {
     expect(await read('acme')).toEqual([ofTenant]);
   });
 
-  it('the reasons list the jobs that are held because of changed steps', async (scene) => {
+  it('the reasons, the views and the filters know the jobs that are held because of changed steps', async (scene) => {
     const [held, down] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
-    const error = `${HELD_PREFIX}The handler has changed.`;
+    const error = `${HELD_PREFIX}The handler lacks "a.*".`;
     await scene.node.settle(held, { outcome: 'snoozed', delayMs: 60_000, outage: true, error });
     await scene.node.settle(down, { outcome: 'snoozed', delayMs: 60_000, outage: true, error: 'down' });
     expect((await scene.reasons.examination.jobs()).heldJobs).toEqual([
       { id: held.id, name: held.name, error },
     ]);
+    const query = { statuses: ['pending', 'waiting'], held: true } as const;
+    const found = async (more: JobQuery) => (await scene.jobs.find({ ...query, ...more }, { limit: 9 })).jobs;
+    expect(await found({ heldText: '"a.*"', version: 1 })).toMatchObject([{ id: held.id, held: true }]);
+    expect([await found({ heldText: '".*"' }), await found({ version: 2 })]).toEqual([[], []]);
+    expect((await scene.statistics.search(query, { limit: 9 })).jobs).toMatchObject([{ held: true }]);
+    expect((await scene.jobs.get(down.id))?.held).toBe(undefined);
+    expect((await scene.jobs.get(held.id))?.held).toBe(true);
+    expect(idsOf((await scene.jobs.control({ kind: 'pause' }, query)).changed)).toEqual([held.id]);
   });
 
   it('after a redrive, a failure starts an undo only if the job has not been undone', async (scene) => {
