@@ -139,7 +139,7 @@ describe('a perTenant signal', () => {
     expect((await act('3')).sentence).toMatch(/No job is waiting.*not reach a later perTenant wait/);
     await scheduler.reschedule(job.id, { delay: 0 });
     await hasLeft(scheduler, job);
-    expect(JSON.stringify(await scheduler.explain(job.id))).toContain(`--key ${KEY} --tenant a --payload`);
+    expect(JSON.stringify(await scheduler.explain(job.id))).toContain(`--tenant=a --key=${KEY} --payload`);
     await expect(act('4')).rejects.toThrow(/TENANT_REQUIRED.*--tenant ID/);
     expect((await act('5', 'b')).sentence).toContain('No job is waiting');
     await as('admin', () => act('6', 'a'));
