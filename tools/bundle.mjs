@@ -68,8 +68,24 @@ function shareMigrations({ onResolve, onLoad }) {
   onResolve({ filter: /^\.\/generated\/index\.js$/ }, () => ({ path: join(LIB, folder, 'migrations.cjs') }));
   onLoad({ filter: /[\\/]migrations\.cjs$/ }, async () => {
     const migrations = await import(pathToFileURL(join(BUILD, folder, 'generated/index.js')).href);
-    return { contents: `module.exports = ${JSON.stringify(migrations.default, null, 2)};\n`, loader: 'copy' };
+    return { contents: migrationsModule(migrations.default), loader: 'copy' };
   });
+}
+
+/** A migration repeats each function that it replaces. So the module has each paragraph of SQL once, and joins them when it is loaded. */
+function migrationsModule(migrations) {
+  const paragraphs = [...new Set(migrations.flatMap(({ sql }) => sql.split('\n\n')))];
+  const numberOf = (paragraph) => paragraphs.indexOf(paragraph);
+  const listed = migrations.map((migration) => ({
+    ...migration,
+    sql: migration.sql.split('\n\n').map(numberOf),
+  }));
+  return `const paragraphs = ${JSON.stringify(paragraphs, null, 2)};
+module.exports = ${JSON.stringify(listed)}.map((migration) => ({
+  ...migration,
+  sql: migration.sql.map((number) => paragraphs[number]).join('\\n\\n'),
+}));
+`;
 }
 
 /** Does the same for the dashboard's page. */
