@@ -174,7 +174,9 @@ describe('the command line with a running node', () => {
     };
     await ratchet('pause lane -- -x');
     expect(await follow()).toContain('Resumed lane "-x"');
-    expect(await follow()).toContain('Would cancel 1 job (name "send,fax")');
+    expect(await follow()).toContain(
+      'Would cancel 1 job (status "pending" or "waiting" or "paused", name "send,fax")',
+    );
     await scheduler.cancel(id);
   });
 
