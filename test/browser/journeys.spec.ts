@@ -345,7 +345,9 @@ describe('the dashboard in a browser', () => {
     await shoot('waiting-list');
     await link('card.charge').click();
     await link(charging.id).waitFor();
-    for (const name of ['Run now', 'Pause', 'Cancel']) await button(name).waitFor();
+    for (const name of ['Pause', 'Cancel']) await button(name).waitFor();
+    // The job is due already, and a new due time would not let it pass its limit.
+    expect(await button('Run now').count()).toBe(0);
     await page.getByLabel('Details').getByRole('link', { name: 'onerror' }).click();
     await button('Hold', row('onerror')).click();
     await page.getByLabel('Duration').fill('2 hours');
