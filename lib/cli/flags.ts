@@ -56,6 +56,10 @@ const OTHERS = {
     short: 'y',
     help: 'confirm the action; without this flag, an action on many jobs is only previewed',
   },
+  seen: {
+    value: 'MARK',
+    help: 'with --yes: act only on the jobs of a preview, which prints the value to pass',
+  },
   toLane: { value: 'NAME', isExact: true, help: 'the lane that the jobs get' },
   toPriority: {
     value: 'NAME',

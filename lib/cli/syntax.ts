@@ -141,7 +141,7 @@ export const SYNTAX = {
   'run-now': jobAction('Make delayed jobs, job retries and step retries due now', 'run now', 'reschedule'),
   move: {
     ...jobAction('Give jobs another lane or priority, with --to-lane or --to-priority', 'move', 'move'),
-    flags: [...FILTER_FLAGS, 'toLane', 'toPriority', 'yes'],
+    flags: [...FILTER_FLAGS, 'toLane', 'toPriority', 'yes', 'seen'],
   },
   pause: jobAction('Pause jobs, a lane or a schedule', 'pause', 'pause', [
     ['lane NAME', 'start no jobs in the lane, including jobs that are enqueued later'],
@@ -296,7 +296,7 @@ function jobAction(
       ['FILTER --yes', 'apply to all matching jobs'],
       ...otherUsages,
     ],
-    flags: [...FILTER_FLAGS, 'yes'],
+    flags: [...FILTER_FLAGS, 'yes', 'seen'],
     maxWords: Infinity,
     missingWord:
       `Specify which jobs to ${verb}, with a job id or a filter. ` +

@@ -204,7 +204,7 @@ export abstract class JobActions {
    * Changes the due time of jobs that have not ended and are not running. Paused jobs stay paused. Making a job due
    * that is due already does not change its position. A workflow's sleeps and waits never move, but its steps' retries do.
    *
-   * @returns For an id: true if the job is now due at that time, or false if the job is running, sleeps or waits at a step,
+   * @returns For an id: true if the job or its next retry is now due at that time, or false if the job is running, sleeps or waits at a step,
    * has ended or does not exist. For a filter: the same counts as {@link JobActions.cancel}.
    * @throws The same errors as {@link JobActions.cancel}.
    *

@@ -25,7 +25,7 @@ const READ_TIMEOUT_MS = 20_000;
 const STATUSES = [
   [/^INVALID_/, 400],
   [/_NOT_FOUND$/, 404],
-  [/^(JOB|FORK|BUSINESS_KEY|RECURRING|PRIORITY|ENCRYPTION|TENANT)_/, 409],
+  [/^(JOB|FORK|BUSINESS_KEY|RECURRING|PREVIEW|PRIORITY|ENCRYPTION|TENANT)_/, 409],
 ] as const;
 
 /** The only error with status 503 whose message is known to quote no data. Any other may quote a database error. */

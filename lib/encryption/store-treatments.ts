@@ -49,6 +49,7 @@ export const STORE_TREATMENTS = {
     countWorkflows: 'has no values',
     failedWorkflows: 'has no values',
     failedInBatches: 'has no values',
+    leftOutAmong: 'has no values',
     discard: 'has no values',
     addTags: 'has no values',
     pinPayloads: 'worker uses',

@@ -113,7 +113,9 @@ export function errorText(error: unknown): string {
   // The stack holds the original message. If the message was changed later, put the current message before the stack.
   const head = stack === undefined ? headline : stack.includes(message) ? stack : `${headline}\n${stack}`;
   const lines = [
-    code === undefined ? head : withCode(head, code, propertyOf(error, RATCHET_ERROR_MARK) === true),
+    code === undefined
+      ? withCodeOfCause(head, error)
+      : withCode(head, code, propertyOf(error, RATCHET_ERROR_MARK) === true),
   ];
   const seen = new Set<unknown>([error]);
   let cause = propertyOf(error, 'cause');
@@ -135,6 +137,14 @@ function withCode(head: string, code: string, isRatchets: boolean): string {
   if (!head.includes(code)) return `[${code}] ${head}`;
   if (isRatchets || failureIn(head).code === code) return head;
   return head.length > MAX_LENGTH_BEFORE_CODE ? `[${code}] ${head}` : head + CODE_LINE + code;
+}
+
+/** The dead letter groups errors by their first line, and an error such as "fetch failed" has its reason only in its cause. */
+function withCodeOfCause(head: string, error: unknown): string {
+  const cause = propertyOf(error, 'cause');
+  const { code } = describeError(cause);
+  const isNews = code !== undefined && /^[\w.-]{1,40}$/.test(code) && !head.includes(code);
+  return isNews && propertyOf(cause, RATCHET_ERROR_MARK) !== true ? `[cause ${code}] ${head}` : head;
 }
 
 /** A failed step keeps its frames, because the stack of the error around it does not lead into the step. */

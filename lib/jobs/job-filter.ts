@@ -123,7 +123,7 @@ export interface MaybePreviewOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The effects that a `redrive` or `cancel` would have on jobs with steps or `debounce`. A field is absent if its count is 0. */
+/** The effects that a `redrive`, `cancel` or `reschedule` would have on jobs with steps or `debounce`. A field is absent if its count is 0. */
 export interface WorkflowCounts {
   /**
    * For `redrive`: the number of jobs whose steps were undone by their compensations. These jobs would run again from
@@ -141,7 +141,7 @@ export interface WorkflowCounts {
    * children. The count also includes the jobs in `superseded`. To run such a job anyway, use `redrive(id)`.
    *
    * In the result of `discard`: the number of matching jobs that were kept, because a batch, a parent job or a failure
-   * handler still needs them. In the result of `reschedule`: the number of matching jobs that sleep or wait at a step.
+   * handler still needs them. For `reschedule`: the number of matching jobs that sleep or wait at a step.
    */
   readonly leftOut?: number;
   /**

@@ -3,13 +3,14 @@
  * a code and a fixed sentence, because the message of an error may quote a key, a payload or the database.
  */
 import { type ArgumentsHost, Catch, type ExceptionFilter, HttpException, Inject } from '@nestjs/common';
-import { BaseExceptionFilter, HttpAdapterHost } from '@nestjs/core';
-import { type Observable, throwError } from 'rxjs';
+import { ApplicationConfig, BaseExceptionFilter, HttpAdapterHost, ModulesContainer } from '@nestjs/core';
+import { throwError } from 'rxjs';
 import { ERRORS } from '../errors/catalogue.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { type ErrorTable, type HttpAnswer, UNAVAILABLE } from '../errors/table/row.js';
 import { errorHeadline } from '../errors/describe-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
+import { otherGlobalFilter, removeFromGateways } from './other-filters.js';
 
 const SERVED_TRANSPORTS = ['http', 'rpc', 'graphql'];
 
@@ -30,7 +31,7 @@ abstract class AnsweredError {
 /**
  * Answers Ratchet's errors with the fitting HTTP status, on Express and Fastify. For example, an unknown job gives 404, a
  * held business key 409, and an invalid time zone 400. The body is `{ statusCode, code, message }`, and quotes no value.
- * A microservice and a GraphQL resolver fail with the same body. Other transports, such as a gateway, keep Nest's own answer.
+ * A microservice and a GraphQL resolver fail with the same body. Other transports, such as a gateway, answer as without this filter.
  *
  * @example
  * providers: [{ provide: APP_FILTER, useClass: RatchetExceptionFilter }]
@@ -39,13 +40,22 @@ abstract class AnsweredError {
 export class RatchetExceptionFilter implements ExceptionFilter<RatchetError> {
   readonly #logger = loggerOf('RatchetExceptionFilter');
 
-  constructor(@Inject(HttpAdapterHost) private readonly adapters: HttpAdapterHost) {}
+  /** An app that creates the filter with `new` passes only `adapters`. */
+  constructor(
+    @Inject(HttpAdapterHost) private readonly adapters: HttpAdapterHost,
+    @Inject(ApplicationConfig) private readonly config?: ApplicationConfig,
+    @Inject(ModulesContainer) modules?: ModulesContainer,
+  ) {
+    // Nest reads the filters of the gateways before it calls any lifecycle hook.
+    if (modules) removeFromGateways(modules, RatchetExceptionFilter);
+  }
 
-  catch(error: RatchetError, host: ArgumentsHost): Observable<never> | Promise<void> | undefined {
+  catch(error: RatchetError, host: ArgumentsHost): unknown {
     const transport = host.getType<string>();
     if (transport === 'ws') return answerAsNestDoes(error, host);
-    // On any other transport, Nest handles an error itself if the filter returns nothing.
-    if (!SERVED_TRANSPORTS.includes(transport)) return undefined;
+    // Without another filter, the result is undefined, and Nest then handles the error itself.
+    if (!SERVED_TRANSPORTS.includes(transport))
+      return this.config && otherGlobalFilter(this.config, RatchetExceptionFilter, error)?.catch(error, host);
     const [statusCode, message] = answerTo(error) ?? [500, 'Internal server error'];
     const line = `A request failed with status ${statusCode}: ${errorHeadline(error)}`;
     if (statusCode >= 500) this.#logger.error(line);
@@ -61,7 +71,7 @@ export class RatchetExceptionFilter implements ExceptionFilter<RatchetError> {
   }
 }
 
-/** Nest chooses a filter without regard to the transport, and a gateway then sends only what that filter sends. */
+/** A subclass or an instance of the filter stays on its gateway, which then sends only what the filter sends. */
 async function answerAsNestDoes(error: RatchetError, host: ArgumentsHost): Promise<void> {
   const { BaseWsExceptionFilter } = await import('@nestjs/websockets');
   new BaseWsExceptionFilter().catch(error, host);

@@ -223,6 +223,7 @@ function Confirmation({ action: wish, sighting, about, fields: given, onDone }: 
         ...action,
         asOf: preview?.asOf,
         seen: preview?.seen,
+        counted: preview?.counted,
       });
       outcome.set(done);
       onDone?.(done);
@@ -263,7 +264,7 @@ function Confirmation({ action: wish, sighting, about, fields: given, onDone }: 
       {instance && <p>Instance: {instance}</p>}
       {about && <blockquote>{about}</blockquote>}
       {fields.length > 0 && (
-        <div class="filters">
+        <div class="filters" onKeyDown={onKeyDown}>
           {fields.map(({ name, label, hint, choices }) => (
             <label key={name}>
               {label}
@@ -282,7 +283,6 @@ function Confirmation({ action: wish, sighting, about, fields: given, onDone }: 
                   placeholder={hint}
                   autocomplete="off"
                   autocapitalize="off"
-                  onKeyDown={onKeyDown}
                   value={typed[name] ?? ''}
                   onInput={({ currentTarget }) => setTyped({ ...typed, [name]: currentTarget.value })}
                 />

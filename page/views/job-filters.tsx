@@ -83,7 +83,7 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
           </label>
         ))}
         <label class={filter['held'] ? undefined : 'unused'}>
-          Held
+          Held by a code change
           <select
             value={typed['held'] ?? ''}
             onChange={({ currentTarget }) => search({ ...typed, held: currentTarget.value })}

@@ -132,11 +132,12 @@ function List({
   counts: StatusCounts;
 }) {
   // The list stops updating while jobs are selected, so that an action never affects a job that is no longer shown.
-  const [held, hold] = useState<{ page: Page; picked: readonly Row[] }>();
-  const { page, picked } = held ?? { page: fresh, picked: [] };
-  const pick = (rows: readonly Row[]): void => hold(rows.length > 0 ? { page, picked: rows } : undefined);
+  const [selection, setSelection] = useState<{ page: Page; picked: readonly Row[] }>();
+  const { page, picked } = selection ?? { page: fresh, picked: [] };
+  const pick = (rows: readonly Row[]): void =>
+    setSelection(rows.length > 0 ? { page, picked: rows } : undefined);
   const isFiltered = queryText(filter) !== '';
-  const target = held ? { id: picked.map(({ id }) => id).join() } : filter;
+  const target = selection ? { id: picked.map(({ id }) => id).join() } : filter;
   const checkboxes: Column<Row> = {
     title: 'Select',
     kind: 'pick',
@@ -164,7 +165,7 @@ function List({
     <>
       <header class="toolbar">
         <h2>
-          {held ? (
+          {selection ? (
             `${picked.length} selected`
           ) : page.cursor || cursor ? (
             <Total status={filter['status']} counts={counts} atLeast={page.jobs.length} />
@@ -173,17 +174,17 @@ function List({
           )}
         </h2>
         <div class="row">
-          {held && (
+          {selection && (
             <button class="plain" onClick={() => pick([])}>
               Deselect
             </button>
           )}
-          {kindsFor(held || !isFiltered ? picked : page.jobs).map((kind) => (
+          {kindsFor(selection || !isFiltered ? picked : page.jobs).map((kind) => (
             <ActionButton
               key={kind}
               action={{ kind, filter: target }}
-              sighting={held && sightingOf(kind, picked)}
-              label={verbOf(kind, held ? 'selected' : 'all')}
+              sighting={selection && sightingOf(kind, picked)}
+              label={verbOf(kind, selection ? 'selected' : 'all')}
               onDone={() => pick([])}
             />
           ))}

@@ -2,7 +2,7 @@
  * The Overview, which is the start page: problems that need attention, the current job counts, and charts of recent
  * activity.
  */
-import { placeOfFinding } from '../../lib/admin/operator/fix-controls.js';
+import { placeOfFinding, showLabelOf } from '../../lib/admin/operator/fix-controls.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, NONE, short, span, sum } from '../format.js';
 import { Chart } from '../parts/chart.js';
@@ -149,7 +149,7 @@ function Problem(finding: Answer<'findings'>[number]) {
       <small class="mono">{code}</small>
       {place && (
         <a class="button" href={linkTo(place.view, place.query)}>
-          Show
+          {showLabelOf(finding)}
         </a>
       )}
     </div>

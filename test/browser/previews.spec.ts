@@ -121,4 +121,11 @@ it('offers to retry a preview that has failed, and confirms it with Enter in a f
 
   await page.getByText('Moved job').waitFor();
   expect(await scheduler.get(id)).toMatchObject({ lane: 'night' });
+
+  await click('Move');
+  await dialog.getByLabel('New priority').selectOption('high');
+  await dialog.getByText('Would move').waitFor();
+  await dialog.getByLabel('New priority').press('Enter');
+  await dialog.waitFor({ state: 'hidden' });
+  expect(await scheduler.get(id)).toMatchObject({ priority: 'high' });
 });

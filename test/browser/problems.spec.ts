@@ -187,6 +187,8 @@ describe.each(['PostgreSQL', 'MongoDB'] as const)('the dashboard of two nodes on
     await page.getByLabel('Tenant').waitFor();
     await go('');
     await finding('backlog_old').getByText('Tenants: "acme" 100%').waitFor();
+    const codes = await page.locator('.finding > small').allTextContents();
+    expect(codes.indexOf('backlog_old')).toBeGreaterThanOrEqual(4);
     await shoot('flood');
     await show('backlog_old');
     await page.getByRole('cell', { name: 'acme' }).first().waitFor();

@@ -158,6 +158,10 @@ export function interruptedSentence(
   return `${done} The action was interrupted. Run it again to process the remaining jobs.`;
 }
 
+export function outgrownSentence(action: Action): string {
+  return `${doneSentence(action, 0)} More jobs matched than the preview had counted.`;
+}
+
 /** @param obstacle - A phrase that follows the target's name, such as "is already paused". */
 export function nothingSentence(action: Action, obstacle: string): string {
   return `Nothing to ${WORDING[action.kind].verb}: ${describeTarget(action)} ${obstacle}.`;

@@ -44,7 +44,7 @@ const SEEN_KEYS = [...LIVE_STATUSES, ...TERMINAL_STATUSES, 'any', 'outdated'] as
  */
 export type SeenJobs = Partial<Record<JobStatus | 'any' | 'outdated', readonly string[]>>;
 
-/** Says which jobs the operator has seen. A preview returns both fields. */
+/** Says which jobs the operator has seen. A preview returns `asOf`, and one of the other two fields. */
 export interface Sighting {
   /**
    * The action skips jobs that were enqueued after this time. A redrive or a discard skips jobs that ended after this
@@ -53,6 +53,8 @@ export interface Sighting {
   readonly asOf?: Date | undefined;
   /** The action skips all other jobs. */
   readonly seen?: SeenJobs | undefined;
+  /** The number of jobs, if their ids are not known. The action is refused if more jobs match by now. */
+  readonly counted?: number | undefined;
 }
 
 export interface SingleJobAction extends Destination, Sighting {
@@ -88,10 +90,11 @@ export interface ActionOutcome extends WorkflowCounts {
   readonly waitingLeftOut?: number;
   /** True if a preview estimated `matched`, because there were too many jobs to count. */
   readonly estimated?: boolean;
-  /** The dashboard sends these two fields of a preview back with the confirmed action. See `Sighting`. */
+  /** The dashboard sends these three fields of a preview back with the confirmed action. See `Sighting`. */
   readonly asOf?: string;
   readonly seen?: SeenJobs;
-  /** The number of jobs in `seen` that are left out, because they have changed. Absent if there are none. */
+  readonly counted?: number;
+  /** The number of previewed jobs that are left out, because they have changed. Absent if there are none. */
   readonly outdated?: number;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
@@ -112,7 +115,7 @@ export function readAction(given: unknown): Action {
 }
 
 function parseAction(input: Input): Action {
-  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'seen', 'signal', 'payload', 'from'];
+  const fields = ['kind', 'id', 'filter', 'lane', 'asOf', 'seen', 'counted', 'signal', 'payload', 'from'];
   const given = input.object([...fields, ...MOVE_FIELDS, ...LIMIT_FIELDS]);
   const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal', 'fork'])(
     input.at('kind'),
@@ -126,13 +129,16 @@ function parseAction(input: Input): Action {
   };
   if (isOneOf(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
   if (isOneOf(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
-  const target = only(given['filter'] === undefined ? 'id' : 'filter', 'asOf', 'seen');
+  const target = only(given['filter'] === undefined ? 'id' : 'filter', 'asOf', 'seen', 'counted');
   const asOf = given['asOf'] === undefined ? undefined : timeAt(wallClockMs())(input.at('asOf'));
   const action = {
     kind,
     ...(kind === 'move' && readDestination(input)),
     ...(asOf && { asOf }),
     ...(given['seen'] !== undefined && { seen: readSeen(input.at('seen')) }),
+    ...(given['counted'] !== undefined && {
+      counted: accept.integer(0, Number.MAX_SAFE_INTEGER)(input.at('counted')),
+    }),
   };
   if (given['filter'] === undefined) return { ...action, id: readJobId(kind, target.value) };
   const filter = readFilterText(given['filter'], asOf?.getTime());

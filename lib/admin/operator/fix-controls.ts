@@ -6,9 +6,9 @@
 import { filterWords } from '../../store/findings/filter-words.js';
 import type { FindingCode } from '../../store/findings/finding.js';
 import { isUuid } from '../../support/input/values.js';
-import type { JobActionKind } from './action.js';
 import type { FixCommand } from './fix-commands.js';
 import type { LimitActionText } from './limit-action.js';
+import { JOB_KINDS, type JobActionKind } from './obstacles.js';
 import type { SignalAction } from './signal-action.js';
 
 type Query = Readonly<Record<string, string | undefined>>;
@@ -28,7 +28,6 @@ export type FixAction =
   | LimitActionText
   | SignalAction;
 
-const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now', 'move', 'discard'] as const;
 const LIMIT_KINDS = ['resume_limit', 'unblock_limit', 'clear_limit', 'set_limit'] as const;
 
 /** Returns the link for a command that only shows something. */
@@ -100,6 +99,12 @@ export function placeOfFinding({ code, data, filter }: ShownFinding): Place | un
   if (view === 'limit') return placeOfLimit({ limit, key, tenant });
   if (view === 'schedule' || view === 'job') return { view, query: { id: schedule ?? exampleId } };
   return view ? { view } : undefined;
+}
+
+/** Returns the text of the link to `placeOfFinding`, which says if that place has only some of the finding's jobs. */
+export function showLabelOf({ code, data: { count }, filter }: ShownFinding): string {
+  const listed = filter?.id ? [filter.id].flat().length : !filter && VIEWS[code] === 'job' ? 1 : Infinity;
+  return typeof count === 'number' && count > listed ? `Show ${listed} of them` : 'Show';
 }
 
 export function placeOfLimit(queue: { limit: string; key?: string; tenant?: string }): Place {

@@ -9,12 +9,9 @@ import type { JobInfo } from '../../client/job-info.js';
 import type { FailedWorkflow } from '../../store/jobs/job-control.js';
 import { planRedrive } from '../../store/rules/redrive-plan.js';
 import { batchIdIn } from '../../store/rules/workflows.js';
-import { failedWorkflowPages, lostJobsOf } from '../../store/steps/child-redrives.js';
+import { failedWorkflowPages, lostJobsOf, MAX_LISTED_CHILDREN } from '../../store/steps/child-redrives.js';
 import { findAmong } from './seen-jobs.js';
 import type { Services } from './services.js';
-
-/** A batch with more failed jobs than this gets a count of its own. The jobs of smaller batches are searched together. */
-const MAX_LISTED_CHILDREN = 100;
 
 /** @param jobs - All jobs that match the filter, if those are known. Otherwise every failed parent is examined. */
 export async function lostRepairsNote(

@@ -44,7 +44,7 @@ import type { DeadLetterSummary, StatisticsStore } from '../../store/operations/
 import type { StreamStore } from '../../store/streams/stream-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
-import { interruptedSentence, startedSentence } from './action-words.js';
+import { interruptedSentence, outgrownSentence, startedSentence } from './action-words.js';
 import { performAction } from './perform-action.js';
 import { previewAction } from './preview-action.js';
 import type { Services } from './services.js';
@@ -170,6 +170,8 @@ export class Operator {
     } catch (error) {
       if (isRatchetError(error, 'BULK_INTERRUPTED'))
         await this.#record(id, toEvent(interruptedSentence(action, error)), tenant);
+      if (isRatchetError(error, 'PREVIEW_OUTDATED'))
+        await this.#record(id, toEvent(outgrownSentence(action)), tenant);
       throw error;
     }
   }

@@ -29,10 +29,11 @@ import {
   STILL_NEEDED,
   waitingNote,
 } from './action-words.js';
+import { checkCount } from './bulk-targets.js';
 import { type ForkAction, performFork } from './fork-action.js';
 import type { LimitAction } from './limit-action.js';
 import { obstacleOf } from './obstacles.js';
-import { examineJob, idsIn, selectJobs } from './seen-jobs.js';
+import { changeSinceShown, examineJob, idsIn, nextMoment, selectJobs } from './seen-jobs.js';
 import { actOnFilter, NOW, type Services } from './services.js';
 import { countWorkflows, laneNote, parentNote, sideEffectsOf } from './side-effects.js';
 import { checkSignalScope } from './signal-action.js';
@@ -75,9 +76,13 @@ export async function performAction(
 
 async function performOnFilter(
   services: Services,
-  action: BulkAction,
+  given: BulkAction,
   signal: AbortSignal | undefined,
 ): Promise<ActionOutcome> {
+  const { action, outdated: gone } =
+    given.seen || given.counted === undefined
+      ? { action: given, outdated: 0 }
+      : await checkCount(services, given, given.counted, await nextMoment(services));
   const filter = await selectJobs(services, action);
   const selected = filter && { ...action, filter };
   // The count must come first, because a redrive takes the workflows out of the dead letter.
@@ -89,7 +94,7 @@ async function performOnFilter(
   const { matched, changed, aborted, leftOut = 0, superseded, waitingLeftOut, children, failAgain } = outcome;
   const why = LEFT_OUT_REASONS[action.kind] ?? 'whose status changed in the meantime';
   const others = matched - changed - leftOut;
-  const outdated = action.seen && !aborted ? Math.max(0, idsIn(action.seen).length - matched) : 0;
+  const outdated = gone + (action.seen && !aborted ? Math.max(0, idsIn(action.seen).length - matched) : 0);
   return {
     sentence:
       (aborted ? interruptedSentence(action, outcome) : doneSentence(action, changed)) +
@@ -203,16 +208,23 @@ async function actOnLimit(limits: RatchetLimits, action: LimitAction): Promise<t
 }
 
 async function actOnJob(scheduler: JobScheduler, action: SingleJobAction): Promise<true | string> {
-  const { kind, id, toLane: lane, toPriority: priority } = action;
-  const result: unknown =
-    kind === 'move'
-      ? await scheduler.move(id, { lane, priority })
-      : await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
-  if (result !== false) return true;
-  const job = await scheduler.get(id);
-  if (!job) throw ratchetError('JOB_NOT_FOUND', id);
+  if ((await changeJob(scheduler, action)) !== false) return true;
+  const job = await scheduler.get(action.id);
+  if (!job) throw ratchetError('JOB_NOT_FOUND', action.id);
   return (
+    changeSinceShown(action, job) ??
     obstacleOf(action, job, -Infinity) ??
-    (kind === 'discard' ? `is ${STILL_NEEDED}` : `has the status ${job.status}`)
+    (action.kind === 'discard' ? `is ${STILL_NEEDED}` : `has the status ${job.status}`)
   );
+}
+
+/** Returns false if the job was not changed. */
+async function changeJob(scheduler: JobScheduler, action: SingleJobAction): Promise<unknown> {
+  const { kind, id, asOf, toLane: lane, toPriority: priority } = action;
+  if (kind === 'move') return scheduler.move(id, { lane, priority });
+  if (kind === 'run_now') return scheduler.reschedule(id, NOW);
+  // A deletion cannot be undone, so the store itself must check that the job has not ended again.
+  if (kind === 'discard' && asOf)
+    return (await scheduler.discard({ id, ended: { until: asOf } })).changed > 0;
+  return scheduler[kind](id);
 }

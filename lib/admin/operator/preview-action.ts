@@ -1,6 +1,6 @@
 /**
- * Describes what an operator's action would do, and changes nothing. Called by `Operator`. A preview of jobs returns `asOf`
- * and `seen`, with which the action leaves out every job that the preview has not described.
+ * Describes what an operator's action would do, and changes nothing. Called by `Operator`. A preview of jobs returns the
+ * fields of a `Sighting`, which keep the action to the jobs that the preview has described.
  */
 import { counted } from '../../errors/wording.js';
 import type { BulkPreview, WorkflowCounts } from '../../jobs/job-filter.js';
@@ -9,44 +9,30 @@ import { readActionFilter } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import { ChildRedrives, failedWorkflowPages } from '../../store/steps/child-redrives.js';
 import { childrenToRunAgain } from '../../store/rules/redrive-plan.js';
-import type { JobCount } from '../../store/operations/statistics-store.js';
 import {
   type Action,
   type ActionOutcome,
   type BulkAction,
   excludeNewerJobs,
   isSingleJobAction,
-  MAX_SEEN_JOBS,
   type SingleJobAction,
 } from './action.js';
 import {
   buildSentence,
   nothingSentence,
   outdatedNote,
+  STILL_NEEDED,
   waitingNote,
   WORDING,
   workflowNotes,
 } from './action-words.js';
+import { findTargets, leftOutAmong } from './bulk-targets.js';
 import { previewFork } from './fork-action.js';
 import { lostRepairsNote } from './lost-repairs.js';
-import { jobActionOf, obstacleOf, suspendedAt } from './obstacles.js';
-import {
-  examineJob,
-  idsIn,
-  nextMoment,
-  searchAll,
-  seenAmong,
-  selectJobs,
-  withActedStatuses,
-} from './seen-jobs.js';
+import { suspendedAt } from './obstacles.js';
+import { examineJob, idsIn, nextMoment, seenAmong } from './seen-jobs.js';
 import { actOnFilter, type Services } from './services.js';
 import { countWorkflows, laneNote, parentNote, sideEffectsOf } from './side-effects.js';
-
-/**
- * If an action is estimated to affect fewer jobs than this, its preview counts them exactly. An estimate is based on a
- * sample and can miss this many jobs, and "about 0 jobs" would be misleading.
- */
-const MIN_ESTIMATED_JOBS = 10_000;
 
 const wouldDo = ({ kind }: Action): string => `Would ${WORDING[kind].verb}`;
 
@@ -66,7 +52,10 @@ async function previewOnJob(services: Services, action: SingleJobAction): Promis
   const { job, obstacle } = await examineJob(services, action);
   // A job that ends again has a later time, whatever the clocks of the nodes say.
   const asOf = job.endedAt && { asOf: new Date(job.endedAt.getTime() + 1).toISOString() };
-  if (obstacle) return { sentence: nothingSentence(action, obstacle), matched: 0, seen: {} };
+  const isKept =
+    !obstacle && action.kind === 'discard' && (await leftOutAmong(services, action, [job])).size > 0;
+  if (obstacle ?? isKept)
+    return { sentence: nothingSentence(action, obstacle ?? `is ${STILL_NEEDED}`), matched: 0, seen: {} };
   // The preview of a move throws if the priority is disabled.
   if (action.kind === 'move')
     await actOnFilter(services, { ...action, filter: { id: action.id } }, { preview: true });
@@ -83,35 +72,33 @@ async function previewOnFilter(
   const now = await nextMoment(services);
   const asOf = given.asOf ?? now;
   const action = { ...given, filter: excludeNewerJobs(given.kind, given.filter, asOf) };
-  const filter = await selectJobs(services, action);
-  const { count, estimated } = filter
-    ? await countJobs(services, { ...action, filter }, exact)
-    : { count: 0, estimated: false };
-  const listed =
-    filter && count > 0
-      ? count <= MAX_SEEN_JOBS
-        ? await searchAll(services, withActedStatuses({ ...action, filter }), count)
-        : undefined
-      : [];
-  const jobs = listed?.filter((job) => !obstacleOf(action, job, now.getTime()));
-  const ids = jobs?.map(({ id }) => id);
-  const selected =
-    filter && ids?.length !== 0 ? { ...action, filter: { ...filter, ...(ids && { id: ids }) } } : undefined;
+  const { filter, count, estimated, lists } = await findTargets(services, action, now, exact);
+  const narrowedTo = (jobs: readonly JobInfo[] | undefined): BulkAction | undefined =>
+    filter && jobs?.length !== 0
+      ? { ...action, filter: { ...filter, ...(jobs && { id: jobs.map(({ id }) => id) }) } }
+      : undefined;
+  const selected = narrowedTo(lists?.offered);
+  const deleting = action.kind === 'discard' ? narrowedTo(lists?.changing) : undefined;
+  const kept = lists && action.kind === 'discard' ? lists.offered.length - count : 0;
   const found: BulkPreview = {
     ...(selected ? await countEffects(services, selected, estimated ? count : undefined) : { matched: 0 }),
+    ...(kept > 0 && { leftOut: kept }),
     ...(await countWaiting(services, action, exact)),
   };
   const suspended =
-    action.kind === 'run_now' ? (listed?.filter((job) => suspendedAt(job) !== undefined).length ?? 0) : 0;
-  const outdated = outdatedAmong(action, listed);
+    action.kind === 'run_now'
+      ? (lists?.matching.filter((job) => suspendedAt(job) !== undefined).length ?? 0)
+      : 0;
+  const outdated = outdatedAmong(action, lists?.matching);
   const verb = estimated ? `${wouldDo(action)} about` : wouldDo(action);
   return {
     sentence:
       buildSentence(verb, given, Math.max(0, found.matched - (found.leftOut ?? 0))) +
       outdatedNote('Would leave out', outdated.length) +
       workflowNotes(action.kind, { ...found, ...(suspended > 0 && { leftOut: suspended }) }) +
+      (deleting && !lists ? ` This number includes any job that is ${STILL_NEEDED}, and would stay.` : '') +
       (selected && found.startOver ? await childrenAgainNote(services, selected) : '') +
-      (selected?.kind === 'discard' ? await lostRepairsNote(services, selected.filter, jobs) : '') +
+      (deleting ? await lostRepairsNote(services, deleting.filter, lists?.changing) : '') +
       waitingNote(found.waitingLeftOut) +
       (selected ? await parentNote(services, selected).catch(() => '') : '') +
       (await laneNote(services, action)),
@@ -119,25 +106,13 @@ async function previewOnFilter(
     estimated,
     asOf: asOf.toISOString(),
     ...(outdated.length > 0 && { outdated: outdated.length }),
-    ...(jobs && { seen: seenAmong(jobs, action.seen, outdated) }),
+    ...(lists ? { seen: seenAmong(lists.changing, action.seen, outdated) } : { counted: count }),
   };
 }
 
 function outdatedAmong({ seen }: BulkAction, listed: readonly JobInfo[] | undefined): string[] {
   const unchanged = new Set(listed?.map(({ id }) => id));
   return seen ? idsIn(seen).filter((id) => !unchanged.has(id)) : [];
-}
-
-async function countJobs(services: Services, action: BulkAction, exact: boolean): Promise<JobCount> {
-  const kind = jobActionOf(action.kind);
-  const filter = withActedStatuses(action);
-  // Only the exact preview of a move checks for a disabled priority.
-  const estimate =
-    exact || kind === 'move'
-      ? undefined
-      : await services.statistics.count(filter, kind === 'discard' ? undefined : kind);
-  if (estimate && (!estimate.estimated || estimate.count >= MIN_ESTIMATED_JOBS)) return estimate;
-  return { count: await services.scheduler.count(filter), estimated: false };
 }
 
 async function countEffects(

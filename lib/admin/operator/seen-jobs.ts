@@ -7,11 +7,17 @@ import type { JobInfo } from '../../client/job-info.js';
 import type { JobFilter } from '../../jobs/job-filter.js';
 import { statusesFor } from '../../jobs/job-status.js';
 import { realTime } from '../../support/timing/clock.js';
-import { type BulkAction, MAX_SEEN_JOBS, type SeenJobs, type SingleJobAction } from './action.js';
+import {
+  type BulkAction,
+  MAX_SEEN_JOBS,
+  type SeenJobs,
+  type Sighting,
+  type SingleJobAction,
+} from './action.js';
 import { jobActionOf, obstacleOf } from './obstacles.js';
 import type { Services } from './services.js';
 
-/** A preview searches this long for the ids of its jobs. After that, only its `asOf` protects the action. */
+/** A preview searches this long for the ids of its jobs. After that, the preview only counts them. */
 const MAX_LISTING_MS = 5_000;
 
 export const idsIn = (seen: SeenJobs): string[] => [...new Set(Object.values(seen).flat())];
@@ -26,19 +32,24 @@ export async function examineJob(
   services: Services,
   action: SingleJobAction,
 ): Promise<{ job: JobInfo; obstacle: string | undefined; isOutdated: boolean }> {
-  const { kind, id, seen, asOf } = action;
+  const { kind, id } = action;
   const job = await services.scheduler.get(id);
   if (!job) throw ratchetError('JOB_NOT_FOUND', id);
-  const hasEndedAgain = asOf !== undefined && job.endedAt !== undefined && job.endedAt >= asOf;
-  if (hasEndedAgain || (seen && !seen[job.status]?.includes(job.id) && !seen.any?.includes(job.id))) {
-    const obstacle = `has changed since it was shown, and now has the status ${job.status}`;
-    return { job, obstacle, isOutdated: true };
-  }
+  const change = changeSinceShown(action, job);
+  if (change) return { job, obstacle: change, isOutdated: true };
   // A cancel reaches the job that this job has continued as.
   if (job.continuedAs && jobActionOf(kind) === 'cancel')
     return { job, obstacle: undefined, isOutdated: false };
   const nowMs = kind === 'run_now' ? (await services.store.now()).getTime() : 0;
   return { job, obstacle: obstacleOf(action, job, nowMs), isOutdated: false };
+}
+
+/** Returns a phrase that follows the job's name, if the job is no longer as the operator has seen it. */
+export function changeSinceShown({ seen, asOf }: Sighting, job: JobInfo): string | undefined {
+  const hasEndedAgain = asOf !== undefined && job.endedAt !== undefined && job.endedAt >= asOf;
+  return hasEndedAgain || (seen && !seen[job.status]?.includes(job.id) && !seen.any?.includes(job.id))
+    ? `has changed since it was shown, and now has the status ${job.status}`
+    : undefined;
 }
 
 /** Narrows the action's filter to the jobs that are still as they were seen. Returns undefined if no job can match. */

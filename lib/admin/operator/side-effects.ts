@@ -71,15 +71,16 @@ async function stepsNote(
 }
 
 /**
- * Counts exactly how many jobs with steps a cancel or redrive would affect, even if the total is only estimated. An
+ * Counts exactly how many jobs with steps a cancel, redrive or reschedule would treat differently, even if the total is only estimated. An
  * estimate could miss the few jobs whose steps would charge or refund a customer.
  */
 export async function countWorkflows(
   { store }: Services,
   { kind, filter }: BulkAction,
 ): Promise<WorkflowCounts | undefined> {
-  if (kind !== 'cancel' && kind !== 'redrive') return undefined;
-  return await store.countWorkflows(kind, readActionFilter(kind, kind, filter));
+  if (kind !== 'cancel' && kind !== 'redrive' && kind !== 'run_now') return undefined;
+  const action = kind === 'run_now' ? 'reschedule' : kind;
+  return await store.countWorkflows(action, readActionFilter(action, action, filter));
 }
 
 /** Says if the jobs of a move will not start as usual in their new lane. */

@@ -5,14 +5,20 @@
  */
 import { showValue } from '../../errors/wording.js';
 import { defined } from '../../support/collections/defined.js';
-import { accept } from '../../support/input/reader.js';
+import { accept, type Input } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
 import { JOB_RULES } from '../../jobs/rules/job-rules.js';
 import { jobActionOf } from '../../admin/operator/obstacles.js';
 import { idsIn, withActedStatuses } from '../../admin/operator/seen-jobs.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
-import { type Action, type BulkAction, type JobActionKind, readAction } from '../../admin/operator/action.js';
-import { readFilterText, readPriority } from '../../admin/operator/filter-text.js';
+import {
+  type Action,
+  type BulkAction,
+  excludeNewerJobs,
+  type JobActionKind,
+  readAction,
+} from '../../admin/operator/action.js';
+import { readFilterText, readPriority, timeAt } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import { readActionFilter } from '../../client/job-arguments.js';
@@ -132,10 +138,12 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
     const lanes = await (await session.app(ACTION_APP_OPTIONS)).get(RatchetBuckets).lanes();
     return lanes.some(({ name }) => name === to.toLane);
   });
-  if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
+  const sighting = flags.read('seen', readMark);
+  if (words.length === 1 && isUuid(first) && !flags.hasFilter && !sighting) {
     return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first, ...to }));
   }
-  const filter = readFilterText(flags.filterTexts(words));
+  // A relative time such as `2h` must mean the same moment as in the preview.
+  const filter = readFilterText(flags.filterTexts(words), sighting?.asOf.getTime());
   readActionFilter(kind, action, filter);
   const app = await session.app(ACTION_APP_OPTIONS);
   call.progress.watch(app);
@@ -147,12 +155,18 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       `Some jobs, such as ${untagged.id} (${showValue(untagged.name)}), have no tags from their definition. If that definition ` +
         'has tags, --tag misses these jobs. Cancel and discard them in an app that has their handlers.',
     );
-  if (flags.has('yes')) return { ...(await act(call, app, { kind, filter, ...to })), hints };
+  const wish = {
+    kind,
+    filter: sighting ? excludeNewerJobs(kind, filter, sighting.asOf) : filter,
+    ...to,
+    ...sighting,
+  };
+  if (flags.has('yes')) return { ...(await act(call, app, wish)), hints };
 
-  const { seen, asOf, ...preview } = await operator.preview({ kind, filter, ...to }, { exact: true });
+  const { seen, asOf = '', counted, ...preview } = await operator.preview(wish, { exact: true });
   const shown = seen ? { id: idsIn(seen) } : withActedStatuses({ kind, filter });
   const { jobs } = preview.matched ? await operator.jobs(shown, { limit: PREVIEW_JOB_COUNT }) : { jobs: [] };
-  const cutoff = kind === 'redrive' || kind === 'discard' ? '--ended-until' : '--created-until';
+  const mark = `${counted ?? idsIn(seen ?? {}).length}@${asOf}`;
   return {
     json: { ...preview, preview: true },
     counts: { matched: preview.matched },
@@ -161,13 +175,20 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       section('Messages', messageLines(preview.messages, preview.matched)),
       section('Newest matching jobs', jobTable(jobs)),
       [
-        'This is a preview, and nothing was changed. Add --yes to apply the action.',
-        `To leave out the jobs that appear after this preview, also add ${cutoff} ${asOf ?? ''}`,
+        `This is a preview, and nothing was changed. Add --yes --seen ${mark} to apply the action to these jobs.`,
       ],
     ),
     hints,
     exit: 'unconfirmed',
   };
+}
+
+/** Reads the value of `--seen`, which is the count and the time of a preview. */
+function readMark(input: Input): { counted: number; asOf: Date } {
+  const [, count, time] = /^(\d{1,15})@(\d{4}-.+Z)$/.exec(String(input.value)) ?? [];
+  const allowed = 'the value that the preview has printed, such as 12@2026-11-30T14:00:00.000Z';
+  if (time === undefined) return input.refuse(allowed);
+  return { counted: Number(count), asOf: timeAt(0, allowed)(input.with(time)) };
 }
 
 /**

@@ -69,6 +69,7 @@ export type ControlStore = Pick<
   | 'control'
   | 'countControllable'
   | 'countWorkflows'
+  | 'leftOutAmong'
   | 'failedWorkflows'
   | 'failedInBatches'
   | 'now'
@@ -444,7 +445,10 @@ export class JobControl {
   ): Promise<BulkPreview> {
     throwIfAborted(signal);
     const matched = await this.store.countControllable(action.kind, query);
-    const hasWorkflows = action.kind === 'redrive' || (action.kind === 'cancel' && !action.abandon);
+    const hasWorkflows =
+      action.kind === 'redrive' ||
+      action.kind === 'reschedule' ||
+      (action.kind === 'cancel' && !action.abandon);
     if (!hasWorkflows || matched === 0) return { matched };
     throwIfAborted(signal);
     return {

@@ -95,6 +95,8 @@ class TenantScope implements JobScope {
       count: (query) => store.count(ofTenant(tenant, query)),
       countControllable: (action, query) => store.countControllable(action, ofTenant(tenant, query)),
       countWorkflows: (action, query) => store.countWorkflows(action, ofTenant(tenant, query)),
+      // The callers pass only ids that this store has returned, and the result has no other ids.
+      leftOutAmong: (action, ids) => store.leftOutAmong(action, ids),
       failedWorkflows: (query, page) => store.failedWorkflows(ofTenant(tenant, query), page),
       failedInBatches: async (batchIds, maxIds, named = tenant) =>
         named === tenant ? await store.failedInBatches(batchIds, maxIds, tenant) : [],

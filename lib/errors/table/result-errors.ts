@@ -49,6 +49,16 @@ export const RESULT_ERRORS = {
     }),
   },
   /**
+   * An action of the dashboard or command line would have changed more jobs than its preview had counted. Nothing was
+   * changed. Preview the action again.
+   */
+  PREVIEW_OUTDATED: {
+    name: 'PreviewOutdatedError',
+    describe: (previewed: number, matching: number) =>
+      `The preview counted ${counted(previewed, 'job')}, but the action would now change ${matching}. ` +
+      'Nothing was changed. Preview the action again.',
+  },
+  /**
    * The database failed during an action on many jobs, after `error.changed` jobs were changed. Repeat the call to
    * change the rest.
    */

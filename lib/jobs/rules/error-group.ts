@@ -15,7 +15,9 @@ const CODE_FORMS = [
   // "ERROR 1062"
   'error [0-9]{3,5}',
   // "RateLimitError: 429 Too many requests", "The server returned 503", "Request failed (503)"
-  `(?:(?:error|exception|failed|failed with|returned|responded with|responded|response):? | [([])${STATUS}`,
+  `(?:(?:error|exception|failed|failed with|returned|responded with|responded|response|answered|replied):? | [([])${STATUS}`,
+  // "POST /v1/charges 503", "Got 503 from the proxy"
+  `/[a-z]+:? ${STATUS}|got ${STATUS} from`,
   String.raw`\b(?:e1100[01]|ora-[0-9]{5})`,
 ];
 /** A code is not the start of a longer id, a date or a time. */
@@ -24,10 +26,10 @@ const CODE_END = '(?:$|[^a-z0-9@_+.:/-]|[.:](?:$|[^0-9]))';
 export const ERROR_GROUP = {
   /**
    * Matches status and error codes, if letter case is ignored. The first form is the property `code` of an error, which
-   * `errorText` stores as `[23505] ` in front. PostgreSQL runs this pattern for each failed job. Measure before you extend
+   * `errorText` stores as `[23505] ` or `[cause 23505] ` in front. PostgreSQL runs this pattern for each failed job. Measure before you extend
    * it, because lookarounds and more counted repeats have made it ten times slower there.
    */
-  codes: String.raw`(?:^|failed: )\[[a-z_.-]*[0-9][a-z0-9_.-]*\]|(?:${CODE_FORMS.join('|')})${CODE_END}`,
+  codes: String.raw`(?:^|failed: )\[(?:cause )?[a-z_.-]*[0-9][a-z0-9_.-]*\]|(?:${CODE_FORMS.join('|')})${CODE_END}`,
   /** The number of characters that are read from the first line of the error. */
   readLength: 240,
   /** Matches the words to ignore in the text: those with a digit or an at sign. */

@@ -34,8 +34,12 @@ export async function findBlockingWaits(
         `while it waits at step ${quoted(wait.step)}. Job ${exampleId} has been due for ${roundedDuration(msBetween(dueAt, now))}.`,
       fix: 'If other jobs may run while a job waits, set `ordered: false` on the limit. To free this key now, end the wait or cancel the waiting job.',
       data: {
-        ...{ limit: queue.limit, key: queue.key, ...(queue.tenant && { tenant: queue.tenant }) },
-        ...{ jobId: job.id, name: job.name, step: wait.step },
+        limit: queue.limit,
+        key: queue.key,
+        ...(queue.tenant && { tenant: queue.tenant }),
+        jobId: job.id,
+        name: job.name,
+        step: wait.step,
       },
     });
   }

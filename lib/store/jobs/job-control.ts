@@ -280,6 +280,9 @@ export interface FoundJobs {
   readonly more: boolean;
 }
 
+/** The actions that treat jobs with steps differently from other jobs. */
+export type WorkflowAction = 'cancel' | 'redrive' | 'reschedule';
+
 /**
  * An action that can be applied to many jobs at once. Each action applies only to certain statuses, which `ACTS_ON`
  * lists.

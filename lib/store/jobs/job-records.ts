@@ -20,6 +20,7 @@ import type {
   JobView,
   PageRequest,
   Redriven,
+  WorkflowAction,
   WorkflowPage,
 } from './job-control.js';
 import type { LogLimits, StoredLogLine } from './job-logs.js';
@@ -107,7 +108,9 @@ export interface JobRecords<Tx = unknown> {
   /** Counts the jobs that {@link JobRecords.control} would change now. */
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
   /** Counts how the action would affect the matching jobs that have steps. */
-  countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
+  countWorkflows(action: WorkflowAction, query: JobQuery): Promise<WorkflowCounts>;
+  /** Returns those of up to 1 000 jobs that one action on all of them would count as `leftOut`. Changes nothing. */
+  leftOutAmong(action: 'redrive' | 'discard', ids: readonly string[]): Promise<readonly string[]>;
   /**
    * Lists the next few hundred failed jobs that match and have steps, in the order of their ids.
    */

@@ -79,19 +79,24 @@ export function withRetriesAt<Branch extends Timer>(branches: readonly Branch[],
   return branches.map((branch) => (isRetry(branch) ? { ...branch, until } : branch));
 }
 
+/** True if the job only sleeps or waits, so that it has no due time to move. */
+export function ignoresReschedule(job: JobState, now: Date, branches: readonly Timer[]): boolean {
+  return isAtWait(job, now) && !branches.some(isRetry);
+}
+
 function afterReschedule(
   job: JobState,
   due: Date,
   now: Date,
   branches: readonly Timer[],
 ): JobChange | undefined {
+  if (ignoresReschedule(job, now, branches)) return undefined;
   if (isAtWait(job, now)) {
-    if (!branches.some(isRetry)) return undefined;
     const timers = withRetriesAt(branches, due).flatMap(({ until }) => until ?? []);
     return { state: { ...job, scheduledAt: timers.reduce((first, next) => (next < first ? next : first)) } };
   }
-  // The due time is also the job's position, so making a due job due again must not put it behind later jobs.
-  const scheduledAt = due <= now && job.scheduledAt < due ? job.scheduledAt : due;
+  // The due time is also the job's position, so a due job must neither fall behind later jobs nor pass earlier ones.
+  const scheduledAt = due > now ? due : job.scheduledAt < now ? job.scheduledAt : now;
   return { state: { ...job, scheduledAt, waits: false } };
 }
 

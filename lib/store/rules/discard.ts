@@ -28,3 +28,25 @@ export function isStillNeeded(status: TerminalJobStatus, uses: JobUses): boolean
   if (hasLiveFailureJob || isInOpenBatch) return true;
   return batchParent === 'live' || (batchParent === 'failed' && status === 'succeeded');
 }
+
+/** An ended job, with the facts that decide whether a discard keeps it. */
+export interface UsedJob extends JobUses {
+  readonly id: string;
+  readonly status: TerminalJobStatus;
+  readonly parentId: string | undefined;
+}
+
+/**
+ * Predicts which jobs stay if all of these are discarded together. A parent has a lower id than its children, and a
+ * deleted parent no longer needs them.
+ */
+export function keptAmong(jobs: readonly UsedJob[]): string[] {
+  const deleted = new Set<string | undefined>();
+  const kept: string[] = [];
+  for (const job of jobs.toSorted((one, other) => (one.id < other.id ? -1 : 1))) {
+    const uses = deleted.has(job.parentId) ? { ...job, batchParent: undefined } : job;
+    if (isStillNeeded(job.status, uses)) kept.push(job.id);
+    else deleted.add(job.id);
+  }
+  return kept;
+}

@@ -19,13 +19,20 @@ import { throwIfAborted } from '../../support/input/values.js';
 
 export type WorkflowStore = Pick<
   JobRecords,
-  'failedWorkflows' | 'failedInBatches' | 'get' | 'find' | 'count' | 'countControllable' | 'countWorkflows'
+  | 'failedWorkflows'
+  | 'failedInBatches'
+  | 'get'
+  | 'find'
+  | 'count'
+  | 'countControllable'
+  | 'countWorkflows'
+  | 'leftOutAmong'
 >;
 
 /** The number of jobs or batches that one request names. */
 const PAGE_SIZE = 500;
 /** A batch with more failed jobs than this gets requests of its own. Smaller batches share their requests. */
-const MAX_LISTED_CHILDREN = 100;
+export const MAX_LISTED_CHILDREN = 100;
 
 /** Describes how one parent's redrive repairs the batches that made the parent fail. */
 export interface Repair {
@@ -311,17 +318,15 @@ export class ChildRedrives {
     return new Set(jobs.filter(({ businessKey = '' }) => held.has(businessKey)));
   }
 
-  /** The store only counts the jobs that it leaves out. Those jobs mostly lie side by side, so halving finds them quickly. */
   async #withoutLeftOut(jobs: readonly FailedWorkflow[]): Promise<readonly FailedWorkflow[]> {
     throwIfAborted(this.options.signal);
-    const { leftOut = 0 } = await this.store.countWorkflows('redrive', { ids: jobs.map(({ id }) => id) });
-    if (leftOut === 0) return jobs;
-    if (leftOut >= jobs.length) return [];
-    const half = Math.ceil(jobs.length / 2);
-    return [
-      ...(await this.#withoutLeftOut(jobs.slice(0, half))),
-      ...(await this.#withoutLeftOut(jobs.slice(half))),
-    ];
+    const leftOut = new Set(
+      await this.store.leftOutAmong(
+        'redrive',
+        jobs.map(({ id }) => id),
+      ),
+    );
+    return jobs.filter(({ id }) => !leftOut.has(id));
   }
 
   #pages(query: JobQuery, which: WorkflowPage): AsyncGenerator<readonly FailedWorkflow[]> {

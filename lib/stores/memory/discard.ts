@@ -5,7 +5,7 @@
 import { FAILURE_SUFFIX } from '../../jobs/definition/define-job.js';
 import type { TerminalJobStatus } from '../../jobs/job-status.js';
 import type { DiscardStep, JobQuery } from '../../store/jobs/job-control.js';
-import { isStillNeeded } from '../../store/rules/discard.js';
+import { isStillNeeded, keptAmong, type UsedJob } from '../../store/rules/discard.js';
 import { matchingJobs } from './job-queries.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -18,7 +18,8 @@ export function discardJobs(data: MemoryData, query: JobQuery, now: Date): Disca
   let limited = false;
   for (const job of matched) {
     const failureJobs = failureJobsById.get(job.id) ?? [];
-    if (!jobs.get(job.id) || isNeeded(data, job, failureJobs)) continue;
+    const uses = usesOf(data, job, failureJobs);
+    if (!jobs.get(job.id) || isStillNeeded(uses.status, uses)) continue;
     if (job.state.status === 'failed') {
       batches.countAsCanceled(job);
       limited ||= job.state.limits !== undefined;
@@ -33,6 +34,12 @@ export function discardJobs(data: MemoryData, query: JobQuery, now: Date): Disca
   return { matched: matched.length, deleted, leftOut, next: undefined, ...(limited && { limited }) };
 }
 
+export function keptByDiscard(data: MemoryData, ids: readonly string[]): string[] {
+  const failureJobsById = failureJobsOf(data);
+  const ended = ids.flatMap((id) => data.jobs.get(id) ?? []).filter(({ isLive }) => !isLive);
+  return keptAmong(ended.map((job) => usesOf(data, job, failureJobsById.get(job.id) ?? [])));
+}
+
 /** Returns the jobs of failure handlers, by the id of the failed job. */
 function failureJobsOf({ jobs }: MemoryData): Map<string, MemoryJob[]> {
   const found = new Map<string, MemoryJob[]>();
@@ -44,12 +51,15 @@ function failureJobsOf({ jobs }: MemoryData): Map<string, MemoryJob[]> {
   return found;
 }
 
-function isNeeded({ jobs, batches }: MemoryData, job: MemoryJob, failureJobs: readonly MemoryJob[]): boolean {
+function usesOf({ jobs, batches }: MemoryData, job: MemoryJob, failureJobs: readonly MemoryJob[]): UsedJob {
   const batchId = job.job.batch?.id ?? '';
   const parent = jobs.get(batches.byId.get(batchId)?.state.parentId ?? '');
-  return isStillNeeded(job.state.status as TerminalJobStatus, {
+  return {
+    id: job.id,
+    status: job.state.status as TerminalJobStatus,
+    parentId: parent?.id,
     hasLiveFailureJob: failureJobs.some(({ isLive }) => isLive),
     isInOpenBatch: batches.openIds.has(batchId),
     batchParent: parent?.isLive ? 'live' : parent?.state.status === 'failed' ? 'failed' : undefined,
-  });
+  };
 }

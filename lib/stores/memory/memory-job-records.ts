@@ -21,6 +21,7 @@ import type {
   JobView,
   PageRequest,
   Redriven,
+  WorkflowAction,
   WorkflowPage,
 } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
@@ -33,7 +34,7 @@ import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkee
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/jobs/watched-jobs.js';
 import { withInheritedTags, withPins } from '../../jobs/values/job-extras.js';
 import { combineTags } from '../../jobs/definition/job-tags.js';
-import { discardJobs } from './discard.js';
+import { discardJobs, keptByDiscard } from './discard.js';
 import { actOn, insertJobs, restoreJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';
 import type { JobTable } from './job-table.js';
@@ -223,9 +224,18 @@ export class MemoryJobRecords implements JobRecords {
     return this.session.run((now) => this.#controllable(action, query, now).length);
   }
 
-  countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
+  countWorkflows(action: WorkflowAction, query: JobQuery): Promise<WorkflowCounts> {
     return this.session.run((now) =>
-      countWorkflows(this.session.data, action, this.#controllable(action, query, now)),
+      countWorkflows(this.session.data, action, this.#controllable(action, query, now), now),
+    );
+  }
+
+  leftOutAmong(action: 'redrive' | 'discard', ids: readonly string[]): Promise<readonly string[]> {
+    const { data } = this.session;
+    return this.session.run((now) =>
+      action === 'discard'
+        ? keptByDiscard(data, ids)
+        : this.#controllable(action, { ids }, now).flatMap((job) => (isLeftOut(data, job) ? job.id : [])),
     );
   }
 

@@ -9,12 +9,12 @@ import { hasStatedKey } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { addTags } from './control/add-tags.js';
 import { pinPayloads } from './control/pin-payloads.js';
-import { discardStep } from './control/discard.js';
+import { discardStep, keptByDiscard } from './control/discard.js';
 import { insertInterrupting } from './control/interrupts.js';
 import { BulkStep, cancelWithin, countControllable, holdersWithin } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { failedInBatches, failedWorkflows } from './control/failed-workflows.js';
-import { countWorkflows } from './control/workflows.js';
+import { countWorkflows, leftOutOfRedrive } from './control/workflows.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
 import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
 import { eraseErrors } from './history/leftovers.js';
@@ -80,6 +80,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
       session.withPartitions(() => new BulkStep(session, action, query, cursor).run()),
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
+    leftOutAmong: (action, ids) => (action === 'discard' ? keptByDiscard : leftOutOfRedrive)(session, ids),
     failedWorkflows: (query, page) => failedWorkflows(session, query, page),
     failedInBatches: (...request) => failedInBatches(session, ...request),
     discard: (query, cursor, signal) => discardStep(session, query, cursor, signal),

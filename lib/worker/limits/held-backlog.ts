@@ -4,21 +4,13 @@
  * So after a hold, an admission first asks for the jobs of the other handlers. The held handler waits for one admission at most.
  */
 import type { AdmissionAnswer, AdmissionRequest } from '../../store/limits/limit-store.js';
-import type { Clock } from '../../support/timing/clock.js';
-
-/** If no other job was waiting, the node does not ask for such jobs again for this long. */
-const ASK_AGAIN_MS = 250;
 
 export class HeldBacklog {
   /** The job names that were held since the last admission for the other handlers. */
   readonly #heldNames = new Set<string>();
-  #askFromMs = -Infinity;
 
   /** @param limited - The handlers of this node that have limits, by job name. */
-  constructor(
-    private readonly clock: Clock,
-    private readonly limited: ReadonlyMap<string, unknown>,
-  ) {}
+  constructor(private readonly limited: ReadonlyMap<string, unknown>) {}
 
   /** Notes that a job with limits was held. */
   add(name: string): void {
@@ -34,14 +26,12 @@ export class HeldBacklog {
     const answer = await send({ ...request, handlers });
     // The reply says nothing about the jobs of the held handlers, so the bucket must ask again.
     if (answer.claimed.length > 0 || answer.busy) return { ...answer, nextDueInMs: 0 };
-    this.#askFromMs = this.clock.monotonicMs() + ASK_AGAIN_MS;
     return await send(request);
   }
 
   /** Returns the handlers that go first, or `undefined` if the request is to be sent as it is. */
   #takeOtherHandlers({ want, handlers }: AdmissionRequest): AdmissionRequest['handlers'] | undefined {
-    if (this.#heldNames.size === 0 || want === 0 || this.clock.monotonicMs() < this.#askFromMs)
-      return undefined;
+    if (this.#heldNames.size === 0 || want === 0) return undefined;
     const others = handlers.filter(({ name }) => !this.#heldNames.has(name));
     if (others.length === handlers.length || !others.some(({ name }) => this.limited.has(name)))
       return undefined;

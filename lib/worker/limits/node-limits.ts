@@ -110,7 +110,7 @@ export class NodeLimits {
     const field = parts.settings.context?.tenant;
     if (field !== undefined) this.twins = new TwinQueues(store, this.#limited, field);
     this.ignored = new IgnoredLimits(parts);
-    this.held = new HeldBacklog(clock, this.#limited);
+    this.held = new HeldBacklog(this.#limited);
     this.costs = new CostCorrections(parts);
     this.#freed = new FreedPermits(parts);
     const { overriddenLimits } = parts.settings;

@@ -53,8 +53,8 @@ export async function openDashboard(scene: Scene) {
     async use(code: string): Promise<unknown> {
       const link = linkFor(parseFixCommand(code)!);
       if (link) return open(link);
-      const { action, asOf } = await previewOf(code);
-      return call('actions', {}, { ...action, asOf });
+      const { action, asOf, seen, counted } = await previewOf(code);
+      return call('actions', {}, { ...action, asOf, seen, counted });
     },
   };
 }

@@ -4,6 +4,7 @@ import { BRIDGES, RatchetEvents } from '../../../lib/events/ratchet-events.js';
 import { currentJob } from '../../../lib/jobs/current-job.js';
 import { deferred } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
+import { until } from '../../support/until.js';
 import { type Node, WorkerFixture } from '../worker/worker-fixture.js';
 
 const ENDS = [
@@ -109,6 +110,9 @@ describe('the job events of a running node', () => {
     const begun = dead.events.next('job_started');
     const [id = ''] = await dead.enqueue({});
     await begun;
+    // A node that still reached the store could release its job, once it notices its successor.
+    await until(async () => (await dead.jobs.get(id))?.begunAt);
+    const revive = dead.faults.hangAll();
     const next = await fixture.node({
       nodeId: 'same',
       settings: { ...settings, maxCrashRedeliveries: 0 },
@@ -116,6 +120,7 @@ describe('the job events of a running node', () => {
     });
     const { of } = record(next);
     await next.runtime.start();
+    revive();
     expect(of(id)).toEqual([
       {
         name: 'job.failed',

@@ -11,6 +11,7 @@ import {
   type JobDefinition,
   Recurring,
   RecurringScheduler,
+  UnrecoverableError,
 } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { cli } from '../../support/terminal.js';
@@ -61,6 +62,54 @@ async function boot(options: Options = {}, definition: JobDefinition = Report) {
     scheduler.handle((await done(line)).jobId).result({ timeout: '25s' });
   return { app, scheduler, jobOf, resultOf };
 }
+
+describe('a command with the flags that its preview has printed', () => {
+  if (TEST_STORE === 'memory') return;
+
+  async function confirmationOf(line: string): Promise<string> {
+    const { code, out } = await cli(url(), line);
+    expect(code).toBe(5);
+    return `${line} ${/--yes --seen \S+/.exec(out)![0]}`;
+  }
+
+  it('leaves out a job that was redriven and has succeeded, and says so', async () => {
+    let isBroken = true;
+    const run = () => {
+      if (isBroken) throw new UnrecoverableError('broken');
+    };
+    const { scheduler } = await apps.boot({ run: [Report, run] });
+    const [first, second] = [await scheduler.enqueue(Report, 1), await scheduler.enqueue(Report, 2)];
+    await Promise.allSettled([first.result(), second.result()]);
+    const confirmation = await confirmationOf(`discard ${first.id} ${second.id} --ended-until 2999-01-01`);
+    isBroken = false;
+    await scheduler.redrive(first.id);
+    await scheduler.handle(first.id).result();
+
+    expect((await cli(url(), confirmation)).out).toMatch(
+      /^Discarded 1 job .* Left out 1 job that has changed/,
+    );
+    expect((await scheduler.find({})).jobs).toMatchObject([{ id: first.id, status: 'succeeded' }]);
+  });
+
+  it('skips a new job, and changes nothing if an older job has begun to match', async () => {
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const paused = await scheduler.enqueue(Report, 1);
+    await scheduler.enqueue(Report, 2);
+    await scheduler.pause(paused.id);
+    const confirmation = await confirmationOf('cancel --status pending');
+    await scheduler.resume(paused.id);
+    await scheduler.enqueue(Report, 3);
+
+    await fails(confirmation, 4, 'The preview counted 1 job, but the action would now change 2.');
+    await scheduler.pause(paused.id);
+    await done(confirmation);
+    expect((await scheduler.find({ status: 'canceled' })).jobs).toMatchObject([{ payload: 2 }]);
+  });
+
+  it('rejects a value of --seen that no preview has printed', async () => {
+    await fails('cancel --status pending --yes --seen 3', 2, 'the value that the preview has printed');
+  });
+});
 
 describe('the command discard', () => {
   // The command line needs the URL of a database.

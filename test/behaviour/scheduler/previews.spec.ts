@@ -1,7 +1,13 @@
 /** Tests that an operator's action does what its preview has said, whatever happens to the jobs in between. */
 import { describe, expect, it, jest } from '@jest/globals';
 import * as fc from 'fast-check';
-import { defineJob, type JobContext, type JobHandle, UnrecoverableError } from 'nestjs-ratchet';
+import {
+  defineJob,
+  type JobContext,
+  type JobHandle,
+  RatchetBuckets,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
 import { type ActionOutcome, readAction } from '../../../lib/admin/operator/action.js';
 import { Operator } from '../../../lib/admin/operator/operator.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
@@ -9,6 +15,7 @@ import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
 const Task = defineJob<string>('task');
+const Debounced = defineJob<string>('debounced', { debounce: { key: () => 'key', period: 1 } });
 const Parent = defineJob<{ children: string[]; undoes?: true; allows?: number }>('parent');
 const BY = { actor: 'ann', via: 'dashboard' } as const;
 const LATER = { delay: '1d' } as const;
@@ -27,7 +34,11 @@ async function boot() {
     await ctx.all('tasks', Task, children, allows ? { maxFailures: allows } : {});
     await ctx.step('ship', () => task('bad'));
   };
-  const { app, scheduler } = await apps.boot({ task: [Task, task], parent: [Parent, parent] });
+  const { app, scheduler } = await apps.boot({
+    task: [Task, task],
+    debounced: [Debounced, task],
+    parent: [Parent, parent],
+  });
   const operator = app.get(Operator);
   const ended = async <Job extends Pick<JobHandle, 'id'>>(job: Job) => {
     await until(async () => (await scheduler.get(job.id))?.endedAt);
@@ -35,8 +46,8 @@ async function boot() {
   };
   const preview = (action: object) => operator.preview(readAction(action));
   /** Sends the action as the dashboard does. */
-  const confirm = (action: object, { asOf, seen }: ActionOutcome) =>
-    operator.act(readAction(JSON.parse(JSON.stringify({ ...action, asOf, seen }))), BY);
+  const confirm = (action: object, { asOf, seen, counted }: ActionOutcome) =>
+    operator.act(readAction(JSON.parse(JSON.stringify({ ...action, asOf, seen, counted }))), BY);
   const failedChildren = async () => (await scheduler.find({ name: Task, status: 'failed' })).jobs;
   return { app, scheduler, operator, broken, ended, preview, confirm, failedChildren };
 }
@@ -62,6 +73,77 @@ describe('an action after its preview', () => {
     },
   );
 
+  it('does not discard a job that ends again between the check and the deletion', async () => {
+    const { app, scheduler, broken, ended, preview, confirm } = await boot();
+    const job = await ended(await scheduler.enqueue(Task, 'bad'));
+    const action = { kind: 'discard', id: job.id };
+    const previewed = await preview(action);
+    const { jobs } = connectionOf(app);
+    const discard = jobs.discard.bind(jobs);
+    jest.spyOn(jobs, 'discard').mockImplementationOnce(async (...given) => {
+      broken.clear();
+      jobs.travel(10);
+      await scheduler.redrive(job.id);
+      await ended(job);
+      return discard(...given);
+    });
+
+    expect((await confirm(action, previewed)).sentence).toContain('now has the status succeeded');
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'succeeded' });
+  });
+
+  it('does not discard a child that its parent still needed at the preview', async () => {
+    const { scheduler, ended, preview, confirm } = await boot();
+    const parent = await ended(await scheduler.enqueue(Parent, { children: ['a', 'b', 'bad'] }));
+    const action = { kind: 'discard', filter: { name: 'task' } };
+    const previewed = await preview(action);
+    const [child] = (await scheduler.find({ name: Task, status: 'succeeded' })).jobs;
+
+    expect(previewed.sentence).toMatch(/^Would discard 1 job .* Would leave out 2 jobs still needed/);
+    expect((await preview({ kind: 'discard', id: child!.id })).sentence).toMatch(
+      /^Nothing to discard: .* still needed/,
+    );
+    expect((await preview({ kind: 'discard', filter: { name: 'task,parent' } })).sentence).toMatch(
+      /^Would discard 4 jobs/,
+    );
+    await scheduler.discard(parent.id);
+    expect(await confirm(action, previewed)).toMatchObject({ changed: 1 });
+    expect(await scheduler.count({ name: Task })).toBe(2);
+  });
+
+  it('does not redrive a debounced job that the preview has left out', async () => {
+    const { app, scheduler, ended, preview, confirm } = await boot();
+    const outdated = await ended(await scheduler.enqueue(Debounced, 'bad'));
+    await ended(await scheduler.enqueue(Task, 'bad'));
+    await app.get(RatchetBuckets).pauseLane('default');
+    const later = await scheduler.enqueue(Debounced, 'good');
+    const action = { kind: 'redrive', filter: { status: 'failed' } };
+    const previewed = await preview(action);
+    await scheduler.cancel(later.id);
+
+    expect(previewed.sentence).toMatch(/^Would redrive 1 job .* Would leave out 1 debounced job/);
+    expect(await confirm(action, previewed)).toMatchObject({ changed: 1 });
+    expect(await scheduler.get(outdated.id)).toMatchObject({ status: 'failed', executions: 1 });
+  });
+
+  it('on more jobs than a preview lists is refused if more jobs match, and counts those that no longer match', async () => {
+    const { scheduler, operator, preview, confirm } = await boot();
+    const entries = Array.from({ length: 1_003 }, () => ({ payload: 'good', options: LATER }));
+    const [first, second] = await scheduler.enqueueMany(Task, entries);
+    await scheduler.pause(first!.id);
+    const action = { kind: 'cancel', filter: { status: 'pending' } };
+    const previewed = await preview(action);
+    await scheduler.resume(first!.id);
+
+    await expect(confirm(action, previewed)).rejects.toMatchObject({
+      code: 'PREVIEW_OUTDATED',
+      message: expect.stringContaining('counted 1002 jobs, but the action would now change 1003'),
+    });
+    expect((await operator.actions())[0]?.sentence).toMatch(/^Canceled 0 jobs .* More jobs matched/);
+    await scheduler.pause({ id: [first!.id, second!.id] });
+    expect(await confirm(action, previewed)).toMatchObject({ changed: 1_001, outdated: 1 });
+  });
+
   it('changes no job that the preview has not described', async () => {
     const { app, scheduler, ended, preview, confirm } = await boot();
     const changes = {
@@ -86,7 +168,7 @@ describe('an action after its preview', () => {
       fc.property(
         fc.array(change, { maxLength: 8 }),
         fc.array(change, { minLength: 3, maxLength: 8 }),
-        fc.constantFrom('discard', 'redrive', 'cancel', 'pause', 'resume', 'move'),
+        fc.constantFrom('discard', 'redrive', 'cancel', 'abandon', 'pause', 'resume', 'move', 'run_now'),
         fc.constantFrom('tag', 'ids', 'priority'),
         async (before, between, kind, by) => {
           const tag = `round ${(round += 1)}`;
@@ -106,8 +188,11 @@ describe('an action after its preview', () => {
           ids.push(await add('good'));
           const current = await read();
           const outcome = await confirm(action, previewed);
+          const soon = new Date(Date.now() + 3_600_000);
           await until(async () =>
-            (await read()).every((job, index) => job?.endedAt || !current[index]?.endedAt || !job),
+            (await read()).every(
+              (job) => !job || job.endedAt || job.status === 'paused' || job.scheduledAt > soon,
+            ),
           );
           const after = await read();
 
@@ -118,6 +203,8 @@ describe('an action after its preview', () => {
             discard: ['succeeded', 'failed', 'canceled'],
             redrive: ['failed'],
             cancel: ['pending', 'paused'],
+            abandon: ['pending', 'paused'],
+            run_now: ['pending', 'paused'],
             pause: ['pending'],
             resume: ['paused'],
             move: ['pending', 'paused'],
@@ -136,7 +223,7 @@ describe('an action after its preview', () => {
           ]);
         },
       ),
-      { numRuns: 40 },
+      { numRuns: 50 },
     );
   });
 });

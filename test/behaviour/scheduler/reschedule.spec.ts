@@ -24,6 +24,7 @@ describe('making a due job due now', () => {
     const { id } = jobs[1]!;
 
     await scheduler.reschedule(target === 'an id' ? id : { id }, NOW);
+    await scheduler.reschedule(target === 'an id' ? jobs[4]!.id : { id: jobs[4]!.id }, new Date(0));
     const { sentence, changed } = await app.get(Operator).act({ kind: 'run_now', id }, BY);
     gate.resolve(null);
     await Promise.all(jobs.map((job) => job.result()));
@@ -61,8 +62,10 @@ describe('a suspended workflow', () => {
     for (const delay of [0, '1h', '3h'] as const)
       expect(await scheduler.reschedule(id, { delay })).toBe(false);
     await scheduler.enqueue(Flow, 'plain', { delay: '1h' });
+    const preview = await scheduler.reschedule({ name: Flow }, '30m', { preview: true });
     const outcome = await scheduler.reschedule({ name: Flow }, '30m');
 
+    expect(preview).toEqual({ matched: 2, leftOut: 1 });
     expect(outcome).toEqual({ matched: 2, changed: 1, leftOut: 1, aborted: false });
     expect(await read()).toEqual(before);
   });

@@ -6,7 +6,7 @@ import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
-const Call = defineJob<{ message: string; code?: string }>('call', { maxRetries: 0 });
+const Call = defineJob<{ message: string; code?: string; causeCode?: string }>('call', { maxRetries: 0 });
 
 /** The two values take the place of the `%`. */
 type Pair = readonly [template: string, one: string, other: string];
@@ -25,6 +25,9 @@ const CODES: readonly Pair[] = [
   ['% status code (no body)', '429', '503'],
   ['Request failed (%)', '503', '404'],
   ['The server returned % for the order', '503', '404'],
+  ['The upstream answered %', '503', '404'],
+  ['Got % from the upstream', '503', '404'],
+  ['POST /v1/charges %', '503', '404'],
   ['Message failed: % 5.1.1 rejected', '550', '451'],
   ['% error in collection shop.orders', 'E11000', 'E11001'],
   ['%: the statement failed', 'ORA-00942', 'ORA-00001'],
@@ -59,9 +62,9 @@ describe.each<[string, Options]>([
   ['plain', {}],
   ['encrypted', { encryption: { keys: { first: randomBytes(32) } } }],
 ])('the groups of %s errors', (_, options) => {
-  async function fail(payloads: readonly { message: string; code?: string }[]) {
-    const call = ({ message, code }: (typeof payloads)[number]) =>
-      Promise.reject(Object.assign(new Error(message), { code }));
+  async function fail(payloads: readonly { message: string; code?: string; causeCode?: string }[]) {
+    const call = ({ message, code, causeCode }: (typeof payloads)[number]) =>
+      Promise.reject(Object.assign(new Error(message, { cause: { code: causeCode } }), { code }));
     const { app, scheduler } = await apps.boot({ call: [Call, call] }, options);
     await scheduler.enqueueMany(
       Call,
@@ -70,6 +73,12 @@ describe.each<[string, Options]>([
     await until(async () => (await scheduler.count({ status: 'failed' })) === payloads.length);
     return { scheduler, ...(await app.get(RatchetStatistics).deadLetter()) };
   }
+
+  it("differ by the code of an error's cause", async () => {
+    const codes = ['ECONNREFUSED', 'ECONNREFUSED', 'ENOTFOUND', '23505', '23503'];
+    const { groups } = await fail(codes.map((causeCode) => ({ message: 'fetch failed', causeCode })));
+    expect(groups.map(({ count }) => count)).toEqual([2, 1, 1, 1]);
+  });
 
   it('keep status and error codes apart, and ignore ids, counts and times', async () => {
     const messagesOf = ([template, ...values]: Pair) => values.map((value) => template.replace('%', value));

@@ -36,9 +36,15 @@ async function failTrees(trees: readonly Tree[]) {
   const { jobs, steps, reasons } = connectionOf(app);
   const reads = ['get', 'find', 'count', 'countControllable', 'countWorkflows', 'failedWorkflows'] as const;
   const spies = [
-    ...[...reads, 'failedInBatches', 'progressOfBatches', 'executions', 'control', 'discard'].map((method) =>
-      jest.spyOn(jobs, method as 'get'),
-    ),
+    ...[
+      ...reads,
+      'failedInBatches',
+      'leftOutAmong',
+      'progressOfBatches',
+      'executions',
+      'control',
+      'discard',
+    ].map((method) => jest.spyOn(jobs, method as 'get')),
     jest.spyOn(steps, 'closeBatch'),
     jest.spyOn(reasons, 'job'),
   ];

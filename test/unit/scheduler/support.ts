@@ -70,6 +70,7 @@ export function listScheduler(
       control: unasked,
       now: unasked,
       discard: unasked,
+      leftOutAmong: () => Promise.resolve([]),
       countWorkflows: () => Promise.resolve({}),
       failedWorkflows: () => Promise.resolve({ workflows: [], next: undefined }),
       ...overrides.store,

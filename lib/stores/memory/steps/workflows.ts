@@ -4,7 +4,7 @@
  */
 import { batchIdOf } from '../../../jobs/definition/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
-import type { FailedWorkflows, WorkflowPage } from '../../../store/jobs/job-control.js';
+import type { FailedWorkflows, WorkflowAction, WorkflowPage } from '../../../store/jobs/job-control.js';
 import { hasOnceWork } from '../../../store/rules/once-work.js';
 import {
   batchesToSendAgain,
@@ -18,6 +18,7 @@ import {
 } from '../../../store/rules/workflows.js';
 import type { StepRecord } from '../../../store/steps/step-store.js';
 import { defined } from '../../../support/collections/defined.js';
+import { ignoresReschedule } from '../../../store/rules/actions.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData } from '../memory-session.js';
 
@@ -47,9 +48,15 @@ export function isSuperseded(data: MemoryData, job: MemoryJob): boolean {
 
 export function countWorkflows(
   data: MemoryData,
-  action: 'cancel' | 'redrive',
+  action: WorkflowAction,
   matched: readonly MemoryJob[],
+  now: Date,
 ): WorkflowCounts {
+  if (action === 'reschedule') {
+    const stays = ({ state, steps }: MemoryJob): boolean =>
+      ignoresReschedule(state, now, [...(steps?.waits.values() ?? [])].flat());
+    return defined({ leftOut: matched.filter(stays).length || undefined });
+  }
   const count = (jobs: Iterable<MemoryJob>, test: (records: StepRecord[]) => boolean): number | undefined =>
     [...jobs].map(recordsOf).filter(test).length || undefined;
   if (action === 'redrive') {

@@ -11,7 +11,7 @@ import {
   type DiscardStep,
   type JobQuery,
 } from '../../../store/jobs/job-control.js';
-import { isStillNeeded } from '../../../store/rules/discard.js';
+import { isStillNeeded, keptAmong, type UsedJob } from '../../../store/rules/discard.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
@@ -74,6 +74,12 @@ export async function discardStep(
   };
 }
 
+/** Returns those of the jobs that a discard of all of them would keep. */
+export async function keptByDiscard(database: Database, ids: readonly string[]): Promise<string[]> {
+  const jobs = (await readHeads(database, { _id: { $in: ids } }, '_id_')).filter((job) => !isLive(job));
+  return keptAmong(jobs.map((await readUses(database, jobs)).usesOf));
+}
+
 /** Returns those of the missing jobs that were discarded recently. */
 export async function discardedAmong(database: Database, ids: readonly string[]): Promise<string[]> {
   if (ids.length === 0) return [];
@@ -108,24 +114,15 @@ function deleteUnneeded(
 ): Promise<Round> {
   return deletingDetails(database, ids, (addIds) =>
     database.transaction(async (session) => {
-      const read = (condition: JobFilter, hint: string): Promise<JobHead[]> =>
-        database.jobs
-          .find(condition, { projection: HEAD, session, hint, batchSize: 2 * CHUNK_JOBS })
-          .toArray();
-      const matching = (some: readonly string[]): Promise<JobHead[]> =>
-        some.length > 0 ? read(allOf({ _id: { $in: some } }, filter), '_id_') : Promise.resolve([]);
+      const matching = async (some: readonly string[]): Promise<JobHead[]> =>
+        some.length > 0
+          ? await readHeads(database, allOf({ _id: { $in: some } }, filter), '_id_', session)
+          : [];
       const jobs = await matching(ids);
-      const names = [...new Set(jobs.map(({ name }) => name + FAILURE_SUFFIX))];
-      const failureJobs = await read({ parentId: { $in: ids }, name: { $in: names } }, 'parentId');
-      const failureJobsOf = ({ _id }: JobHead): JobHead[] =>
-        failureJobs.filter(({ parentId }) => parentId === _id);
-      const batchUsesOf = await readBatchUses(database, session, jobs);
+      const { failureJobsOf, usesOf } = await readUses(database, jobs, session);
       const isNeeded = (job: JobHead): boolean =>
         job.seats?.some(({ keptUntil }) => Number(keptUntil) > database.now.getTime()) === true ||
-        isStillNeeded(job.status as TerminalJobStatus, {
-          ...batchUsesOf(job),
-          hasLiveFailureJob: failureJobsOf(job).some(isLive),
-        });
+        isStillNeeded(job.status as TerminalJobStatus, usesOf(job));
       const unneeded = jobs.filter((job) => !isNeeded(job));
       const companions = unneeded.flatMap(failureJobsOf);
       const deleted = idsOf([...unneeded, ...(await matching(idsOf(companions)))]);
@@ -135,6 +132,39 @@ function deleteUnneeded(
       return { deleted, gone, needed: idsOf(jobs.filter(isNeeded)) };
     }, waitMs),
   );
+}
+
+function readHeads(
+  database: Database,
+  filter: JobFilter,
+  hint: string,
+  session?: ClientSession,
+): Promise<JobHead[]> {
+  return database.jobs.find(filter, { projection: HEAD, session, hint, batchSize: 2 * CHUNK_JOBS }).toArray();
+}
+
+/** Reads who still uses these ended jobs. */
+async function readUses(
+  database: Database,
+  jobs: readonly JobHead[],
+  session?: ClientSession,
+): Promise<{ failureJobsOf: (job: JobHead) => JobHead[]; usesOf: (job: JobHead) => UsedJob }> {
+  const names = [...new Set(jobs.map(({ name }) => name + FAILURE_SUFFIX))];
+  const ofJobs = { parentId: { $in: idsOf(jobs) }, name: { $in: names } };
+  const byParent = Map.groupBy(
+    await readHeads(database, ofJobs, 'parentId', session),
+    ({ parentId }) => parentId,
+  );
+  const failureJobsOf = ({ _id }: JobHead): JobHead[] => byParent.get(_id) ?? [];
+  const batchUsesOf = await readBatchUses(database, session, jobs);
+  const usesOf = (job: JobHead): UsedJob => ({
+    ...batchUsesOf(job),
+    id: job._id,
+    status: job.status as TerminalJobStatus,
+    parentId: job.parentId,
+    hasLiveFailureJob: failureJobsOf(job).some(isLive),
+  });
+  return { failureJobsOf, usesOf };
 }
 
 async function deleteWithin(

@@ -22,7 +22,7 @@ import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
-import { leftOutAmong, redriveJobs, supersededAmong } from '../steps/workflows.js';
+import { leftOutOfRedrive, redriveJobs } from '../steps/workflows.js';
 import {
   type ChangedJob,
   changeJobs,
@@ -163,10 +163,9 @@ export async function controlStep(
     ? nextParents(cursor)
     : await nextChunk(database, { query, filter, isRedrive }, cursor, asOf);
 
-  const superseded = isRedrive
-    ? [...(await supersededAmong(database, { _id: { $in: ids }, status: 'failed' }))]
-    : [];
-  const leftOut = new Set(isRedrive ? [...(await leftOutAmong(database, ids)), ...superseded] : []);
+  const { leftOut, superseded } = isRedrive
+    ? await leftOutOfRedrive(database, ids)
+    : { leftOut: new Set<string>(), superseded: new Set<string>() };
   const taken = ids.filter((id) => !leftOut.has(id));
   const changed: ChangedJob[] = [];
   const spared: string[] = [];
@@ -179,7 +178,7 @@ export async function controlStep(
   const rest = goesOn ? await controlStep(database, action, given, next).catch(() => undefined) : undefined;
   const leftOutCount =
     leftOut.size + (action.kind === 'reschedule' ? spared.length : 0) + (rest?.leftOut ?? 0);
-  const supersededCount = superseded.length + (rest?.superseded ?? 0);
+  const supersededCount = superseded.size + (rest?.superseded ?? 0);
   return {
     ...(failure && { failure }),
     ...rest,

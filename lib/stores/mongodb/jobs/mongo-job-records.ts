@@ -13,10 +13,16 @@ import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
-import { countWorkflows, failedInBatches, failedWorkflows } from '../steps/workflows.js';
+import {
+  countWorkflows,
+  failedInBatches,
+  failedWorkflows,
+  leftOutOfRedrive,
+  onlyWaitingAt,
+} from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
 import { deleteRecords, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
-import { discardedAmong, discardStep } from './discard.js';
+import { discardedAmong, discardStep, keptByDiscard } from './discard.js';
 import { cancelJob, cancelWithin, controlStep, redriveJob } from './job-actions.js';
 import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf, type JobFilter } from './job-filter.js';
@@ -84,7 +90,18 @@ export function mongoJobRecords(database: Database): JobRecords<MongoTransaction
     redrive: (id) => app(() => redriveJob(database, id.toLowerCase())),
     control: (action, query, cursor) => app(() => controlStep(database, action, query, cursor)),
     countWorkflows: (action, query) =>
-      app(() => countWorkflows(database, action, controllableFilterOf(action, query, database.now))),
+      app(async () => {
+        const filter = controllableFilterOf(action, query, database.now);
+        if (action !== 'reschedule') return await countWorkflows(database, action, filter);
+        const leftOut = await count(allOf(filter, onlyWaitingAt(database.now)));
+        return leftOut > 0 ? { leftOut } : {};
+      }),
+    leftOutAmong: (action, ids) =>
+      app(async () =>
+        action === 'discard'
+          ? await keptByDiscard(database, ids)
+          : [...(await leftOutOfRedrive(database, ids)).leftOut],
+      ),
     failedWorkflows: (query, page) => app(() => failedWorkflows(database, query, page)),
     failedInBatches: (...request) => app(() => failedInBatches(database, ...request)),
     countControllable: (action, query) => app(() => count(controllableFilterOf(action, query, database.now))),

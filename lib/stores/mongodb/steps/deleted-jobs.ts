@@ -15,7 +15,7 @@ import { batchesOf } from './step-documents.js';
 /** Returns a function that says how a job's batch, and the parent of that batch, still use the job. */
 export async function readBatchUses(
   database: Database,
-  session: ClientSession,
+  session: ClientSession | undefined,
   jobs: readonly JobHead[],
 ): Promise<(job: JobHead) => Omit<JobUses, 'hasLiveFailureJob'>> {
   const ids = [...new Set(jobs.flatMap(({ batch }) => batch?.id ?? []))];

@@ -31,7 +31,7 @@ import {
   undoAfterRedrive,
   withoutResults,
 } from '../../../store/rules/workflows.js';
-import type { StepRecord } from '../../../store/steps/step-store.js';
+import { RETRY_WAIT, type StepRecord } from '../../../store/steps/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -140,11 +140,20 @@ async function redriveChildren(database: Database, children: readonly ChangedJob
   }
 }
 
+/** Returns those of the failed jobs that a bulk redrive must skip. `superseded` is a part of `leftOut`. */
+export async function leftOutOfRedrive(
+  database: Database,
+  ids: readonly string[],
+): Promise<{ readonly leftOut: ReadonlySet<string>; readonly superseded: ReadonlySet<string> }> {
+  const superseded = await supersededAmong(database, { _id: { $in: ids }, status: 'failed' });
+  return { leftOut: (await reversedAmong(database, ids)).union(superseded), superseded };
+}
+
 /**
  * Returns those of the failed jobs that a bulk redrive must skip, because the compensations of an ancestor have reversed
  * the work that they belong to. A job that has unfinished compensations of its own is never skipped.
  */
-export async function leftOutAmong(database: Database, ids: readonly string[]): Promise<Set<string>> {
+async function reversedAmong(database: Database, ids: readonly string[]): Promise<Set<string>> {
   const leftOut = await belowSuperseded(database, ids);
   if (leftOut.size === 0) return leftOut;
   for await (const [{ _id }, records] of eachWithRecords(database, {
@@ -156,13 +165,19 @@ export async function leftOutAmong(database: Database, ids: readonly string[]): 
 }
 
 /** Returns those of the matching failed jobs that would bring back an old debounced payload, and have nothing to undo. */
-export async function supersededAmong(database: Database, filter: JobFilter): Promise<Set<string>> {
+async function supersededAmong(database: Database, filter: JobFilter): Promise<Set<string>> {
   const ids = await supersededIds(database, filter);
   if (ids.size === 0) return ids;
   const workflows = allOf(filter, HAS_STEPS, { debounceKey: { $exists: true } });
   for await (const [{ _id }, records] of eachWithRecords(database, workflows))
     if (owesUndo(records)) ids.delete(_id);
   return ids;
+}
+
+/** Matches the jobs for which `ignoresReschedule` is true. */
+export function onlyWaitingAt(now: Date): JobFilter {
+  const isRetry = new RegExp(`^${RegExp.escape(RETRY_WAIT)}`);
+  return { waits: true, scheduledAt: { $gt: now }, 'branches.step': { $not: isRetry } };
 }
 
 /** @param filter - Matches the jobs that the action would change. */

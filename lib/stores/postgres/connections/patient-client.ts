@@ -1,7 +1,7 @@
 /**
  * A short-lived connection without a lock timeout. `history/retention.ts` uses it to remove old history partitions,
  * because `DETACH … CONCURRENTLY` waits for every reader and would exceed the lock timeout of the engine's connections.
- * Such a wait for transactions blocks nobody. A statement that also takes an exclusive lock must be sent with `mustGiveWay`.
+ * Such a wait for transactions blocks nobody. A statement that also takes an exclusive lock needs `mustGiveWay`, or its own lock timeout.
  */
 import pg from 'pg';
 import { ratchetError } from '../../../errors/catalogue.js';

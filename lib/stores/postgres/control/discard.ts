@@ -8,7 +8,7 @@ import { FAILURE_SUFFIX } from '../../../jobs/definition/define-job.js';
 import type { TerminalJobStatus } from '../../../jobs/job-status.js';
 import { RECURRENCE_KEYS } from '../../../jobs/definition/recurrence.js';
 import type { ControlCursor, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
-import { isStillNeeded, type JobUses } from '../../../store/rules/discard.js';
+import { isStillNeeded, type JobUses, keptAmong, type UsedJob } from '../../../store/rules/discard.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
@@ -99,6 +99,12 @@ export async function discardStep(
   };
 }
 
+/** Returns those of the jobs that a discard of all of them would keep. */
+export async function keptByDiscard(session: PostgresSession, ids: readonly string[]): Promise<string[]> {
+  const rows = await retryStalePlan(() => session.planned(selectFacts, [ids]));
+  return keptAmong(parseRows<JobFacts>(rows).map(usesOf));
+}
+
 /**
  * Runs one transaction. It is repeated once if retention drops a partition at the same moment. Its statements find their
  * rows by id, so their plans are kept. A plan for given ids would weigh each id for each partition.
@@ -161,6 +167,7 @@ function endedTablesOf(query: JobQuery): JobTable[] {
 interface JobFacts extends Pick<JobUses, 'isInOpenBatch'> {
   readonly id: string;
   readonly status: TerminalJobStatus;
+  readonly parentId: string | null;
   readonly batchParent: JobUses['batchParent'] | null;
   readonly failureJobs: readonly FailureJob[];
 }
@@ -233,9 +240,18 @@ class DiscardTransaction {
   }
 }
 
-function isNeeded({ status, isInOpenBatch, batchParent, failureJobs }: JobFacts): boolean {
+function isNeeded(job: JobFacts): boolean {
+  return isStillNeeded(job.status, usesOf(job));
+}
+
+function usesOf({ parentId, batchParent, failureJobs, ...job }: JobFacts): UsedJob {
   const hasLiveFailureJob = failureJobs.some(({ isLive }) => isLive);
-  return isStillNeeded(status, { isInOpenBatch, batchParent: batchParent ?? undefined, hasLiveFailureJob });
+  return {
+    ...job,
+    parentId: parentId ?? undefined,
+    batchParent: batchParent ?? undefined,
+    hasLiveFailureJob,
+  };
 }
 
 /**
@@ -312,7 +328,8 @@ failure_jobs as materialized (
    where f.parent_id = any ($1::uuid[]) group by f.parent_id, f.name
 )
 select json_build_object(
-         'id', e.id, 'status', e.status, 'failureJobs', coalesce(f.jobs, '[]'), 'isInOpenBatch', b.id is not null and b.ended_at is null,
+         'id', e.id, 'status', e.status, 'failureJobs', coalesce(f.jobs, '[]'),
+         'parentId', b.parent_id, 'isInOpenBatch', b.id is not null and b.ended_at is null,
          'batchParent', coalesce((select 'live' from ${schema}.job p where p.id = b.parent_id),
                                  (select 'failed' from ${schema}.dead_letter p where p.id = b.parent_id)))::text as row
   from ended e left join failure_jobs f on f.parent_id = e.id and f.name = e.name || '${FAILURE_SUFFIX}'

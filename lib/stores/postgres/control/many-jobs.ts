@@ -284,7 +284,7 @@ function rescheduling(schema: string, due: string): string {
   const waits = `${schema}.step_wait w where w.job_id = j.id`;
   const assignments = `
     scheduled_at = case when ${isSuspended} then least(${due}, (select min(w.until) from ${waits} and not ${isRetry}))
-                        when ${due} <= ${now} then least(${due}, j.scheduled_at) else ${due} end,
+                        when ${due} <= ${now} then least(${now}, j.scheduled_at) else ${due} end,
     waits = case when j.waits then ${isSuspended} else j.waits end`;
   return `${changing(schema, assignments, `(not ${isSuspended} or exists (select from ${waits} and ${isRetry} offset 0))`)},
 retries as (

@@ -7,15 +7,15 @@
 import { defined } from '../../../support/collections/defined.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/definition/steps.js';
-import type { JobQuery } from '../../../store/jobs/job-control.js';
-import { NOTES } from '../../../store/steps/step-store.js';
+import type { JobQuery, WorkflowAction } from '../../../store/jobs/job-control.js';
+import { NOTES, RETRY_WAIT } from '../../../store/steps/step-store.js';
 import { isInBatch, batchOf } from '../sql/derived-ids.js';
 import { isForDebounce } from '../sql/permit-sql.js';
 import { STATUS, UNDO } from '../sql/job-codes.js';
 import { tenantIn } from '../sql/job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { indexScans, type PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql/statements.js';
+import { type MakeStatement, storeClock } from '../sql/statements.js';
 import {
   batchIn,
   hasWorkToUndo,
@@ -168,24 +168,25 @@ export function notedSuperseded(schema: string, redriven: string): string {
 }
 
 /**
- * Counts the jobs that a redrive or cancel would start over, undo or leave out, for a preview of that action. The
+ * Counts the jobs that a redrive, cancel or reschedule would start over, undo or leave out, for a preview of that action. The
  * matching jobs are read once. No jobs are read if the database has no steps, batches or failed debounced jobs.
  */
 export async function countWorkflows(
   session: PostgresSession,
-  action: 'cancel' | 'redrive',
+  action: WorkflowAction,
   query: JobQuery,
 ): Promise<WorkflowCounts> {
   const table = action === 'redrive' ? 'dead' : 'live';
   if (!tablesOf(query).includes(table)) return {};
   const { schema } = session;
   const parameters = new Parameters(session.schema, session.offsetMs);
-  const isUsed = `(exists (select from ${schema}.step) or exists (select from ${schema}.batch))`;
   const condition = conditionOn(table, query, parameters);
-  const text =
-    action === 'redrive'
-      ? redriveCounts(schema, isUsed, condition)
-      : cancelCounts(schema, `${isUsed} and ${condition}`);
+  const text = {
+    redrive: () => redriveCounts(schema, condition),
+    cancel: () => cancelCounts(schema, `${hasWorkflows(schema)} and ${condition}`),
+    reschedule: () =>
+      rescheduleCounts(schema, storeClock(parameters.add(session.offsetMs, 'float8')), condition),
+  }[action]();
   const [row = {}] = await session.withSetUp(indexScans('0'), { text }, parameters.values);
   const count = (column: string): number | undefined => Number(row[column] ?? 0) || undefined;
   return defined({
@@ -196,14 +197,41 @@ export async function countWorkflows(
   });
 }
 
-function redriveCounts(schema: string, isUsed: string, condition: string): string {
-  return `
-with ${outdatedAmong(schema, condition)},
+/** Returns those of the failed jobs that a redrive by filter leaves in the dead letter. */
+export async function leftOutOfRedrive(session: PostgresSession, ids: readonly string[]): Promise<string[]> {
+  const { schema } = session;
+  const parameters = new Parameters(schema, session.offsetMs);
+  const text = `
+with ${failedAndLeftOut(schema, conditionOn('dead', { ids }, parameters))}
+select id::text from left_out union all select id::text from outdated`;
+  const rows = await session.withSetUp(indexScans('0'), { text }, parameters.values);
+  return rows.map((row) => String(row['id']));
+}
+
+const hasWorkflows = (schema: string): string =>
+  `(exists (select from ${schema}.step) or exists (select from ${schema}.batch))`;
+
+/** Returns the CTEs `outdated` and `left_out` for the jobs that stay, and `failed` for the other workflows and children too. */
+function failedAndLeftOut(schema: string, condition: string): string {
+  return `${outdatedAmong(schema, condition)},
 failed as materialized (
   select d.id, d.parent_id, d.version from ${schema}.dead_letter d
-   where (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK}) and ${isUsed} and ${condition}
+   where (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK}) and ${hasWorkflows(schema)} and ${condition}
   except select d.id, d.parent_id, d.version from outdated o join ${schema}.dead_letter d on d.id = any (array[o.id])
-),${leftOutOf(schema, 'failed')},
+),${leftOutOf(schema, 'failed')}`;
+}
+
+/** The rule is that of `ignoresReschedule`. */
+function rescheduleCounts(schema: string, now: string, condition: string): string {
+  return `
+select count(*)::text as left_out from ${schema}.job j
+ where ${hasWorkflows(schema)} and j.waits and j.status <> ${STATUS.running} and j.scheduled_at > ${now} and ${condition}
+   and not exists (select from ${schema}.step_wait w where w.job_id = j.id and starts_with(w.step, '${RETRY_WAIT}') offset 0)`;
+}
+
+function redriveCounts(schema: string, condition: string): string {
+  return `
+with ${failedAndLeftOut(schema, condition)},
 workflows as materialized (select id from failed where version > ${HASHED_KEYS_MARK} except select id from left_out)
 select ((select count(*) from left_out) + (select count(*) from outdated))::text as left_out,
        (select count(*) from outdated)::text as superseded,

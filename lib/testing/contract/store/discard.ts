@@ -144,7 +144,8 @@ export function describeDiscard({ it, expect }: Cases): void {
   it('discard keeps the jobs of a batch while the batch or its parent is live', async (scene) => {
     const parent = await scene.node.claimOne();
     const { batchId } = await awaitChildren(scene, parent, 2);
-    await endNext(scene, 'failed');
+    const failed = await endNext(scene, 'failed');
+    expect(await scene.jobs.leftOutAmong('discard', [parent.id, failed])).toEqual([failed]);
     expect(await discard(scene, { batchId })).toEqual({ matched: 1, deleted: 0, leftOut: 1 });
     await endNext(scene, 'succeeded');
     await scene.steps.checkBatches({ ids: [batchId] });
@@ -170,11 +171,14 @@ export function describeDiscard({ it, expect }: Cases): void {
   });
 
   it('discard keeps the succeeded jobs of a batch for the redrive of its failed parent', async (scene) => {
-    const { batchId } = await awaitChildren(scene, await scene.node.claimOne(), 2);
-    const [kept] = [await endNext(scene, 'succeeded'), await endNext(scene, 'failed')];
+    const parent = await scene.node.claimOne();
+    const { batchId } = await awaitChildren(scene, parent, 2);
+    const [kept, failed] = [await endNext(scene, 'succeeded'), await endNext(scene, 'failed')];
     await scene.steps.checkBatches({ ids: [batchId] });
     await scene.steps.wake();
     await scene.node.settle(await scene.claimNext(), FINAL);
+    expect(await scene.jobs.leftOutAmong('discard', [kept, failed])).toEqual([kept]);
+    expect(await scene.jobs.leftOutAmong('discard', [kept, failed, parent.id])).toEqual([]);
     expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 1, leftOut: 1 });
     expect((await scene.jobs.get(kept))?.status).toBe('succeeded');
   });

@@ -177,6 +177,7 @@ export function describeDebounce({ it, expect }: Cases): void {
         await node.settle(await limited.admitOne(), { outcome: 'succeeded', drop: later === 'dropped' });
       const counts = isLeftOut ? { leftOut: 1, superseded: 1 } : {};
       expect(await jobs.countWorkflows('redrive', {})).toEqual(counts);
+      expect(await jobs.leftOutAmong('redrive', [job.id])).toEqual(isLeftOut ? [job.id] : []);
       expect(await jobs.control({ kind: 'redrive' }, {})).toMatchObject({ matched: 1, ...counts });
       expect((await jobs.redrive(job.id)).outcome).toBe(isLeftOut ? 'redriven' : 'not_failed');
     });

@@ -195,6 +195,7 @@ export function describeUndo({ it, expect }: Cases): void {
     await scene.steps.checkBatches({ ids: [batchId] });
     await scene.steps.wake();
     await failAndUndo(scene, await scene.claimNext());
+    expect(await scene.jobs.leftOutAmong('redrive', [parent.id, child.id])).toEqual([child.id]);
     expect(await scene.jobs.control({ kind: 'redrive' }, {})).toMatchObject({
       changed: [{ id: parent.id }],
       leftOut: 1,

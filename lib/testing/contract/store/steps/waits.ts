@@ -141,6 +141,7 @@ export function describeWaits({ it, expect }: Cases): void {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [{ branch: 'time', delayMs: HOUR_MS }], 'sleep');
     await suspendAtWait(scene, job);
+    expect(await scene.jobs.countWorkflows('reschedule', {})).toEqual({ leftOut: 1 });
     const { changed, leftOut } = await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, {});
     expect([changed, leftOut, (await scene.jobs.get(job.id))?.status]).toEqual([[], 1, 'waiting']);
   });
@@ -150,6 +151,7 @@ export function describeWaits({ it, expect }: Cases): void {
     for (const name of [`${RETRY_WAIT}charge`, 'sleep'])
       await openWait(scene, job, [{ branch: 'time', delayMs: HOUR_MS }], name);
     await suspendAtWait(scene, job);
+    expect(await scene.jobs.countWorkflows('reschedule', {})).toEqual({});
     await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, {});
     const { branches } = await waitsOf(scene, await scene.claimNext());
     expect(branches.flatMap(({ step, came }) => (came ? step : []))).toEqual([`${RETRY_WAIT}charge`]);
