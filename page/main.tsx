@@ -119,6 +119,8 @@ function Switches() {
   const live = useShared(isLive);
   const connected = useShared(isConnected);
   const stale = useShared(isStale);
+  // The server answers most views from a cache, which would hide an outage for up to half a minute.
+  useAnswer('clock');
   const trouble = !connected ? 'Offline' : stale && 'Not updating';
   const [tone, word] = !live ? ['gray', 'Frozen'] : trouble ? ['amber', trouble] : ['green', 'Live'];
   const toggle = (): void => {

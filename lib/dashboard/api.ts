@@ -150,6 +150,7 @@ function readsOf({
         return [...new Set([...handled, ...(await statistics.jobNames())])].sort();
       }),
     ),
+    clock: routeWithParams([], async () => ({ now: await operator.now() })),
     tenancy: routeWithParams([], async () => ({
       hasTenants: await shared.get('tenancy', () => operator.hasTenants()),
     })),

@@ -68,6 +68,7 @@ export class HiddenValues {
     occurrences: 'has no values',
     series: 'has no values',
     'status-counts': 'has no values',
+    clock: 'has no values',
     tenancy: 'has no values',
   };
 

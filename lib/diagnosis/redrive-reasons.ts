@@ -82,7 +82,8 @@ async function describeRedrive(
       `The job then continues without ${counted(canceled, 'canceled child job')}.`,
     stopped && `The batch of step ${quoted(stopped.name)} was stopped, and will be enqueued again.`,
     restartsAt && `The workflow will start over from its first undone step, ${quoted(restartsAt.name)}.`,
-    again > 0 && `This runs ${counted(again, 'child job')} again, including those that have succeeded.`,
+    again > 0 &&
+      `This runs ${counted(again, 'child job')} again, including those that have succeeded, and their own children.`,
     !workflow && counts?.startOver && 'The workflow will start over from its first undone step.',
     onceKept.length > 0 &&
       `Because of \`atMostOnce\`, the job keeps the outcome of ${listOf(onceKept.map(({ name }) => `step ${quoted(name)}`))}, and does not run that work again.`,

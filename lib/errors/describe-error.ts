@@ -111,10 +111,12 @@ export function errorText(error: unknown): string {
   const { name, message, code, stack } = describeError(error);
   const headline = `${name}: ${message}`;
   // The stack holds the original message. If the message was changed later, put the current message before the stack.
-  const head = stack === undefined ? headline : stack.includes(message) ? stack : `${headline}\n${stack}`;
+  const whole = stack === undefined ? headline : stack.includes(message) ? stack : `${headline}\n${stack}`;
+  // Prisma's messages start with a line break, which would leave the first line without any text.
+  const head = whole.replace(/^([^\s:]+:) *\n\s*(?=\S)(?!at )/, '$1 ');
   const lines = [
     code === undefined
-      ? withCodeOfCause(head, error)
+      ? withReason(head, error)
       : withCode(head, code, propertyOf(error, RATCHET_ERROR_MARK) === true),
   ];
   const seen = new Set<unknown>([error]);
@@ -139,12 +141,22 @@ function withCode(head: string, code: string, isRatchets: boolean): string {
   return head.length > MAX_LENGTH_BEFORE_CODE ? `[${code}] ${head}` : head + CODE_LINE + code;
 }
 
-/** The dead letter groups errors by their first line, and an error such as "fetch failed" has its reason only in its cause. */
-function withCodeOfCause(head: string, error: unknown): string {
+/**
+ * Puts the status or the cause's code in front of an error that has no code. The dead letter groups errors by their first
+ * line, and an error such as "fetch failed" has its reason elsewhere.
+ */
+function withReason(head: string, error: unknown): string {
+  const [line = ''] = head.split('\n', 1);
+  const status = propertyOf(error, 'status') ?? propertyOf(error, 'statusCode');
+  // The name of one of Nest's exceptions already says its status.
+  const hasStatus =
+    typeof status === 'number' && /^[45]\d\d$/.test(`${status}`) && !propertyOf(error, 'getStatus');
+  if (hasStatus) return line.includes(`${status}`) ? head : `[status ${status}] ${head}`;
   const cause = propertyOf(error, 'cause');
-  const { code } = describeError(cause);
-  const isNews = code !== undefined && /^[\w.-]{1,40}$/.test(code) && !head.includes(code);
-  return isNews && propertyOf(cause, RATCHET_ERROR_MARK) !== true ? `[cause ${code}] ${head}` : head;
+  const { code = '' } = describeError(cause);
+  const isUseful =
+    /^[\w.-]{1,40}$/.test(code) && !line.includes(code) && propertyOf(cause, RATCHET_ERROR_MARK) !== true;
+  return isUseful ? `[cause ${code}] ${head}` : head;
 }
 
 /** A failed step keeps its frames, because the stack of the error around it does not lead into the step. */

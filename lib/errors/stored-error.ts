@@ -14,9 +14,9 @@ export interface StoredFailure {
 /** Starts the line after the stack that holds an error's code. The text is stored, so it must never change. */
 export const CODE_LINE = '\n  with code ';
 
-/** Matches the start of `Error: `, `[CODE] Error: `, `[cause CODE] Error: ` and Node.js's `TypeError [CODE]: `. */
+/** Matches the start of `Error: `, `[CODE] Error: `, `[cause CODE] Error: `, `[status 503] Error: ` and Node.js's `TypeError [CODE]: `. */
 const HEADLINE =
-  /^(?:\[(?:cause [^\]\n]+|(?<before>[^\]\n]+))\] )?(?<name>[^\s:]+)(?: \[(?<after>\w+)\])?(?:: |(?=\n|$))/;
+  /^(?:\[(?:(?:cause|status) [^\]\n]+|(?<before>[^\]\n]+))\] )?(?<name>[^\s:]+)(?: \[(?<after>\w+)\])?(?:: |(?=\n|$))/;
 /** Ratchet's own messages start with their code. */
 const LEADING_CODE = /^[A-Z][A-Z\d]*(?:_[A-Z\d]+)+(?=: )/;
 /** Matches the start of the other errors in a text. The error of a failed step is followed by the `StepFailedError`. */

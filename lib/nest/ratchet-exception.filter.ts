@@ -4,7 +4,7 @@
  */
 import { type ArgumentsHost, Catch, type ExceptionFilter, HttpException, Inject } from '@nestjs/common';
 import { ApplicationConfig, BaseExceptionFilter, HttpAdapterHost, ModulesContainer } from '@nestjs/core';
-import { throwError } from 'rxjs';
+import { type Observable, throwError } from 'rxjs';
 import { ERRORS } from '../errors/catalogue.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { type ErrorTable, type HttpAnswer, UNAVAILABLE } from '../errors/table/row.js';
@@ -40,22 +40,28 @@ abstract class AnsweredError {
 export class RatchetExceptionFilter implements ExceptionFilter<RatchetError> {
   readonly #logger = loggerOf('RatchetExceptionFilter');
 
-  /** An app that creates the filter with `new` passes only `adapters`. */
-  constructor(
-    @Inject(HttpAdapterHost) private readonly adapters: HttpAdapterHost,
-    @Inject(ApplicationConfig) private readonly config?: ApplicationConfig,
-    @Inject(ModulesContainer) modules?: ModulesContainer,
-  ) {
-    // Nest reads the filters of the gateways before it calls any lifecycle hook.
-    if (modules) removeFromGateways(modules, RatchetExceptionFilter);
+  // These two are properties, because a subclass would inherit the tokens of further parameters.
+  @Inject(ApplicationConfig) private readonly applicationConfig?: ApplicationConfig;
+  static {
+    Inject(ModulesContainer)(this.prototype, 'modulesContainer');
   }
 
-  catch(error: RatchetError, host: ArgumentsHost): unknown {
+  constructor(@Inject(HttpAdapterHost) private readonly adapters: HttpAdapterHost) {}
+
+  /** Nest reads the filters of the gateways before it calls any lifecycle hook, but after it has injected this. */
+  protected set modulesContainer(modules: ModulesContainer) {
+    removeFromGateways(modules, RatchetExceptionFilter);
+  }
+
+  catch(error: RatchetError, host: ArgumentsHost): Observable<never> | Promise<void> | undefined {
     const transport = host.getType<string>();
     if (transport === 'ws') return answerAsNestDoes(error, host);
     // Without another filter, the result is undefined, and Nest then handles the error itself.
-    if (!SERVED_TRANSPORTS.includes(transport))
-      return this.config && otherGlobalFilter(this.config, RatchetExceptionFilter, error)?.catch(error, host);
+    if (!SERVED_TRANSPORTS.includes(transport)) {
+      const other =
+        this.applicationConfig && otherGlobalFilter(this.applicationConfig, RatchetExceptionFilter, error);
+      return other?.catch(error, host) as Promise<void> | undefined;
+    }
     const [statusCode, message] = answerTo(error) ?? [500, 'Internal server error'];
     const line = `A request failed with status ${statusCode}: ${errorHeadline(error)}`;
     if (statusCode >= 500) this.#logger.error(line);

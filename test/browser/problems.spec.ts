@@ -254,8 +254,10 @@ describe.each(['PostgreSQL', 'MongoDB'] as const)('the dashboard of two nodes on
     'does not say "Live" while the network to the database is set to %s, also in the next view',
     async (outage) => {
       const { go } = await boot({ mail: () => {} });
-      await go('jobs');
-      await page.getByText('No jobs yet').waitFor();
+      // The server answers this view from a cache.
+      await go('dead-letter');
+      await page.getByRole('heading', { name: 'Dead letter' }).waitFor();
+      await page.waitForResponse(/api\/clock/);
       await button('Live').waitFor();
       network[outage]();
       await button('Not updating').waitFor();

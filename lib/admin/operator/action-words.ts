@@ -257,7 +257,7 @@ const KEY_EFFECTS: Partial<Record<Action['kind'], string>> = {
 export function buildSentence(verb: string, action: Action, jobs?: number): string {
   const isOneKey = ('key' in action && action.key !== undefined) || ('limit' in action && !!action.tenant);
   const effect = (isOneKey ? KEY_EFFECTS[action.kind] : undefined) ?? WORDING[action.kind].effect;
-  return `${verb} ${describeTarget(action, jobs)}${describeAmount(action)}.${effect ? ` ${effect}` : ''}`;
+  return `${verb} ${describeTarget(action, jobs)}${describeAmount(action)}.${effect && jobs !== 0 ? ` ${effect}` : ''}`;
 }
 
 function describeAmount(action: Action): string {

@@ -96,6 +96,8 @@ export interface ActionOutcome extends WorkflowCounts {
   readonly counted?: number;
   /** The number of previewed jobs that are left out, because they have changed. Absent if there are none. */
   readonly outdated?: number;
+  /** Set in the preview of one job's discard, if no redrive could repair the job's parent afterwards. */
+  readonly losesRepair?: true;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
   /** The most frequent messages of the matching jobs. Only set in the preview of an action on an error group. */
@@ -122,7 +124,8 @@ function parseAction(input: Input): Action {
   );
   if (kind === 'signal') return parseSignalAction(input);
   if (kind === 'fork') return parseForkAction(input);
-  if (isOneOf(LIMIT_KINDS, kind)) return parseLimitAction(kind, input);
+  const seen = (): Sighting => (given['seen'] === undefined ? {} : { seen: readSeen(input.at('seen')) });
+  if (isOneOf(LIMIT_KINDS, kind)) return { ...parseLimitAction(kind, input), ...seen() };
   const only = (key: string, ...others: string[]): Input => {
     input.object(['kind', key, ...others, ...(kind === 'move' ? MOVE_FIELDS : [])]);
     return input.at(key);
@@ -135,7 +138,7 @@ function parseAction(input: Input): Action {
     kind,
     ...(kind === 'move' && readDestination(input)),
     ...(asOf && { asOf }),
-    ...(given['seen'] !== undefined && { seen: readSeen(input.at('seen')) }),
+    ...seen(),
     ...(given['counted'] !== undefined && {
       counted: accept.integer(0, Number.MAX_SAFE_INTEGER)(input.at('counted')),
     }),

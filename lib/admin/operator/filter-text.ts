@@ -130,7 +130,7 @@ function listOf<T>(rule: InputRule<T>, split = splitList): InputRule<readonly T[
 
 function only<const T extends boolean>(value: T): InputRule<T> {
   return single((input) =>
-    readTyped(input).toLowerCase() === `${value}` ? value : input.refuse(`${value}`),
+    input.value === value || readTyped(input).toLowerCase() === `${value}` ? value : input.refuse(`${value}`),
   );
 }
 

@@ -26,8 +26,16 @@ export type LimitAction = { readonly limit: string; readonly tenant?: string } &
   | { readonly kind: 'pause_limit' }
   | { readonly kind: 'hold_limit'; readonly durationMs: number; readonly key?: string }
   | { readonly kind: 'set_limit'; readonly numbers: LimitNumbers; readonly key?: string }
-  | { readonly kind: 'resume_limit' | 'clear_limit' | 'unblock_limit'; readonly key?: string }
+  | { readonly kind: 'resume_limit' | 'clear_limit'; readonly key?: string }
+  | {
+      readonly kind: 'unblock_limit';
+      readonly key?: string;
+      /** The job that blocked the key at the preview. The action lets no job pass another blocking job. */
+      readonly seen?: { readonly any?: readonly string[] };
+    }
 );
+
+export type UnblockAction = LimitAction & { readonly kind: 'unblock_limit' };
 
 /** An action on a limit as the command line or the dashboard sends it, before its values are parsed. */
 export type LimitActionText = { readonly kind: LimitActionKind } & Partial<
@@ -40,7 +48,8 @@ const MINUTE_HINT = 'For minutes, write m or min, not M.';
 
 export function parseLimitAction(kind: LimitActionKind, input: Input): LimitAction {
   const limit = LIMIT_RULES.name(input.at('limit'));
-  const form = { also: ['kind', 'limit'] };
+  // `readAction` reads the field `seen`.
+  const form = { also: ['kind', 'limit', ...(kind === 'unblock_limit' ? ['seen'] : [])] };
   switch (kind) {
     case 'hold_limit': {
       const rules = { duration: readHold, key: readLimitKey, tenant: readTenant };

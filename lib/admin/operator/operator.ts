@@ -56,7 +56,7 @@ import { type Redacted, Redaction } from './redaction.js';
 import { type StreamTail, streamTailOf } from './stream-tail.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';
-import { MAX_KEY_COUNT } from '../../client/control/tenant-limits.js';
+import { keysOf } from './blocked-keys.js';
 import { checkSignalScope } from './signal-action.js';
 
 export interface OperatorParts extends Services {
@@ -387,6 +387,11 @@ export class Operator {
     return { ...page, schedules: await this.#redaction.ofEach(page.schedules) };
   }
 
+  /** Reads the database's clock. No cache answers this, so a failure shows that the database is away. */
+  now(): Promise<Date> {
+    return this.#parts.store.now();
+  }
+
   limits(): Promise<readonly LimitInfo[]> {
     return this.#parts.limits.forAllTenants().list();
   }
@@ -407,13 +412,7 @@ export class Operator {
   ): Promise<LimitDetails> {
     const limits = this.#parts.limits.forAllTenants();
     const limit = await limits.get(name);
-    if (limit.perTenant && options?.key !== undefined && options.tenant === undefined) {
-      // The jobs without a tenant have keys too, which `keys` cannot select.
-      const busiest = await limits.keys(name, { limit: MAX_KEY_COUNT });
-      const keys = busiest.filter(({ key, tenant }) => key === options.key && tenant === undefined);
-      if (keys.length > 0) return { limit, keys };
-    }
-    return { limit, keys: await limits.keys(name, defined({ ...options })) };
+    return { limit, keys: await keysOf(limits, limit, options ?? {}) };
   }
 
   /**

@@ -29,6 +29,7 @@ import {
   STILL_NEEDED,
   waitingNote,
 } from './action-words.js';
+import { blockedKeyOf } from './blocked-keys.js';
 import { checkCount } from './bulk-targets.js';
 import { type ForkAction, performFork } from './fork-action.js';
 import type { LimitAction } from './limit-action.js';
@@ -63,6 +64,13 @@ export async function performAction(
     // The redrive itself throws for a job that has not failed, and that error has a code.
     if (obstacle && (isOutdated || action.kind !== 'redrive'))
       return { sentence: nothingSentence(action, obstacle), changed: 0, ...(isOutdated && { outdated: 1 }) };
+  }
+  if (action.kind === 'unblock_limit' && action.seen) {
+    const blocker = (await blockedKeyOf(services, action))?.heldBy;
+    if (blocker !== undefined && !action.seen.any?.includes(blocker)) {
+      const obstacle = `is now blocked by job ${blocker}, which the preview has not shown`;
+      return { sentence: nothingSentence(action, obstacle), changed: 0, outdated: 1 };
+    }
   }
   // Query how the action affects jobs with steps before performing it. If this query ran afterwards and failed, a
   // completed action would be reported as failed.

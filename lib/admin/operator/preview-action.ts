@@ -26,8 +26,11 @@ import {
   WORDING,
   workflowNotes,
 } from './action-words.js';
+import { blockedKeyOf, unblockingNote } from './blocked-keys.js';
 import { findTargets, leftOutAmong } from './bulk-targets.js';
 import { previewFork } from './fork-action.js';
+import { countWithHeldKeys } from './held-keys.js';
+import type { UnblockAction } from './limit-action.js';
 import { lostRepairsNote } from './lost-repairs.js';
 import { suspendedAt } from './obstacles.js';
 import { examineJob, idsIn, nextMoment, seenAmong } from './seen-jobs.js';
@@ -45,7 +48,19 @@ export async function previewAction(
   if (action.kind === 'fork') return previewFork(services, action);
   if ('filter' in action) return previewOnFilter(services, action, exact);
   if (isSingleJobAction(action)) return previewOnJob(services, action);
+  if (action.kind === 'unblock_limit') return previewUnblock(services, action);
   return { sentence: buildSentence(wouldDo(action), action) + (await sideEffectsOf(services, action)).note };
+}
+
+async function previewUnblock(services: Services, action: UnblockAction): Promise<ActionOutcome> {
+  const sentence = buildSentence(wouldDo(action), action);
+  const blocked = await blockedKeyOf(services, action);
+  if (!blocked) return { sentence, seen: {} };
+  const { heldBy, waiting } = blocked;
+  return {
+    sentence: `${sentence} Job ${heldBy} blocks ${counted(waiting, 'waiting job')}.`,
+    seen: { any: [heldBy] },
+  };
 }
 
 async function previewOnJob(services: Services, action: SingleJobAction): Promise<ActionOutcome> {
@@ -60,6 +75,13 @@ async function previewOnJob(services: Services, action: SingleJobAction): Promis
   if (action.kind === 'move')
     await actOnFilter(services, { ...action, filter: { id: action.id } }, { preview: true });
   const { note, ...counts } = await sideEffectsOf(services, action);
+  const isKeyHeld = action.kind === 'redrive' && (await countWithHeldKeys(services, [job])) > 0;
+  if (isKeyHeld)
+    return {
+      sentence: nothingSentence(action, 'needs a business key that a live job holds'),
+      matched: 0,
+      seen: {},
+    };
   const sentence = buildSentence(wouldDo(action), action) + note;
   return { sentence, ...counts, ...asOf, seen: { [job.status]: [job.id] } };
 }
@@ -89,16 +111,21 @@ async function previewOnFilter(
     action.kind === 'run_now'
       ? (lists?.matching.filter((job) => suspendedAt(job) !== undefined).length ?? 0)
       : 0;
+  const keyless = lists && action.kind === 'redrive' ? await countWithHeldKeys(services, lists.changing) : 0;
   const outdated = outdatedAmong(action, lists?.matching);
   const verb = estimated ? `${wouldDo(action)} about` : wouldDo(action);
   return {
     sentence:
-      buildSentence(verb, given, Math.max(0, found.matched - (found.leftOut ?? 0))) +
+      buildSentence(verb, given, Math.max(0, found.matched - (found.leftOut ?? 0) - keyless)) +
+      (keyless > 0
+        ? ` Would leave out ${counted(keyless, 'job')} whose business key a live job holds, or another of these jobs takes.`
+        : '') +
       outdatedNote('Would leave out', outdated.length) +
-      workflowNotes(action.kind, { ...found, ...(suspended > 0 && { leftOut: suspended }) }) +
+      workflowNotes(action.kind, { ...found, leftOut: (found.leftOut ?? 0) + suspended }) +
       (deleting && !lists ? ` This number includes any job that is ${STILL_NEEDED}, and would stay.` : '') +
       (selected && found.startOver ? await childrenAgainNote(services, selected) : '') +
       (deleting ? await lostRepairsNote(services, deleting.filter, lists?.changing) : '') +
+      (deleting ? await unblockingNote(services, deleting.filter) : '') +
       waitingNote(found.waitingLeftOut) +
       (selected ? await parentNote(services, selected).catch(() => '') : '') +
       (await laneNote(services, action)),
@@ -145,6 +172,6 @@ async function childrenAgainNote({ store }: Services, { filter }: BulkAction): P
   for await (const page of failedWorkflowPages(store, readActionFilter('redrive', 'redrive', filter)))
     for (const { records } of page) count += childrenToRunAgain(records);
   return count > 0
-    ? ` This would run ${counted(count, 'child job')} again, including those that have succeeded.`
+    ? ` This would run ${counted(count, 'child job')} again, including those that have succeeded, and their own children.`
     : '';
 }

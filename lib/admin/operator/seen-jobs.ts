@@ -41,14 +41,24 @@ export async function examineJob(
   if (job.continuedAs && jobActionOf(kind) === 'cancel')
     return { job, obstacle: undefined, isOutdated: false };
   const nowMs = kind === 'run_now' ? (await services.store.now()).getTime() : 0;
-  return { job, obstacle: obstacleOf(action, job, nowMs), isOutdated: false };
+  // A paused job does not show its waits.
+  const sleeps =
+    kind === 'run_now' &&
+    job.status === 'paused' &&
+    (await services.store.countWorkflows('reschedule', { ids: [job.id] })).leftOut;
+  const obstacle = sleeps
+    ? 'is at a sleep or a wait, which a new due time does not end'
+    : obstacleOf(action, job, nowMs);
+  return { job, obstacle, isOutdated: false };
 }
 
 /** Returns a phrase that follows the job's name, if the job is no longer as the operator has seen it. */
 export function changeSinceShown({ seen, asOf }: Sighting, job: JobInfo): string | undefined {
+  if (seen && !seen[job.status]?.includes(job.id) && !seen.any?.includes(job.id))
+    return `has changed since it was shown, and now has the status ${job.status}`;
   const hasEndedAgain = asOf !== undefined && job.endedAt !== undefined && job.endedAt >= asOf;
-  return hasEndedAgain || (seen && !seen[job.status]?.includes(job.id) && !seen.any?.includes(job.id))
-    ? `has changed since it was shown, and now has the status ${job.status}`
+  return hasEndedAgain
+    ? `has changed since it was shown, because it was redriven and has ${job.status === 'canceled' ? 'been canceled' : job.status}`
     : undefined;
 }
 

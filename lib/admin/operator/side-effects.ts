@@ -8,7 +8,8 @@ import { ChildRedrives } from '../../store/steps/child-redrives.js';
 import { forecastRedrive } from '../../diagnosis/redrive-reasons.js';
 import { mayReorder, REORDER_ADVICE } from '../../client/control/debounce-order.js';
 import { narrowedTo } from '../../store/jobs/job-control.js';
-import type { Action, BulkAction, Destination } from './action.js';
+import type { Action, ActionOutcome, BulkAction, Destination } from './action.js';
+import { unblockingNote } from './blocked-keys.js';
 import type { ForkAction } from './fork-action.js';
 import { lostRepairsNote } from './lost-repairs.js';
 import { findAmong } from './seen-jobs.js';
@@ -20,7 +21,7 @@ import { owesUndo } from './timeline.js';
 export async function sideEffectsOf(
   services: Services,
   action: Exclude<Action, BulkAction | ForkAction>,
-): Promise<{ note: string; superseded?: number }> {
+): Promise<{ note: string } & Pick<ActionOutcome, 'superseded' | 'losesRepair'>> {
   if (action.kind === 'pause' || action.kind === 'run_now') {
     const move =
       action.kind === 'pause' ? ({ kind: 'pause' } as const) : ({ kind: 'reschedule', delayMs: 0 } as const);
@@ -29,7 +30,9 @@ export async function sideEffectsOf(
   if (action.kind === 'move') return { note: await laneNote(services, action) };
   if (action.kind === 'discard') {
     const jobs = await findAmong(services, {}, [action.id]);
-    return { note: await lostRepairsNote(services, { id: action.id }, jobs) };
+    const lost = await lostRepairsNote(services, { id: action.id }, jobs);
+    const unblocking = jobs[0]?.status === 'failed' ? await unblockingNote(services, { id: action.id }) : '';
+    return { note: lost + unblocking, ...(lost !== '' && { losesRepair: true as const }) };
   }
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
   const { superseded } = await services.store.countWorkflows('redrive', { ids: [action.id] });

@@ -40,6 +40,7 @@ type Targets = Partial<Record<Target, Action['kind']>>;
 
 /** The number of jobs that a preview lists. */
 const PREVIEW_JOB_COUNT = 5;
+const ONLY_PREVIEW = 'This is a preview, and nothing was changed.';
 /**
  * The options for `session.app` in commands that change something. After the change, such a command sends a wakeup to
  * the nodes. A pool of one makes that wakeup reuse the open connection. With a larger pool, the command could exit
@@ -140,7 +141,7 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   });
   const sighting = flags.read('seen', readMark);
   if (words.length === 1 && isUuid(first) && !flags.hasFilter && !sighting) {
-    return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first, ...to }));
+    return actOnJob(call, readAction({ kind, id: first, ...to }));
   }
   // A relative time such as `2h` must mean the same moment as in the preview.
   const filter = readFilterText(flags.filterTexts(words), sighting?.asOf.getTime());
@@ -174,11 +175,22 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       [preview.sentence],
       section('Messages', messageLines(preview.messages, preview.matched)),
       section('Newest matching jobs', jobTable(jobs)),
-      [
-        `This is a preview, and nothing was changed. Add --yes --seen ${mark} to apply the action to these jobs.`,
-      ],
+      [`${ONLY_PREVIEW} Add --yes --seen ${mark} to apply the action to these jobs.`],
     ),
     hints,
+    exit: 'unconfirmed',
+  };
+}
+
+/** Acts at once, unless the action would lose more than the job that the user has named. */
+async function actOnJob(call: CommandContext, action: Action): Promise<CommandResult> {
+  const app = await call.session.app(ACTION_APP_OPTIONS);
+  const mayLose = action.kind === 'discard' && !call.flags.has('yes');
+  const { losesRepair, sentence = '' } = mayLose ? await app.get(Operator).preview(action) : {};
+  if (!losesRepair) return act(call, app, action);
+  return {
+    json: { sentence, preview: true },
+    lines: paragraphs([sentence], [`${ONLY_PREVIEW} Add --yes to discard the job anyway.`]),
     exit: 'unconfirmed',
   };
 }

@@ -5,7 +5,7 @@
  */
 
 /** The words before a code, as in "status code 503", "HTTP/1.1 429", "SQLSTATE[40P01]" and "(code 7)", but not "zip code 10115". */
-const LABEL = `(?:status|error|exit|response|return|with)[ _-]?code|[:,;("'{[] ?code|status|http(?:/[0-9.]+)?|sqlstate|errno|signal|exit`;
+const LABEL = `(?:status|error|exit|response|return|with)[ _-]?code|[:,;("'{[] ?code|status(?: of)?|exited with|http(?:/[0-9.]+)?|sqlstate|errno|signal|exit`;
 const SEPARATOR = `[ :="'(#[]`;
 /** The usual error statuses of HTTP and SMTP. Other numbers without a label are more likely to be counts. */
 const STATUS = '(?:4[0-259][0-9]|5[0-35][0-9])';
@@ -15,10 +15,10 @@ const CODE_FORMS = [
   // "ERROR 1062"
   'error [0-9]{3,5}',
   // "RateLimitError: 429 Too many requests", "The server returned 503", "Request failed (503)"
-  `(?:(?:error|exception|failed|failed with|returned|responded with|responded|response|answered|replied):? | [([])${STATUS}`,
+  `(?:(?:error|exception|failed|failed with|returned|responded with|responded|response|answered|replied):? | [([]|": )${STATUS}`,
   // "POST /v1/charges 503", "Got 503 from the proxy"
   `/[a-z]+:? ${STATUS}|got ${STATUS} from`,
-  String.raw`\b(?:e1100[01]|ora-[0-9]{5})`,
+  String.raw`\b(?:e1100[01]|ora-[0-9]{5}|p20[0-9][0-9])`,
 ];
 /** A code is not the start of a longer id, a date or a time. */
 const CODE_END = '(?:$|[^a-z0-9@_+.:/-]|[.:](?:$|[^0-9]))';

@@ -304,17 +304,10 @@ export class ChildRedrives {
 
   /** Returns the jobs whose business keys are held by live jobs. */
   async #withHeldKeys(jobs: readonly FailedWorkflow[]): Promise<Set<FailedWorkflow>> {
-    const businessKeys = jobs.flatMap(({ businessKey }) => businessKey ?? []);
-    const query = { businessKeys, statuses: LIVE_STATUSES };
-    // Usually no key is held, and a count loads no payloads.
-    if (businessKeys.length === 0 || (await this.store.count(query)) === 0) return new Set();
-    const held = new Set<string>();
-    let before: string | undefined;
-    do {
-      const { jobs: holders, more } = await this.store.find(query, defined({ limit: PAGE_SIZE, before }));
-      for (const { businessKey } of holders) if (businessKey) held.add(withoutSupersededMark(businessKey));
-      before = more ? holders.at(-1)?.id : undefined;
-    } while (before !== undefined);
+    const held = await heldAmong(
+      this.store,
+      jobs.flatMap(({ businessKey }) => businessKey ?? []),
+    );
     return new Set(jobs.filter(({ businessKey = '' }) => held.has(businessKey)));
   }
 
@@ -332,6 +325,24 @@ export class ChildRedrives {
   #pages(query: JobQuery, which: WorkflowPage): AsyncGenerator<readonly FailedWorkflow[]> {
     return failedWorkflowPages(this.store, query, which, this.options.signal);
   }
+}
+
+/** Returns those of the stored business keys that live jobs hold. */
+export async function heldAmong(
+  store: Pick<JobRecords, 'count' | 'find'>,
+  businessKeys: readonly string[],
+): Promise<Set<string>> {
+  const query = { businessKeys, statuses: LIVE_STATUSES };
+  const held = new Set<string>();
+  // Usually no key is held, and a count loads no payloads.
+  if (businessKeys.length === 0 || (await store.count(query)) === 0) return held;
+  let before: string | undefined;
+  do {
+    const { jobs: holders, more } = await store.find(query, defined({ limit: PAGE_SIZE, before }));
+    for (const { businessKey } of holders) if (businessKey) held.add(withoutSupersededMark(businessKey));
+    before = more ? holders.at(-1)?.id : undefined;
+  } while (before !== undefined);
+  return held;
 }
 
 /** Yields the pages of `JobRecords.failedWorkflows` that are not empty. */

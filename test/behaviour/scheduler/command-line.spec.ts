@@ -7,6 +7,7 @@ import { afterAll, describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
   defineLimit,
+  type JobContext,
   type JobContextOptions,
   type JobDefinition,
   Recurring,
@@ -104,6 +105,22 @@ describe('a command with the flags that its preview has printed', () => {
     await scheduler.pause(paused.id);
     await done(confirmation);
     expect((await scheduler.find({ status: 'canceled' })).jobs).toMatchObject([{ payload: 2 }]);
+  });
+
+  it('discards a child that its failed parent needs for a repair only with --yes', async () => {
+    const Parent = defineJob<null>('parent');
+    const { scheduler } = await apps.boot({
+      parent: [Parent, (_: null, ctx: JobContext) => ctx.all('reports', Report, [1])],
+      child: [Report, () => Promise.reject(new UnrecoverableError('broken'))],
+    });
+    await expect((await scheduler.enqueue(Parent, null)).result()).rejects.toThrow('broken');
+    const { id } = (await scheduler.find({ name: Report })).jobs[0]!;
+
+    expect(await cli(url(), `discard ${id}`)).toMatchObject({
+      code: 5,
+      out: saying('no redrive can repair'),
+    });
+    expect(await done(`discard ${id} --yes`)).toMatchObject({ changed: 1 });
   });
 
   it('rejects a value of --seen that no preview has printed', async () => {

@@ -16,6 +16,9 @@ import { until } from '../../support/until.js';
 const apps = new HandlerApps();
 const Task = defineJob<string>('task');
 const Debounced = defineJob<string>('debounced', { debounce: { key: () => 'key', period: 1 } });
+const Ledger = defineJob<string>('ledger', {
+  concurrency: { limit: 1, key: () => 'key', onFailure: 'hold' },
+});
 const Parent = defineJob<{ children: string[]; undoes?: true; allows?: number }>('parent');
 const BY = { actor: 'ann', via: 'dashboard' } as const;
 const LATER = { delay: '1d' } as const;
@@ -37,6 +40,7 @@ async function boot() {
   const { app, scheduler } = await apps.boot({
     task: [Task, task],
     debounced: [Debounced, task],
+    ledger: [Ledger, task],
     parent: [Parent, parent],
   });
   const operator = app.get(Operator);
@@ -144,6 +148,31 @@ describe('an action after its preview', () => {
     expect(await confirm(action, previewed)).toMatchObject({ changed: 1_001, outdated: 1 });
   });
 
+  it('unblocks a key only for the failed job that the preview has named', async () => {
+    const { scheduler, operator, ended, preview, confirm } = await boot();
+    const [first, second, third] = await scheduler.enqueueMany(
+      Ledger,
+      ['bad', 'bad', 'good'].map((payload) => ({ payload })),
+    );
+    await ended(first!);
+    const action = { kind: 'unblock_limit', limit: 'ledger', key: 'key' };
+    const previewed = await preview(action);
+    expect(previewed.sentence).toContain(`Job ${first!.id} blocks 2 waiting jobs.`);
+    for (const target of [{ id: first!.id }, { filter: { status: 'failed' } }])
+      expect((await preview({ kind: 'discard', ...target })).sentence).toContain(
+        'unblocks 1 key of the limit "ledger", and lets 2 waiting jobs start',
+      );
+    await operator.act(readAction(action), BY);
+    await ended(second!);
+
+    expect(await confirm(action, previewed)).toMatchObject({
+      changed: 0,
+      sentence: expect.stringContaining(`now blocked by job ${second!.id}`),
+    });
+    expect(await confirm(action, await preview(action))).toMatchObject({ changed: 1 });
+    await third!.result();
+  });
+
   it('changes no job that the preview has not described', async () => {
     const { app, scheduler, ended, preview, confirm } = await boot();
     const changes = {
@@ -188,7 +217,7 @@ describe('an action after its preview', () => {
           ids.push(await add('good'));
           const current = await read();
           const outcome = await confirm(action, previewed);
-          const soon = new Date(Date.now() + 3_600_000);
+          const soon = new Date((await connectionOf(app).jobs.now()).getTime() + 3_600_000);
           await until(async () =>
             (await read()).every(
               (job) => !job || job.endedAt || job.status === 'paused' || job.scheduledAt > soon,
@@ -237,6 +266,22 @@ describe('the preview', () => {
       matched: 0,
       sentence: `Nothing to bring forward: job ${id} has the status succeeded.`,
     });
+  });
+
+  it('of a redrive leaves out the jobs that cannot get their business keys', async () => {
+    const { scheduler, ended, preview, confirm } = await boot();
+    const failed = [];
+    for (const businessKey of ['shared', 'shared', 'taken', 'free'])
+      failed.push(await ended(await scheduler.enqueue(Task, 'bad', { businessKey })));
+    await scheduler.enqueue(Task, 'good', { ...LATER, businessKey: 'taken' });
+    const action = { kind: 'redrive', filter: { status: 'failed' } };
+    const previewed = await preview(action);
+
+    expect(previewed.sentence).toMatch(/^Would redrive 2 jobs .* Would leave out 2 jobs whose business key/);
+    expect((await preview({ kind: 'redrive', id: failed[2]!.id })).sentence).toMatch(
+      /^Nothing to redrive: .* business key/,
+    );
+    expect(await confirm(action, previewed)).toMatchObject({ changed: 2 });
   });
 
   it('of a discard names the failed parent that no redrive could repair afterwards', async () => {

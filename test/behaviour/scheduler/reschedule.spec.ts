@@ -55,7 +55,7 @@ describe('a suspended workflow', () => {
   }
 
   it.each([false, true])('is not rescheduled while it sleeps (paused: %s)', async (isPaused) => {
-    const { scheduler, id, read } = await suspend('sleep');
+    const { scheduler, operator, id, read } = await suspend('sleep');
     if (isPaused) await scheduler.pause(id);
     const before = await read();
 
@@ -65,6 +65,9 @@ describe('a suspended workflow', () => {
     const preview = await scheduler.reschedule({ name: Flow }, '30m', { preview: true });
     const outcome = await scheduler.reschedule({ name: Flow }, '30m');
 
+    expect((await operator.preview({ kind: 'run_now', id })).sentence).toMatch(
+      /^Nothing to .* a new due time does not end/,
+    );
     expect(preview).toEqual({ matched: 2, leftOut: 1 });
     expect(outcome).toEqual({ matched: 2, changed: 1, leftOut: 1, aborted: false });
     expect(await read()).toEqual(before);

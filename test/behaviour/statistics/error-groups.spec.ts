@@ -6,7 +6,9 @@ import { HandlerApps, type Options } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
-const Call = defineJob<{ message: string; code?: string; causeCode?: string }>('call', { maxRetries: 0 });
+const Call = defineJob<{ message: string; code?: string; causeCode?: string; status?: number }>('call', {
+  maxRetries: 0,
+});
 
 /** The two values take the place of the `%`. */
 type Pair = readonly [template: string, one: string, other: string];
@@ -28,6 +30,11 @@ const CODES: readonly Pair[] = [
   ['The upstream answered %', '503', '404'],
   ['Got % from the upstream', '503', '404'],
   ['POST /v1/charges %', '503', '404'],
+  ['Server responded with a status of %', '503', '404'],
+  ['[GET] "https://example.com/orders": %', '503', '404'],
+  ['Process exited with %', '137', '1'],
+  ['The query has failed with %', 'P2002', 'P2025'],
+  ['\nInvalid call: %', 'unique constraint', 'missing record'],
   ['Message failed: % 5.1.1 rejected', '550', '451'],
   ['% error in collection shop.orders', 'E11000', 'E11001'],
   ['%: the statement failed', 'ORA-00942', 'ORA-00001'],
@@ -62,9 +69,11 @@ describe.each<[string, Options]>([
   ['plain', {}],
   ['encrypted', { encryption: { keys: { first: randomBytes(32) } } }],
 ])('the groups of %s errors', (_, options) => {
-  async function fail(payloads: readonly { message: string; code?: string; causeCode?: string }[]) {
-    const call = ({ message, code, causeCode }: (typeof payloads)[number]) =>
-      Promise.reject(Object.assign(new Error(message, { cause: { code: causeCode } }), { code }));
+  async function fail(
+    payloads: readonly { message: string; code?: string; causeCode?: string; status?: number }[],
+  ) {
+    const call = ({ message, code, causeCode, status }: (typeof payloads)[number]) =>
+      Promise.reject(Object.assign(new Error(message, { cause: { code: causeCode } }), { code, status }));
     const { app, scheduler } = await apps.boot({ call: [Call, call] }, options);
     await scheduler.enqueueMany(
       Call,
@@ -92,6 +101,11 @@ describe.each<[string, Options]>([
     }
     const sorted = (lists: string[][]) => lists.map((list) => list.toSorted().join(' | ')).sort();
     expect(sorted(found)).toEqual(sorted(expected));
+  });
+
+  it('keep errors apart that differ only in their property status', async () => {
+    const { groups } = await fail([503, 503, 404].map((status) => ({ message: 'Request failed', status })));
+    expect(groups.map(({ count }) => count)).toEqual([2, 1]);
   });
 
   it('keep errors apart that differ only in their property code', async () => {

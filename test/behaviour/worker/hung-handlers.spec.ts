@@ -144,9 +144,9 @@ describe('hung handlers', () => {
       { concurrency: 4 },
       { hang: [Hang, (_: never, ctx: JobContext) => ctx.step('call', hang)] },
     );
-    // Each retry is due too late to keep the slot, and so would take another.
+    // Each retry is due too late to keep the slot, and so would take another. The delay must outlast a slow write of the wait.
     const job = await scheduler.enqueue(Hang, undefined, {
-      backoff: { type: 'fixed', delay: 50, jitter: 0 },
+      backoff: { type: 'fixed', delay: 1_000, jitter: 0 },
     });
     await stopped(scheduler, job.id);
     expect([ends.length, snapshotOf(app).running]).toEqual([2, 2]);

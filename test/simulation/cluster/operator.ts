@@ -289,9 +289,10 @@ export class Operator {
           ? scheduler.move({ id: jobId }, to).then(({ changed }) => changed > 0)
           : scheduler.move(jobId, to);
       }
-      return action.kind === 'reschedule'
-        ? scheduler.reschedule(jobId, { delay: action.delayMs })
-        : scheduler[action.kind](jobId);
+      if (action.kind !== 'reschedule') return scheduler[action.kind](jobId);
+      // A time in the past means the same as no delay.
+      const usesPast = action.delayMs === 0 && /[0-7]$/.test(jobId);
+      return scheduler.reschedule(jobId, usesPast ? new Date(0) : { delay: action.delayMs });
     };
     await this.#send(action, control, { jobId });
     if (action.kind === 'pause')

@@ -16,6 +16,7 @@ describe('the failure in a stored error', () => {
     ['another code at the start of the message', coded('RATE_LIMIT: 429', 429)],
     ['several lines', coded('Declined.\nTry again.', 'E_NO')],
     ['a cause with a code', new Error('Failed.', { cause: coded('No.', 'E_NO') })],
+    ['a status', Object.assign(new Error('Failed.'), { status: 503 })],
     ["one of Ratchet's codes", ratchetError('OUTCOME_UNKNOWN', 'Job "send"', undefined)],
     ['no Error object', 'Declined.'],
   ])('describes an error with %s, also if a step has thrown that error', (_, error) => {
