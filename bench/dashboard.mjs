@@ -100,7 +100,13 @@ async function* reads(app) {
     yield [`job?id=${(await statistics.search({ status })).jobs.at(-1).id}`];
   yield ['preview', { kind: 'cancel', filter: { lane: 'mail' } }];
   yield ['preview', { kind: 'redrive', filter: { errorGroup } }];
+  yield ['preview', { kind: 'discard', filter: { errorGroup } }];
   yield ['preview', { kind: 'pause_lane', lane: 'mail' }];
+  // A preview lists the ids of up to 1 000 jobs.
+  for (const [kind, status] of Object.entries({ cancel: 'pending', redrive: 'failed', discard: 'failed' })) {
+    const { jobs } = await statistics.search({ status }, { limit: 1_000 });
+    yield ['preview?of=1000', { kind, filter: { id: jobs.map(({ id }) => id) } }];
+  }
 }
 
 async function timeRead(app, cpuMs, route, body) {
