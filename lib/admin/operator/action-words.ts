@@ -173,6 +173,12 @@ export function outdatedNote(verb: string, count: number): string {
     : '';
 }
 
+export function heldKeysNote(count: number): string {
+  return count > 0
+    ? ` Would leave out ${counted(count, 'job')} whose business key a live job holds, or another of these jobs takes.`
+    : '';
+}
+
 export function waitingNote(count: number | undefined): string {
   return count
     ? ` The filter leaves out ${counted(count, 'waiting job')}. To include such jobs, add the status "waiting".`

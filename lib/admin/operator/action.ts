@@ -3,6 +3,7 @@
  * The command line and the dashboard call `readAction` to validate an action before they pass it to `Operator`.
  */
 import { ratchetError } from '../../errors/catalogue.js';
+import { defined } from '../../support/collections/defined.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
@@ -66,6 +67,8 @@ export interface SingleJobAction extends Destination, Sighting {
 export interface BulkAction extends Destination, Sighting {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
+  /** The filter as it was typed, if it has times. See `withTimesAsOf`. */
+  readonly typedFilter?: unknown;
 }
 
 export type Action =
@@ -148,7 +151,16 @@ function parseAction(input: Input): Action {
   // Validate the filter before the cutoff time (`asOf`) is added to it. Afterwards, an empty filter would have one
   // condition, and would wrongly be accepted.
   readActionFilter(kind, jobActionOf(kind), filter);
-  return { ...action, filter: asOf ? excludeNewerJobs(kind, filter, asOf) : filter };
+  if (asOf) return { ...action, filter: excludeNewerJobs(kind, filter, asOf) };
+  const hasTimes = (filter.created ?? filter.scheduled ?? filter.ended) !== undefined;
+  return { ...action, filter, ...(hasTimes && { typedFilter: given['filter'] }) };
+}
+
+/** Counts a filter's relative times, such as `2h`, back from the time of the preview. The confirmed action does the same. */
+export function withTimesAsOf(action: BulkAction, asOf: Date): BulkAction {
+  if (action.typedFilter === undefined) return action;
+  const { created, scheduled, ended } = readFilterText(action.typedFilter, asOf.getTime());
+  return { ...action, filter: { ...action.filter, ...defined({ created, scheduled, ended }) } };
 }
 
 function readSeen(input: Input): SeenJobs {

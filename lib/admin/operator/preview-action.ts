@@ -16,9 +16,11 @@ import {
   excludeNewerJobs,
   isSingleJobAction,
   type SingleJobAction,
+  withTimesAsOf,
 } from './action.js';
 import {
   buildSentence,
+  heldKeysNote,
   nothingSentence,
   outdatedNote,
   STILL_NEEDED,
@@ -88,11 +90,12 @@ async function previewOnJob(services: Services, action: SingleJobAction): Promis
 
 async function previewOnFilter(
   services: Services,
-  given: BulkAction,
+  asked: BulkAction,
   exact: boolean,
 ): Promise<ActionOutcome> {
   const now = await nextMoment(services);
-  const asOf = given.asOf ?? now;
+  const asOf = asked.asOf ?? now;
+  const given = withTimesAsOf(asked, asOf);
   const action = { ...given, filter: excludeNewerJobs(given.kind, given.filter, asOf) };
   const { filter, count, estimated, lists } = await findTargets(services, action, now, exact);
   const narrowedTo = (jobs: readonly JobInfo[] | undefined): BulkAction | undefined =>
@@ -117,9 +120,7 @@ async function previewOnFilter(
   return {
     sentence:
       buildSentence(verb, given, Math.max(0, found.matched - (found.leftOut ?? 0) - keyless)) +
-      (keyless > 0
-        ? ` Would leave out ${counted(keyless, 'job')} whose business key a live job holds, or another of these jobs takes.`
-        : '') +
+      heldKeysNote(keyless) +
       outdatedNote('Would leave out', outdated.length) +
       workflowNotes(action.kind, { ...found, leftOut: (found.leftOut ?? 0) + suspended }) +
       (deleting && !lists ? ` This number includes any job that is ${STILL_NEEDED}, and would stay.` : '') +

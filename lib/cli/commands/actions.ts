@@ -11,13 +11,7 @@ import { JOB_RULES } from '../../jobs/rules/job-rules.js';
 import { jobActionOf } from '../../admin/operator/obstacles.js';
 import { idsIn, withActedStatuses } from '../../admin/operator/seen-jobs.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
-import {
-  type Action,
-  type BulkAction,
-  excludeNewerJobs,
-  type JobActionKind,
-  readAction,
-} from '../../admin/operator/action.js';
+import { type Action, type BulkAction, type JobActionKind, readAction } from '../../admin/operator/action.js';
 import { readFilterText, readPriority, timeAt } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
@@ -143,8 +137,8 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   if (words.length === 1 && isUuid(first) && !flags.hasFilter && !sighting) {
     return actOnJob(call, readAction({ kind, id: first, ...to }));
   }
-  // A relative time such as `2h` must mean the same moment as in the preview.
-  const filter = readFilterText(flags.filterTexts(words), sighting?.asOf.getTime());
+  const typed = flags.filterTexts(words);
+  const filter = readFilterText(typed);
   readActionFilter(kind, action, filter);
   const app = await session.app(ACTION_APP_OPTIONS);
   call.progress.watch(app);
@@ -156,18 +150,17 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       `Some jobs, such as ${untagged.id} (${showValue(untagged.name)}), have no tags from their definition. If that definition ` +
         'has tags, --tag misses these jobs. Cancel and discard them in an app that has their handlers.',
     );
-  const wish = {
-    kind,
-    filter: sighting ? excludeNewerJobs(kind, filter, sighting.asOf) : filter,
-    ...to,
-    ...sighting,
-  };
+  const wish = readAction({ kind, filter: typed, ...to, ...sighting });
   if (flags.has('yes')) return { ...(await act(call, app, wish)), hints };
 
   const { seen, asOf = '', counted, ...preview } = await operator.preview(wish, { exact: true });
   const shown = seen ? { id: idsIn(seen) } : withActedStatuses({ kind, filter });
   const { jobs } = preview.matched ? await operator.jobs(shown, { limit: PREVIEW_JOB_COUNT }) : { jobs: [] };
-  const mark = `${counted ?? idsIn(seen ?? {}).length}@${asOf}`;
+  // Each instance has its own count and time, so no value of `--seen` would fit them all.
+  const isOneOfMany = flags.has('all') || call.group !== undefined;
+  const confirmation = isOneOfMany
+    ? '--yes to apply the action.'
+    : `--yes --seen ${counted ?? idsIn(seen ?? {}).length}@${asOf} to apply the action to these jobs.`;
   return {
     json: { ...preview, preview: true },
     counts: { matched: preview.matched },
@@ -175,7 +168,7 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
       [preview.sentence],
       section('Messages', messageLines(preview.messages, preview.matched)),
       section('Newest matching jobs', jobTable(jobs)),
-      [`${ONLY_PREVIEW} Add --yes --seen ${mark} to apply the action to these jobs.`],
+      [`${ONLY_PREVIEW} Add ${confirmation}`],
     ),
     hints,
     exit: 'unconfirmed',
@@ -196,11 +189,11 @@ async function actOnJob(call: CommandContext, action: Action): Promise<CommandRe
 }
 
 /** Reads the value of `--seen`, which is the count and the time of a preview. */
-function readMark(input: Input): { counted: number; asOf: Date } {
+function readMark(input: Input): { counted: number; asOf: string } {
   const [, count, time] = /^(\d{1,15})@(\d{4}-.+Z)$/.exec(String(input.value)) ?? [];
   const allowed = 'the value that the preview has printed, such as 12@2026-11-30T14:00:00.000Z';
   if (time === undefined) return input.refuse(allowed);
-  return { counted: Number(count), asOf: timeAt(0, allowed)(input.with(time)) };
+  return { counted: Number(count), asOf: timeAt(0, allowed)(input.with(time)).toISOString() };
 }
 
 /**

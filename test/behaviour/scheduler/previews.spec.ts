@@ -148,6 +148,17 @@ describe('an action after its preview', () => {
     expect(await confirm(action, previewed)).toMatchObject({ changed: 1_001, outdated: 1 });
   });
 
+  it("counts a relative time back from the same moment as its preview, whatever the node's clock says", async () => {
+    const { app, scheduler, preview, confirm } = await boot();
+    await scheduler.enqueue(Task, 'good', LATER);
+    connectionOf(app).jobs.travel(7_200_000);
+    const action = { kind: 'cancel', filter: { createdUntil: '1h' } };
+    const previewed = await preview(action);
+
+    expect(previewed.matched).toBe(1);
+    expect(await confirm(action, previewed)).toMatchObject({ changed: 1 });
+  });
+
   it('unblocks a key only for the failed job that the preview has named', async () => {
     const { scheduler, operator, ended, preview, confirm } = await boot();
     const [first, second, third] = await scheduler.enqueueMany(
