@@ -7,11 +7,14 @@ import { pollOption } from '../support/poll.js';
  * neither `claim_seq` nor the bucket when it records an outcome. The frozen process then finishes a job that its
  * successor is still running. If this spec fails, that scenario no longer proves anything.
  */
-const chaos = new ChaosFixture('fence-removed', [NO_FENCE]);
+const chaos = new ChaosFixture('fence-removed', [
+  NO_FENCE,
+  // The process may learn of its successor before its handler ends, and would then not try to record an outcome.
+  { file: 'worker/buckets/bucket.ts', from: /\blose\(\)(: void)? \{/g, to: '$& return;' },
+]);
 
 it('without the fence, a superseded process records its outcome for a job that its successor is running', async () => {
   const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
-  // It polls once in an hour and beats seldom: nothing tells it that it lost before it speaks for the job.
   const frozen = chaos.start({ poll: pollOption('1h'), heartbeat: { interval: '10m', grace: '1h' } });
   await frozen.until(begun(id));
   frozen.kill('SIGSTOP');

@@ -151,7 +151,9 @@ describe('a schedule whose decorator a deploy has deleted', () => {
     const client = await boot([], { worker: false });
     const jobId = await trigger(client);
     const { now } = await connectionOf(client).schedules.byIds([]);
+    connectionOf(client).jobs.travel(-2 * HOUR_MS);
     await client.get(JobScheduler).reschedule(jobId, { runAt: new Date(Number(now) - HOUR_MS) });
+    connectionOf(client).jobs.travel(0);
     const imports = [...measured({ prometheus: { path: false } }).imports, RatchetHealthModule];
     const { app } = await apps.boot({ probe: [Probe, () => {}] }, {}, { imports });
     const page = async () => Object.entries(valuesOf((await app.get(RatchetMetrics).page()).text));

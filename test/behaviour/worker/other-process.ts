@@ -136,6 +136,11 @@ export class OtherProcess {
   }
 
   async #restoreDueTime({ id, scheduledAt }: JobView): Promise<void> {
-    await this.connection.jobs.control({ kind: 'reschedule', delayMs: 0, runAt: scheduledAt }, { ids: [id] });
+    const { jobs } = this.connection;
+    // A time in the past would mean now.
+    jobs.travel(-86_400_000);
+    await jobs
+      .control({ kind: 'reschedule', delayMs: 0, runAt: scheduledAt }, { ids: [id] })
+      .finally(() => jobs.travel(0));
   }
 }
