@@ -113,7 +113,7 @@ describe('a command with the flags that its preview has printed', () => {
       parent: [Parent, (_: null, ctx: JobContext) => ctx.all('reports', Report, [1])],
       child: [Report, () => Promise.reject(new UnrecoverableError('broken'))],
     });
-    await expect((await scheduler.enqueue(Parent, null)).result()).rejects.toThrow('broken');
+    await expect((await scheduler.enqueue(Parent, null)).result()).rejects.toThrow('BATCH_FAILED');
     const { id } = (await scheduler.find({ name: Report })).jobs[0]!;
 
     expect(await cli(url(), `discard ${id}`)).toMatchObject({
