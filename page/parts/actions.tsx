@@ -237,7 +237,9 @@ function Confirmation({ action: wish, sighting, about, fields: given, onDone }: 
     dialog.current?.close();
     refresh();
   };
-  const mayConfirm = !!preview && (preview.matched !== 0 || !!preview.estimated) && !isBusy;
+  const leavesOutAll =
+    'filter' in action && preview?.seen && Object.keys(preview.seen).every((key) => key === 'outdated');
+  const mayConfirm = !!preview && (preview.matched !== 0 || !!preview.estimated) && !leavesOutAll && !isBusy;
   // Enter confirms only a preview that is shown. If the preview is still loading, the button gets the focus when it has loaded.
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.key !== 'Enter' || event.isComposing || event.repeat) return;

@@ -155,12 +155,13 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
 
   const { seen, asOf = '', counted, ...preview } = await operator.preview(wish, { exact: true });
   const shown = seen ? { id: idsIn(seen) } : withActedStatuses({ kind, filter });
-  const { jobs } = preview.matched ? await operator.jobs(shown, { limit: PREVIEW_JOB_COUNT }) : { jobs: [] };
+  const count = counted ?? idsIn(seen ?? {}).length;
+  const { jobs } = count > 0 ? await operator.jobs(shown, { limit: PREVIEW_JOB_COUNT }) : { jobs: [] };
   // Each instance has its own count and time, so no value of `--seen` would fit them all.
   const isOneOfMany = flags.has('all') || call.group !== undefined;
   const confirmation = isOneOfMany
     ? '--yes to apply the action.'
-    : `--yes --seen ${counted ?? idsIn(seen ?? {}).length}@${asOf} to apply the action to these jobs.`;
+    : `--yes --seen ${count}@${asOf} to apply the action to these jobs.`;
   return {
     json: { ...preview, preview: true },
     counts: { matched: preview.matched },
