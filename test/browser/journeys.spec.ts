@@ -213,6 +213,8 @@ describe('the dashboard in a browser', () => {
     await go(`job?id=${shop.jobs.delayed.id}`);
     await confirm(button('Pause'), 'Would pause');
     await confirm(button('Resume'), 'Would resume');
+    // A paused job has this button too, and an action on a job that is shown as paused would be refused by now.
+    await sees('pending', page.locator('h1'));
     await confirm(button('Run now'), 'sets the due time to now');
     await sees('succeeded', page.locator('h1'));
     await go('jobs?lane=mail&status=pending');

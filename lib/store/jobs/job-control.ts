@@ -280,7 +280,11 @@ export interface FoundJobs {
   readonly more: boolean;
 }
 
-/** The actions that treat jobs with steps differently from other jobs. */
+/**
+ * The actions that treat jobs with steps differently from other jobs.
+ *
+ * @inline
+ */
 export type WorkflowAction = 'cancel' | 'redrive' | 'reschedule';
 
 /**
