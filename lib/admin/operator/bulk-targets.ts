@@ -26,9 +26,9 @@ export interface BulkTargets extends JobCount {
   readonly lists?: {
     /** The jobs that match the filter, and have a status that the action applies to. */
     readonly matching: readonly JobInfo[];
-    /** Those of `matching` that have no obstacle of their own. */
+    /** The matching jobs for which `obstacleOf` finds nothing. For example, "run now" skips a job that is already due. */
     readonly offered: readonly JobInfo[];
-    /** Those of `offered` that the store would not leave out. */
+    /** The offered jobs that would really change. For example, a discard keeps a child that its parent still needs. */
     readonly changing: readonly JobInfo[];
   };
 }

@@ -309,7 +309,7 @@ export interface ClaimedJob extends JobAttributes {
 export interface PeekAnswer extends Pick<ExchangeAnswer, 'owned' | 'completing' | 'paused'> {
   /**
    * The milliseconds until the first pending job of the bucket's lane and priority is due. The value is 0 or less if
-   * that job is due already, and `undefined` if there is no pending job. The search also includes jobs without a
+   * that job is already due, and `undefined` if there is no pending job. The search also includes jobs without a
    * handler on this node, jobs that were running in crashes, and jobs with limits.
    */
   readonly firstDueInMs: number | undefined;
