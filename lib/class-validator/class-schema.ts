@@ -24,6 +24,10 @@ export type ClassSchema<Input, Dto> = StandardSchemaV1<Input, Dto>;
  * `@Type(() => Other)` and `@ValidateNested()`. Properties without a decorator are passed on unchecked, unless you set
  * `whitelist`.
  *
+ * `enqueue` also accepts an instance of the class, and stores dates as ISO strings. The options do not change the stored
+ * payload. An explicit `undefined` overwrites a default value in the class, unless you set
+ * `transformOptions.exposeDefaultValues`.
+ *
  * @typeParam Dto - The class.
  * @typeParam Input - The type that `enqueue` accepts. Set this type if the input differs from the properties of the
  * class, for example because of a default value, a getter, or a `@Transform` that converts a string to a number.

@@ -27,6 +27,10 @@ export interface LaneOptions {
    * - An object such as `{ critical: 2, lowest: 0 }` sets 0 to 50 buckets for each priority. A priority that you leave
    *   out gets one bucket. With 0, this node does not serve that priority.
    *
+   * More buckets mean more queries, but never more slots. If all running nodes of the lane turn a priority off, `enqueue`,
+   * `move` and `moveLane` reject that priority with `PRIORITY_DISABLED`, unless it is `normal`. A schedule with that priority
+   * creates no jobs. Existing jobs still run, but late, in a fallback bucket.
+   *
    * @defaultValue `1`
    */
   buckets?: number | { readonly [P in JobPriority]?: number | undefined } | undefined;
@@ -34,6 +38,12 @@ export interface LaneOptions {
    * How many jobs each bucket may claim before slots are free for them (0–10 000).
    *
    * The actual number depends on how fast the handlers are. `0` turns claiming in advance off.
+   *
+   * - A bucket keeps up to a quarter of a second of work, and releases those jobs if the handlers slow down. A job that has run
+   *   before is never claimed ahead.
+   * - A job that is claimed ahead counts as `running`, also for `reschedule`, `move`, `moveLane` and `onConflict: 'replace'`.
+   *   Until the job ends, it has no `begunAt` and no recorded execution. If the node dies, the job waits for the rescue.
+   * - If a lane has mostly fast jobs, its slow jobs are claimed ahead too. To avoid that, give the slow jobs their own lane.
    *
    * @defaultValue `2_000`, or `0` with `maxCrashRedeliveries: 0`
    */

@@ -12,7 +12,24 @@ import type { ChunkHandlerFault, HandlerKey, InferMethod } from './type-messages
 /** A value that sorts jobs into chunks. Keys are compared with `===`, so `1` and `'1'` are different keys. */
 export type ChunkKey = string | number | bigint | boolean | null | undefined;
 
-/** The option `chunk` of `@Job`. It decides which jobs share one call of the handler. */
+/**
+ * The option `chunk` of `@Job`. It decides which jobs share one call of the handler.
+ *
+ * While a chunk gathers, its jobs have the status `running`. Each bucket of each node gathers its own chunks.
+ *
+ * - A shutdown or a pause releases these jobs at once, without using a retry.
+ * - A crash counts for all gathered jobs. A job that was in two crashes, or has no redelivery left, runs alone. With
+ *   `maxCrashRedeliveries: 0`, one crash fails all gathered jobs.
+ * - The fullest chunks start early when a bucket has gathered 2 000 jobs for a handler (or twice `size`, if that is more), or
+ *   64 MB of payloads.
+ * - A job with `expiresIn` waits for at most half of the time that it has left.
+ * - Limits and circuit breakers count jobs, not calls. An ordered job, a job with a `rateLimit` and a breaker's trial never
+ *   wait for more jobs.
+ * - A job whose payload is invalid fails alone, and never reaches the handler.
+ * - The jobs of a `@Recurring` on the same method join chunks too.
+ * - In tests, `runNext` runs the next job together with the due jobs of its key. `tester.drain()` starts a chunk that is not
+ *   full when no other job is due, and first lets `wait` pass if `within` allows that.
+ */
 export interface ChunkOptions<Payload = unknown> {
   /** The most jobs in one call, up to 10 000. A full chunk starts once a slot is free. */
   readonly size: number;
@@ -39,7 +56,8 @@ export interface ChunkOptions<Payload = unknown> {
    * Retries in smaller chunks, so that one bad job does not take the others to the dead letter.
    *
    * The first retry keeps `size`, later retries are smaller, and a job's last attempt runs alone. Each attempt counts
-   * as usual.
+   * as usual. With `size: 100` and three retries, the chunks have at most 100, 100, 10 and 1 jobs. A job without retries
+   * always runs alone. A thrown `UnrecoverableError` still fails all jobs of its chunk.
    *
    * @defaultValue `false`
    */
@@ -50,7 +68,7 @@ export interface ChunkOptions<Payload = unknown> {
 export interface ChunkItem<Payload = unknown> {
   /** The payload, as parsed by the schema of the definition. */
   readonly payload: Payload;
-  /** The value that the module option `context` has saved with this job, if any. */
+  /** The value that the module option `context` has saved with this job, if any. Children from this item's `ctx` inherit it. */
   readonly context?: unknown;
   /**
    * The context of this job alone. Steps and waits are rejected. `ctx.cancel` returns instead of throwing, so that the
@@ -66,6 +84,10 @@ export interface ChunkItem<Payload = unknown> {
 
 /**
  * The second argument of a handler with the option `chunk`. It describes the whole call.
+ *
+ * `currentJob()`, `REQUEST`, guards and interceptors get this context too. There, `payload`, `metadata` and `tags` hold only
+ * what all jobs have in common. Likewise, `context.run` gets the saved top-level fields that are equal for all jobs, or
+ * `undefined`.
  *
  * This is an abstract class, because an interface in the signature of a decorated method fails to load under swc with
  * ESM.
@@ -90,6 +112,11 @@ export abstract class ChunkContext {
  * What a handler with the option `chunk` returns: an array with one result for each item, in the order of the items. An
  * entry may also be a promise, or come from `Promise.allSettled`, and its rejection fails that job. If the definition
  * declares no result, the handler may return anything.
+ *
+ * No other value is stored. If the array has another length than the items, reading a job's result throws `RESULT_NOT_KEPT`. In
+ * such an array, or in an array inside an object, a rejection fails all jobs, unless you have passed its error to `fail`. So
+ * combine promises that serve the whole chunk with `Promise.all`, and do not use `{ status: 'rejected', reason }` as a result
+ * of your own.
  */
 export type ChunkResults<Result> = unknown extends Result
   ? unknown

@@ -10,7 +10,31 @@ import type { Duration } from '../../support/input/values.js';
 import { DEBOUNCE_SUFFIX } from '../rules/job-rules.js';
 import { LIMIT_RULES, type LimitDefinition, type LimitKey, limitOf, readKeyFunction } from './limits.js';
 
-/** Merges the calls of `enqueue` that follow each other quickly into one job, which gets the last payload. */
+/**
+ * Merges the calls of `enqueue` that follow each other quickly into one job, which gets the last payload.
+ *
+ * The next job of a key waits until the previous job has ended, even beyond `maxWait`. An `idempotencyKey` is checked first, so
+ * a repeated webhook does not bring back an old payload. The jobs of a schedule are not merged, but still wait for `period`. A
+ * limit with a concurrency of 1 runs debounced jobs one at a time, but not in the order of their enqueues.
+ *
+ * A call in a transaction counts from its commit, so a job that commits later always runs, even if a newer call has run
+ * meanwhile. Until that commit, the key is locked, and its waiting job does not start. Another call waits up to 2 s, and then
+ * creates its own job, which can run before you commit. At isolation levels stricter than `READ COMMITTED`, a call also creates
+ * its own job if another call came after your transaction began.
+ *
+ * An outdated job gives way if a later job of its key and tenant is live, even if paused, or has succeeded. The outdated job
+ * ends as `canceled` with the reason `superseded by <id>`, so `result()` throws `JOB_CANCELED`, and the job cannot be redriven.
+ *
+ * - The job is checked when it is due again after a failure, a crash, an error with `retryAfter`, a postponement or a resume.
+ *   So the later job waits for one such delay at most, and the command `run-now` on the outdated job ends that wait. The job is
+ *   not checked after `ctx.snooze` or a shutdown.
+ * - A first attempt runs unless the job was paused, so a reschedule can make an older payload run last. The first attempt after
+ *   `redrive(id)` runs too.
+ * - A job that has recorded a step, or a failed attempt of a step, never gives way. A job whose last attempt fails still fails.
+ * - A job that is enqueued without its key, as from SQL without `orderKey`, gets that key at its first claim. It does not give
+ *   way to a job that succeeded before then.
+ * - If the database cannot answer the check, the job is postponed for 5 s, which uses no retry.
+ */
 export interface DebounceOptions<Payload = unknown> {
   /**
    * Only calls with the same definition and key are merged. Without `key`, the definition alone decides.

@@ -71,6 +71,26 @@ const POLICY_RULES = {
  * Defines a kind of job: its name, its payload type and its settings. Import the definition both where you enqueue the
  * job and where you handle it.
  *
+ * The payload must survive JSON unchanged:
+ *
+ * - An enqueue rejects `Date`, `Map`, `Set`, `BigInt`, `NaN`, functions, circular references, non-enumerable properties,
+ *   `undefined` in arrays, NUL characters and unpaired Unicode surrogates. Patches such as `BigInt.prototype.toJSON` are
+ *   ignored.
+ * - Properties whose value is `undefined` are left out, and `-0` is stored as `0`.
+ * - A class instance that has only fields becomes a plain object without its `#private` fields. An instance with a method, an
+ *   accessor or data on its prototype needs a `schema`. The same rule applies to workflow signals and `metadata`.
+ * - A batch copies the fields of each payload, so it also takes the entities of an ORM.
+ *
+ * A default that the `schema` generates is stored with the job, so every execution gets the same value:
+ *
+ * - A value counts as generated if it changes when the schema runs again, or looks like a date or a timestamp. A constant
+ *   default is not stored, and neither is a small number that changes rarely, such as the current month.
+ * - Each run of a schedule gets its own defaults. For such a run, and for a job from SQL, the worker stores the defaults before
+ *   it calls the handler, which costs one write.
+ * - A transform of a value that you have passed runs in each execution, and its result is not stored. The exception is a new
+ *   UUID, as from `.catch(randomUUID)`.
+ * - A generated value that cannot be stored, such as a `URL` from a transform, throws `PAYLOAD_NOT_JSON`.
+ *
  * @typeParam Payload - The payload that `enqueue` takes. The payload must be JSON. Omit this type if the job
  * has no payload, or has a `schema`.
  * @typeParam Result - The value that the handler returns. With a `schema`, declare it as `result: resultType<…>()`.

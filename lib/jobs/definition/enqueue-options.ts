@@ -74,6 +74,9 @@ export interface EnqueueOverrides extends PlainAttributes {
    *
    * The age counts from the first due time. A job that is too old fails with the code `JOB_EXPIRED`.
    *
+   * A job expires only when a node claims it, so a job in a paused lane keeps its status. A job that has recorded a step, a
+   * failed attempt of a step or a sleep no longer expires. A redrive starts the time again.
+   *
    * @see docs/enqueueing.md#expiry
    * @defaultValue the definition's `expiresIn` at the time of each attempt
    */
@@ -95,6 +98,10 @@ export interface EnqueueOverrides extends PlainAttributes {
 /**
  * The keys that prevent duplicate jobs. Both kinds of key are global, so jobs of different definitions can conflict.
  *
+ * A call that is rejected because of a key saves nothing, and leaves your transaction usable. If an open transaction has just
+ * used the key, a call outside a transaction waits up to 2 s (5 s on MongoDB), and then throws `ENQUEUE_CONFLICT`, even with a
+ * spool.
+ *
  * @inline
  */
 export interface EnqueueKeys {
@@ -106,9 +113,26 @@ export interface EnqueueKeys {
    *
    * - `'reject'`: throw a `BusinessKeyHeldError`.
    * - `'return'`: return the handle of the other job, with `created: false`.
-   * - `'replace'`: if the other job is pending, cancel it and enqueue this job instead.
+   * - `'replace'`: cancel the other job and enqueue this job instead, in one commit. Throws if the other job is running,
+   *   was claimed ahead, or has steps to undo.
    * - `'interrupt'`: cancel the other job even if it is running, and enqueue this job instead. This job starts when the
    *   other job's handler has ended and its steps are undone.
+   *
+   * After `'replace'` or `'interrupt'`, the old job's `cancelReason`, and the `reason` of its `JobCanceledError`, is
+   * `superseded by <id>`. These details apply to `'interrupt'`:
+   *
+   * - The new job waits up to `permitGrace` for the old handler, and for all of that time if the old job's node has died. That
+   *   includes a handler or step that ignores its timeout, even if the old job is waiting for a retry. The time counts from the
+   *   end of that execution.
+   * - The new job fails with `PREDECESSOR_NOT_UNDONE` if the undo fails or takes more than an hour. In an ordered queue, the
+   *   new job keeps its position, and waits behind the old job for as long as the undo takes.
+   * - Both waits cover the descendants from the old job's `ctx.call` and `ctx.all`. Ratchet checks the handlers of the first
+   *   100 children that were running. In a `ctx.all`, it misses a child without steps that a node has claimed ahead.
+   * - A job that interrupts or replaces a waiting job takes over its wait. If you cancel the waiting job instead, the key is
+   *   free, and the next job does not wait.
+   * - During its undo, the old job no longer holds the key. But `ctx.businessKey` stays the same, and a filter by that key
+   *   finds both jobs.
+   * - `JobScheduler.fork` takes this value too, but the SQL function `enqueue` does not.
    *
    * @defaultValue `'reject'`
    */
@@ -162,6 +186,12 @@ export interface SavedDurability {
 /**
  * Makes the call resolve immediately. Until `JobHandle.saved` resolves, the job exists only in the memory of this
  * process.
+ *
+ * - The jobs are saved in the order of the calls. A job's `createdAt` is the time of its call.
+ * - A shutdown saves the jobs. After `drainTimeout`, the rest go to the spool, or fail with `ENQUEUE_ABANDONED` or
+ *   `ENQUEUE_IN_DOUBT`.
+ * - When the buffer has reached a size in the module option `intake`, a call waits. Once the waiting calls hold as much as the
+ *   buffer, further calls reject with `INTAKE_FULL`. An empty buffer accepts a call of any size.
  */
 export interface BufferedDurability<Transaction = never> {
   durability: 'buffered';
@@ -203,6 +233,13 @@ export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
    * Pass the key that the definition's `debounce` or ordered limit computes for this payload: a string of 1 to 200
    * characters, or a number. The job then takes its position at once. If the worker computes another key, it moves the
    * job and logs a warning. A process that has the definition computes the key itself.
+   *
+   * - If neither `debounce` nor the ordered limit has a key function, any value will do. If you pass `limitKey` for an ordered
+   *   limit, both options need the same value.
+   * - Until the first worker for a job name has started, jobs of other names can overtake its jobs under a shared limit.
+   * - Later calls overtake a job with `delay` or `runAt`.
+   * - A job counts as a later job of this key until a worker has checked the key. So a wrong value can cancel the retry of
+   *   another key's debounced job.
    *
    * @see docs/enqueueing.md#without-the-definition
    * @defaultValue none: the job gets its key when a node first claims it, so later jobs can overtake it

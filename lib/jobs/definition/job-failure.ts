@@ -25,7 +25,7 @@ export interface JobFailurePolicy {
   lane?: string | undefined;
   /**
    * How many times the method is retried after it fails. @defaultValue the module option `maxRetries`, which defaults
-   * to `3`
+   * to `12`
    */
   maxRetries?: number | undefined;
   /** The delay before a retry. @defaultValue the module option `backoff` */

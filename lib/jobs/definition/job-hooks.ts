@@ -17,7 +17,8 @@ export interface JobContextHooks<Saved = unknown> {
   /**
    * Returns the JSON value to store with a new job, such as the user.
    *
-   * Called synchronously when a job is enqueued, in the caller's async context. Return `undefined` to store nothing.
+   * Called synchronously when a job is enqueued, in the caller's async context. The value may have 16 kB. For `undefined`,
+   * `null` and an empty object, nothing is stored. If this function throws, the enqueue rejects.
    */
   capture(): Saved | undefined;
   /**
@@ -25,6 +26,14 @@ export interface JobContextHooks<Saved = unknown> {
    *
    * `run` is called again around each transactional step, and must call `next` once. If `run` throws, or ends without
    * calling `next`, the attempt fails.
+   *
+   * - `run` cannot call the handler twice, replace its result or hide its error.
+   * - When the job is suspended, as in `ctx.sleep`, the promise of `next` resolves to `undefined`.
+   * - For a transactional handler, `ctx.transaction` is set inside `run`. Around a transactional step, `run` gets the step's
+   *   transaction and the current value of `capture`. After a transaction, `run` is called without a transaction around the
+   *   cleanups of `ctx.defer` and around `onError`.
+   * - If `capture` does not find the job's tenant inside `run`, Ratchet uses the saved context for the handler's calls. Your
+   *   own code then finds the tenant only in `ctx.tenant`.
    *
    * @param saved - The value of `capture` after a round trip through JSON. `undefined` if nothing was stored with the
    * job, as for the jobs of `@Recurring`.

@@ -8,7 +8,16 @@ import { type Input, readInput } from '../../support/input/reader.js';
 import type { SavedOrigin } from '../values/job-extras.js';
 import { enqueueRefusal, JOB_LIMITS, JOB_RULES } from '../rules/job-rules.js';
 
-/** A list of tags, or a function that derives the tags from the handler's payload and the saved context. */
+/**
+ * A list of tags, or a function that derives the tags from the handler's payload and the saved context.
+ *
+ * - A definition gives at most 20 tags, and a job passes on at most 20. The tags of the oldest ancestors are kept.
+ * - If the function throws or returns an invalid tag, the enqueue rejects.
+ * - A job from SQL, or from `enqueueNamed` in a process without the handler, gets the tags when a node claims it. Until then,
+ *   only a process with the handler finds the job by these tags, and must load all such jobs to do so.
+ * - If such a job fails the `schema`, the function gets the unvalidated payload, after `upcast`. A tag such as `user:undefined`
+ *   is then left out, with a warning.
+ */
 export type JobTags<Payload = unknown> = readonly string[] | TagsMethod<Payload>['tags'];
 
 /** The function is declared as a method, so that a policy for a specific payload stays assignable to `JobPolicy`. */

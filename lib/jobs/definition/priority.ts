@@ -7,7 +7,7 @@ export const JOB_PRIORITIES = ['lowest', 'low', 'normal', 'high', 'critical'] as
 
 /**
  * How urgent a job is. A due job rises by one level for each `priorityBoost` interval that it has waited, so low
- * priorities do not starve.
+ * priorities do not starve. A job rises by 20 levels at most.
  */
 export type JobPriority = (typeof JOB_PRIORITIES)[number];
 

@@ -24,7 +24,17 @@ export abstract class RetryPolicy {
   abstract nextDelayMs(execution: FailedExecution): number | undefined;
 }
 
-/** Retries a job with its backoff until `maxRetries` is used up. An `UnrecoverableError` is never retried. */
+/**
+ * Retries a job with its backoff until `maxRetries` is used up. An `UnrecoverableError` is never retried.
+ *
+ * @example
+ * // Pass this class as the module option `retryPolicy`, and a TypeError is never retried.
+ * export class NoRetriesForBugs extends DefaultRetryPolicy {
+ *   override nextDelayMs(execution: FailedExecution) {
+ *     return execution.error instanceof TypeError ? undefined : super.nextDelayMs(execution);
+ *   }
+ * }
+ */
 export class DefaultRetryPolicy extends RetryPolicy {
   constructor(private readonly random: () => number = () => chance.random()) {
     super();

@@ -51,9 +51,28 @@ export function Job<In, Out, Result>(
  * The method receives the payload, as parsed by the schema of the definition, and a {@link JobContext}. The return
  * value becomes the result of the job. If the method returns an Observable, the last emitted value is the result.
  *
+ * The job ends only when the returned work has ended, and fails with the first error of that work:
+ *
+ * - Promises in arrays, plain objects, maps and sets are awaited, and so is a stream at work. The results of
+ *   `Promise.allSettled` are stored, even with rejections.
+ * - An Observable is unsubscribed when the execution is aborted.
+ * - A function, a generator, `iterator.map(…)`, a stream that nothing reads, and a query builder of TypeORM or Kysely fail the
+ *   job with `LAZY_VALUE`, without a retry. So do Observables inside an array or an object, so combine them with `forkJoin`.
+ *   Those of `ClientProxy.emit` in an array are awaited.
+ *
  * `@UseGuards` and `@UseInterceptors` apply, but those that also serve requests need the module option `enhancers`. Pipes
  * and exception filters never apply. A request-scoped provider gets a new instance for each execution, with the job's
  * context as `REQUEST`.
+ *
+ * - An interceptor's time counts toward the job's timeout, and its last value is the job's result.
+ * - RxJS's `retry()` does not call a handler with steps again. The execution fails instead.
+ * - `finalize` runs once per execution, also when the handler is suspended, as in `ctx.sleep()`. After a cancel or a timeout,
+ *   it runs only when the handler has ended.
+ * - With `fromCls`, a job skips `ClsGuard` and `ClsInterceptor`, because they would replace its store. A subclass's own method
+ *   runs, and its call of `super` only lets the job pass.
+ * - Request-scoped guards and interceptors are created for each execution. Durable providers are shared as your
+ *   `ContextIdStrategy` decides. Avoid transient ones on Nest 11.0.1, which does not inject their dependencies. Nest 11.2.10
+ *   and 12.5.1 do.
  *
  * The boot fails with an error that names the class and the method if:
  * - another method handles the same job,
@@ -96,6 +115,9 @@ export function Job<In, Out, Result, Definition, Option extends PropertyKey>(
 /**
  * Defines a job and makes a provider method its handler, without a separate `defineJob`. Use this form for jobs that
  * the same process enqueues and runs. Enqueue the job with `scheduler.enqueueNamed(name, payload)`.
+ *
+ * If the same process enqueues a definition with this name, the job carries the retries and the timeout of that definition. The
+ * enqueue throws if the handler would miss a limit, a default or a transform.
  *
  * @param name - The name of the job. The name must be unique among all job definitions that use the database.
  * @param policy - The options of `defineJob`, and `transactional` or `chunk`.
@@ -142,6 +164,14 @@ type OnlyIfMisplaced<Definition, Option> = [Definition] extends [string]
  *
  * A node can have the failure handler without having the handler of the job. As with {@link Job}, the boot fails if a
  * definition has two failure handlers, if the provider is transient, or if an override lacks the decorator.
+ *
+ * - The method gets the stored payload unchecked if `upcast` or the schema fails, or if they take longer than 10 s or than half
+ *   of the method's timeout. `ctx.payload.payload` is always the stored payload.
+ * - The job `<name>#failed` has the priority, metadata, context and inherited tags of the failed job. A node runs it whatever
+ *   its `version` of the definition. You can redrive it like any other job.
+ * - If nodes set different lanes for a failure handler, the most recently started node wins.
+ * - When no node has had the method for a day, Ratchet stops creating `<name>#failed` jobs. Existing ones wait until a node has
+ *   the method again, or until you cancel them.
  *
  * @param definition - The result of `defineJob` for the job whose failures the method handles.
  * @param policy - The settings of the failure handler's own job, such as its retries.

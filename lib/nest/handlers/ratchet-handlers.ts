@@ -148,7 +148,8 @@ export class RatchetHandlers {
    * Makes a function the failure handler of a job, as `@OnJobFailure` does for a method. Remove the function with the
    * `unregister` of the result.
    *
-   * @param job - The result of `defineJob`, or a name. A name stands for the definition of its handler in this process.
+   * @param job - The result of `defineJob`, or a name. A name stands for the definition of its handler in this process, if
+   * that handler is already registered.
    * @throws `INVALID_JOB_DEFINITION` if the name or the policy is invalid.
    * @throws `DUPLICATE_HANDLER` if the job already has a failure handler in this process.
    */
@@ -176,6 +177,9 @@ export class RatchetHandlers {
    * Removes the handler of a job, which may be a `@Job` method. This process stops claiming the job at once. The promise
    * resolves when the running jobs have ended, or after `drainTimeout`. The job's failure handler stays registered.
    * The call does not wait if it comes from a job whose own handler is unregistered.
+   *
+   * Waiting jobs stay in the queue. Claimed jobs that have not started are released, which counts in `ctx.execution`, but not
+   * as a failure. `enqueueNamed` keeps using the definitions of recently unregistered names.
    *
    * @returns False if the job had no handler.
    * @throws `INVALID_OPTION` if a `@Recurring` schedule or Ratchet itself needs the handler.

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../../lib/store/buckets/bucket-transitions.js';
 import { readPage } from './markdown.js';
 
-const statuses = readPage('docs/buckets.md');
+const statuses = readPage('docs/lanes.md');
 const changes = readPage('docs/architecture.md').split('### Buckets and rescue')[1]!.split('\n### ')[0]!;
 
 describe('the manual on the statuses of a bucket', () => {
