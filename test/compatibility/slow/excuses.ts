@@ -1,10 +1,10 @@
 /**
- * Lists why examples of the last release's manual no longer compile. Each excuse does to the examples what an upgrade step of the
- * changelog tells users to do. `released-manual.spec.ts` applies the excuses, and then allows no error.
+ * Lists why examples of the last release's manual no longer compile. Each excuse does to the examples what a step of
+ * docs/upgrading.md tells users to do. `released-manual.spec.ts` applies the excuses, and then allows no error.
  */
 
 export interface Excuse {
-  /** The heading of the step, under "Upgrade steps" in the changelog's first section. */
+  /** The step in the first section of docs/upgrading.md: the bold start of a list item, or a whole cell under "You had". */
   readonly step: string;
   /** What the step replaces in an example. A pattern needs the flag `g`. */
   readonly from: string | RegExp;
@@ -12,19 +12,18 @@ export interface Excuse {
 }
 
 export const EXCUSES: readonly Excuse[] = [
-  { step: 'Delete the option `defaults` and its switches', from: /\bdefaults: '0\.4',?/g, to: '' },
-  ...withoutExports('Wrap the store instead of setting jobStore, scheduleStore or bucketStore', [
+  { step: 'Delete the option `defaults`', from: /\bdefaults: '0\.4',?/g, to: '' },
+  ...withoutExports('An injected `JobStore`, `ScheduleStore` or `BucketStore`', [
     'JobStore',
     'ScheduleStore',
     'BucketStore',
   ]),
-  ...withoutExports('Test a store with `describeStoreContract`', [
-    'describeJobStoreContract',
-    'describeScheduleStoreContract',
-    'describeBucketStoreContract',
-  ]),
+  ...withoutExports(
+    '`describeJobStoreContract`, `describeScheduleStoreContract`, `describeBucketStoreContract`',
+    ['describeJobStoreContract', 'describeScheduleStoreContract', 'describeBucketStoreContract'],
+  ),
   {
-    step: 'Give a custom store every part',
+    step: 'A store without some parts or methods',
     from: /^interface Database \{(.*)(name: 'Example',)/gms,
     to: "interface Database extends Omit<import('nestjs-ratchet/store').StoreConnection, 'name' | 'open'> {$1...database, $2",
   },

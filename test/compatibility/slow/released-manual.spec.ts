@@ -1,6 +1,6 @@
 /**
  * Checks the promise that a program which follows the last release's manual keeps working: its examples compile against the built
- * package. An example may need a change only if the changelog has an upgrade step for that change. `excuses.ts` lists these changes.
+ * package. An example may need a change only if docs/upgrading.md has a step for that change. `excuses.ts` lists these changes.
  */
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { LAST_RELEASE } from '../../support/last-release.mjs';
@@ -11,11 +11,17 @@ import { releasedExamples } from './released-manual.js';
 
 const EXAMPLES = await releasedExamples(LAST_RELEASE);
 
-/** Returns the headings under "Upgrade steps" in the first section, which describes the next release. */
-function upgradeStepsOf(changelog: string): string[] {
-  const [, next = ''] = changelog.split(/^## /m);
-  const steps = next.split(/^### /m).find((part) => part.startsWith('Upgrade steps\n')) ?? '';
-  return [...steps.matchAll(/^#### (.+)$/gm)].map(([, heading]) => heading!);
+/**
+ * Returns the steps in the first section of the upgrade page, which starts from the last release. A step is the bold start of a list
+ * item, or a cell in the column "You had" of a table.
+ */
+function upgradeStepsOf(page: string): string[] {
+  const [, section = ''] = page.split(/^## /m);
+  const items = [...section.matchAll(/^(?:-|\d+\.) \*\*(.+?)\*\*/gm)].map(([, start]) => start!);
+  const cells = (section.match(/^\| You had .*(?:\n\|.*)+/gm) ?? [])
+    .flatMap((table) => table.split('\n').slice(2))
+    .map((row) => row.split('|')[1]!.trim());
+  return [...items, ...cells];
 }
 
 function upgrade(example: Snippet, excuses: readonly Excuse[]): Snippet {
@@ -78,8 +84,8 @@ describe("the examples of the last release's manual", () => {
   for (const step of new Set(EXCUSES.map((excuse) => excuse.step))) {
     const excuses = EXCUSES.filter((excuse) => excuse.step === step);
     const changed = EXAMPLES.filter((example) => excuses.some((excuse) => isChangedBy(excuse, example)));
-    it(`have the upgrade step "${step}" in the changelog, for ${[...new Set(changed.map(nameOf))].join('; ')}`, () => {
-      expect(upgradeStepsOf(readPage('CHANGELOG.md'))).toContain(step);
+    it(`have the step "${step}" on the upgrade page, for ${[...new Set(changed.map(nameOf))].join('; ')}`, () => {
+      expect(upgradeStepsOf(readPage('docs/upgrading.md'))).toContain(step);
     });
   }
 });
@@ -104,10 +110,15 @@ describe('control: the check', () => {
     });
   }, 120_000);
 
-  it('takes only the headings under "Upgrade steps" of the next release for steps', () => {
-    const changelog =
-      '# Changelog\n## Unreleased\n### Upgrade steps\n#### Step\n### Fixed\n#### Fix\n## 0.1.0\n### Upgrade steps\n#### Old\n';
-    expect(upgradeStepsOf(changelog)).toEqual(['Step']);
+  it('takes only the list items and the rows under "You had" of the first section for steps', () => {
+    const page = [
+      '# Upgrading\n- **Introduction**',
+      '## From 0.4.0\n### Heading\n**Prose**\n1. **Numbered** step\n- **Listed** step\n- An item with **emphasis**',
+      '| You had | Write |\n| --- | --- |\n| `old`   | `new` |',
+      '| Feature | Effect |\n| --- | --- |\n| Other table | None |',
+      '## From an older release\n- **Older** step',
+    ].join('\n\n');
+    expect(upgradeStepsOf(page)).toEqual(['Numbered', 'Listed', '`old`']);
   });
 
   it('fails in a clone that lacks the release', async () => {
