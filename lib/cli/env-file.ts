@@ -33,16 +33,17 @@ export function loadEnvFiles(files: readonly string[], env: NodeJS.ProcessEnv): 
 }
 
 /**
- * Returns a warning if the `DATABASE_URL` from the env files is overridden, or contains an unexpanded variable such as
- * `$HOST`. The warning must not show any part of the URL, because what looks like a variable may be part of the
- * password.
+ * Stops the command if the environment overrides the `DATABASE_URL` from the env files, because the command could then
+ * change another database than was meant. Returns a warning if that URL contains an unexpanded variable such as `$HOST`.
+ * Neither message may show a part of the URL, because what looks like a variable may be part of the password.
  */
-export function urlWarning(inFiles: string | undefined, inUse: string | undefined): string | undefined {
-  if (inFiles === undefined) return undefined;
+export function checkUrlOfFiles(inFiles: string | undefined, inUse: string | undefined): string | undefined {
+  if (!inFiles) return undefined;
   if (inFiles !== inUse)
-    return (
-      'DATABASE_URL is already set in the environment, so the different value from --env-file is ignored. ' +
-      'To use the value from the file, unset the environment variable.'
+    throw new Failure(
+      'usage',
+      'The environment and --env-file have different values for DATABASE_URL, so nothing was done.',
+      "To use the file's value, unset the environment variable. To use any other value, pass it with --url.",
     );
   return /\$[{a-z_]/i.test(inFiles)
     ? 'The DATABASE_URL from --env-file seems to contain a variable that was not replaced. Write the variable as ' +

@@ -30,7 +30,7 @@ import { rotateKey } from './commands/rotate-key.js';
 import { schedules } from './commands/schedules.js';
 import { batch, fork, signal, steps } from './commands/steps.js';
 import { stopArchiving } from './commands/stop-archiving.js';
-import { loadEnvFiles, urlWarning } from './env-file.js';
+import { checkUrlOfFiles, loadEnvFiles } from './env-file.js';
 import { failureOf } from './failure-of.js';
 import { runOnInstances } from './instances.js';
 import { printFailure, printResult, type Terminal } from './output.js';
@@ -123,8 +123,8 @@ async function runCommand(
 ): Promise<CommandResult> {
   const command = { ...SYNTAX[name], ...COMMANDS[name] };
   const inFiles = loadEnvFiles(flags.texts('envFile'), env);
-  const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
-  if (warning && !flags.has('url')) warn(warning);
+  const warning = !flags.has('url') && checkUrlOfFiles(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
+  if (warning) warn(warning);
   // The members of a group share one signal, so that Ctrl-C also stops a member that connects late.
   let interrupted: AbortSignal | undefined;
   const result = await runOnInstances(command, {

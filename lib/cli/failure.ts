@@ -21,6 +21,10 @@ export const EXIT = {
 
 export type Exit = keyof typeof EXIT;
 
+/** The advice for a `--payload` that did not arrive as JSON. No way of quoting works in every shell, but a file does. */
+export const SHELL_QUOTES =
+  'If your shell removes quotes, as cmd.exe and PowerShell can, save the JSON in a file, and pass --payload-file FILE.';
+
 /**
  * An error that ends a command with an exit code and a message. Secrets in the message are redacted. Only the command
  * line throws this error, so apps never see it.

@@ -7,7 +7,7 @@ import { PROGRAM } from '../store/findings/fixes.js';
 import { PACKAGE_VERSION } from '../support/package-version.js';
 import type { CommandResult } from './command.js';
 import type { Invocation } from './execute.js';
-import { crashOf, EXIT, Failure } from './failure.js';
+import { crashOf, EXIT, Failure, SHELL_QUOTES } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
 import { printFailure, printResult, type Terminal } from './output.js';
 import { type CommandSyntax, isCommandName, SYNTAX } from './syntax.js';
@@ -70,7 +70,7 @@ function readCommandLine(flags: Arguments): Invocation | CommandResult {
   // The shell splits a payload at its spaces, so the argument may be a part of the payload.
   if (surplus !== undefined && flags.has('payload'))
     throwUsageError(
-      'There are too many arguments. Put the payload in quotes, so that the shell does not split it.',
+      `There are too many arguments. Put the payload in quotes, so that the shell does not split it. ${SHELL_QUOTES}`,
     );
   if (surplus !== undefined) throwUsageError(`Unexpected argument ${showValue(surplus)}.`);
   const exactWords = flags.exactWords.slice(1);

@@ -168,7 +168,7 @@ export const SYNTAX = {
     usages: [
       ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
     ],
-    flags: ['key', 'id', 'payload', 'tenant', 'pick', 'yes'],
+    flags: ['key', 'id', 'payload', 'payloadFile', 'tenant', 'pick', 'yes'],
     ownFlags: {
       key: {
         value: 'KEY',

@@ -2,14 +2,11 @@
  * The command `enqueue`, which execute.ts registers. The command line has no job definitions, so the live nodes say which
  * names exist, and which lane, priority and version a job gets. The command must never guess those without `--yes`.
  */
-import { createReadStream, existsSync } from 'node:fs';
 import { timeAt } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { readPayload } from '../../admin/operator/signal-action.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
 import { versionOn } from '../../diagnosis/nodes.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
-import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
 import { showValue } from '../../errors/wording.js';
 import { makeDefinition } from '../../jobs/definition/define-job.js';
@@ -21,19 +18,20 @@ import { RESOLVED_OPTIONS } from '../../nest/ports.js';
 import type { ResolvedOptions } from '../../nest/resolve-options.js';
 import type { NodeFacts } from '../../store/operations/reason-store.js';
 import { splitList } from '../../support/input/list-text.js';
-import { accept, type Input, readInput } from '../../support/input/reader.js';
+import { accept, type Input } from '../../support/input/reader.js';
 import type { Command, CommandContext } from '../command.js';
 import { loadEnqueueOptions } from '../config-file.js';
 import { Failure } from '../failure.js';
 import { failureOf } from '../failure-of.js';
 import { type Arguments, type FlagName, formatFlag } from '../flags.js';
 import { refusePadded } from '../padded-values.js';
+import { readPayloadText } from '../payload.js';
 import { SYNTAX } from '../syntax.js';
 import { notFoundMessage } from '../text.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
-import { decodeFile } from '../../support/input/decode-file.js';
 
 const ADD_YES = 'To enqueue the job anyway, add --yes.';
+const RAISE_LIMIT = 'If your app allows more, export its option "limits" from your --config file.';
 
 export const enqueue: Command = {
   needsOneMember: 'The job belongs on the member that pick() returns for its key in your app.',
@@ -55,7 +53,8 @@ export const enqueue: Command = {
     const configured = await loadEnqueueOptions(flags.text('config'), session.instance);
     const reader = await session.readingApp({ ...ACTION_APP_OPTIONS, module: configured });
     const resolved = reader.get<ResolvedOptions>(RESOLVED_OPTIONS);
-    const payload = await payloadOf(call, resolved.engine.limits.payloadBytes);
+    const text = await readPayloadText(call, resolved.engine.limits.payloadBytes, RAISE_LIMIT);
+    const payload: unknown = text === undefined ? undefined : JSON.parse(text);
     const nodes = await reader.get(Operator).liveNodes();
     const isUnknown = !flags.has('yes') && !nodes.some(({ handlers }) => handlers.includes(name));
     if (
@@ -172,37 +171,4 @@ function explainHeldKey(error: unknown): never {
 function readRunAt(input: Input): Date {
   const allowed = 'a time such as 2026-11-30T14:00 (UTC). For a duration, use --delay.';
   return /^\d{4}-/.test(String(input.value)) ? timeAt(0, allowed)(input) : input.refuse(allowed);
-}
-
-async function payloadOf({ flags, throwUsageError }: CommandContext, maxBytes: number): Promise<unknown> {
-  const file = flags.text('payloadFile');
-  if (file && flags.has('payload')) throwUsageError('--payload cannot be combined with --payload-file.');
-  // The error of the file system would quote the payload as a path.
-  if (file && /^\s*[{[]/.test(file) && !existsSync(file))
-    throwUsageError('--payload-file must be the path of a file, but it looks like JSON. Use --payload.');
-  const text = file ? await readText(file, maxBytes) : flags.text('payload');
-  return readInput(text, 'payload', (...fault) => ratchetError('INVALID_ACTION', ...fault), readPayload);
-}
-
-async function readText(file: string, maxBytes: number): Promise<string> {
-  const chunks: Buffer[] = [];
-  // UTF-16 needs at most twice the bytes of UTF-8, and a byte order mark.
-  let bytesLeft = 2 * maxBytes + 2;
-  try {
-    for await (const chunk of (file === '-'
-      ? process.stdin
-      : createReadStream(file)) as AsyncIterable<Buffer>) {
-      if ((bytesLeft -= chunk.length) < 0) break;
-      chunks.push(chunk);
-    }
-    // Without `fatal`, the letters of a file in another encoding would be replaced silently.
-    const text = bytesLeft < 0 ? undefined : decodeFile(Buffer.concat(chunks), { fatal: true });
-    if (text !== undefined && Buffer.byteLength(text) <= maxBytes) return text;
-  } catch (error) {
-    const { code, message } = describeError(error);
-    const fix = code === 'ERR_ENCODING_INVALID_ENCODED_DATA' ? '. Save the file as UTF-8.' : '';
-    throw new Failure('usage', `--payload-file cannot be read: ${message}${fix}`);
-  }
-  const fix = 'If your app allows more, export its option "limits" from your --config file.';
-  throw new Failure('usage', `--payload-file is larger than the limit of ${maxBytes} bytes. ${fix}`);
 }

@@ -5,9 +5,11 @@
 import { type ActionOutcome, readAction } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { countsText } from '../../admin/operator/step-words.js';
+import { DEFAULTS } from '../../settings/defaults.js';
 import type { Command } from '../command.js';
 import { lookupOf } from '../lookups.js';
 import { refusePadded } from '../padded-values.js';
+import { readPayloadText } from '../payload.js';
 import { timelineLines } from '../step-text.js';
 import { facts } from '../text.js';
 import { act, ACTION_APP_OPTIONS } from './actions.js';
@@ -66,7 +68,12 @@ export const signal: Command = {
       flags,
       session,
     } = call;
-    const [key, id, payload] = [flags.text('key'), flags.text('id'), flags.text('payload')];
+    const [key, id] = [flags.text('key'), flags.text('id')];
+    const payload = await readPayloadText(
+      call,
+      DEFAULTS.limits.payloadBytes,
+      'Send this signal from your app.',
+    );
     const action = readAction({
       kind: 'signal',
       signal: name,

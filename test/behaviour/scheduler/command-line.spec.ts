@@ -18,6 +18,7 @@ import { connectionOf, HandlerApps, type Options } from '../../support/handler-a
 import { cli } from '../../support/terminal.js';
 import { TEST_STORE } from '../../support/test-store.js';
 import { testKey } from '../../support/encryption-key.js';
+import { Answered, bootFlow, hasLeft } from '../steps/support.js';
 
 const Report = defineJob<unknown>('report', { lane: 'reports', priority: 'high', version: 3 });
 const storage = new AsyncLocalStorage<unknown>();
@@ -219,6 +220,7 @@ describe('the command enqueue', () => {
       expect(await resultOf(`${line} ${file(bytes)}`)).toEqual({ payload: { to: 'é' } });
     await fails(`${line} ${file('{\r\n  "a": 1,\r\n  "b": oops\r\n}')}`, 2, 'valid JSON');
     await fails('enqueue report --payload {a:1}', 2, 'valid JSON');
+    await fails('enqueue report --payload {a:1}', 2, 'pass --payload-file');
     await fails('enqueue report --payload 1234567890123456789', 2, 'as a string');
     await fails(`${line} ${file('')}`, 2, 'valid JSON');
     await fails(`${line} ${file(Buffer.from('"é"', 'latin1'))}`, 2, 'utf-8');
@@ -296,6 +298,22 @@ describe('the command enqueue', () => {
     await boot();
     await fails('enqueue report --tenant 7', 4, 'No live node has tenants');
     await fails('enqueue report --tenant 7 --tenant-field org', 4, 'no context.tenant');
+  });
+});
+
+describe('the command signal', () => {
+  if (TEST_STORE === 'memory') return;
+
+  it('sends the payload of a file as Windows PowerShell writes it', async () => {
+    const { scheduler, start } = await bootFlow(apps, (ctx) =>
+      ctx.waitForSignal('answer', Answered.for('7')),
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await done(
+      `signal answered --key 7 --payload-file ${file(Buffer.from('\ufeff{"by":"Zoë"}\r\n', 'utf16le'))}`,
+    );
+    expect(await job.result()).toEqual({ by: 'Zoë' });
   });
 });
 

@@ -215,6 +215,7 @@ describe('the command line and steps', () => {
       ['signal', 2, 'Specify the name of the signal'],
       ['signal @batch', 2, 'cannot start with "@"'],
       ['signal answered --payload {by', 2, 'must be valid JSON'],
+      ['signal answered --payload-file absent.json', 2, '--payload-file cannot be read'],
       ['signal answered --id a --id b', 2, '--id can be passed only once'],
       ['signal answered --key', 2, '--key needs a value'],
       ['jobs --batch 7', 2, 'the id of a batch'],

@@ -96,10 +96,24 @@ describe('--env-file', () => {
     expect((await load(['A=1\nB=1', 'B=2'])).env).toEqual({ A: '1', B: '2' });
   });
 
-  it('prefers the URL of the environment, and warns without showing a URL', async () => {
-    const { env, err } = await load([`DATABASE_URL=${URL}`], { DATABASE_URL: 'postgres://other/shop' });
-    expect(env['DATABASE_URL']).toBe('postgres://other/shop');
-    expect(err).toMatch(/^Warning: DATABASE_URL is already set in the environment[^@]*$/);
+  it('stops without showing a URL if the environment has another URL, unless --url chooses', async () => {
+    writeFileSync('.env', `DATABASE_URL=${URL}`);
+    const env = { DATABASE_URL: 'postgres://me@other/shop' };
+    expect(await cli(undefined, 'migrate --env-file .env', { env })).toMatchObject({
+      code: 2,
+      err: expect.stringMatching(/^[^@]*different values for DATABASE_URL[^@]*--url[^@]*$/),
+    });
+    expect(await cli(undefined, `sql --env-file .env --url ${URL}`, { env })).toMatchObject({
+      code: 0,
+      err: '',
+    });
+  });
+
+  it.each([URL, ''])('takes the URL of the environment if the file has the value "%s"', async (inFile) => {
+    expect(await load([`DATABASE_URL=${inFile}`], { DATABASE_URL: URL })).toEqual({
+      env: { DATABASE_URL: URL },
+      err: '',
+    });
   });
 
   it.each(['$DB', '${DB}', '${DB:-shop}'])(
@@ -109,7 +123,8 @@ describe('--env-file', () => {
       const { err } = await load([content]);
       expect(err).toMatch(/^Warning: The DATABASE_URL from --env-file .*not replaced/);
       expect(err).not.toContain(name);
-      expect((await load([content], { DATABASE_URL: URL })).err).not.toContain('not replaced');
+      const overridden = await cli(undefined, 'sql --env-file 0.env', { env: { DATABASE_URL: URL } });
+      expect(overridden.err).not.toContain('not replaced');
       expect((await load(['A=1'], { DATABASE_URL: `postgres://db/${name}` })).err).toBe('');
     },
   );

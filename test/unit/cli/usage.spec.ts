@@ -28,6 +28,10 @@ describe('the command line without a database', () => {
     ['jobs --limit 0', '--limit must be an integer from 1 to 1000, but it is the number 0'],
     ['jobs failed', 'Unexpected argument "failed"'],
     ['enqueue mail --payload {"token": "secret"}', 'There are too many arguments. Put the payload in quotes'],
+    // Windows PowerShell removes the inner quotes. cmd.exe also keeps the single quotes, and splits at spaces.
+    ['signal paid --payload {by:Ann}', 'save the JSON in a file, and pass --payload-file'],
+    ["signal paid --payload '{by:Ann}'", 'save the JSON in a file, and pass --payload-file'],
+    ["enqueue mail --payload '{by: Ann}'", 'save the JSON in a file, and pass --payload-file'],
     ['status', 'Set DATABASE_URL'],
     ['status --url=', '--url needs a value'],
     ['status postgres://app:hunter2@127.0.0.1/shop', 'Pass it with --url'],
