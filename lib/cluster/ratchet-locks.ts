@@ -22,6 +22,15 @@ export interface LocksRegistry {
  * Each method rejects with `INVALID_LOCK_ARGUMENT` if an argument is invalid, or with `StoreError` if the database
  * is unreachable.
  *
+ * - Measure `ttl` from the start of the call, because a slow `acquire` can return a lock that has already expired.
+ * - A failover can lose a held lock, but the next lock still gets a higher `fencingToken`. The tokens can have gaps.
+ *   Dropping Ratchet's schema or restoring an old backup can lower them.
+ * - Locks work from `onModuleInit` to `beforeApplicationShutdown`, also with `worker: false`, and behind a pooler in
+ *   transaction mode.
+ * - `RatchetTestingModule` has no database, so use `overrideProvider(RatchetLocks).useValue({})` there.
+ * - To list the locks on PostgreSQL, run `select name, expires_at from ratchet.lease where name like 'lock:%'`. A key is
+ *   shown as a hash if it is not printable ASCII, begins with `#`, or has more than 500 characters.
+ *
  * @example
  * ```ts
  * @Module({

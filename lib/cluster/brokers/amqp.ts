@@ -19,7 +19,11 @@ import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from 
 export type { BrokerOptions, BrokerSource };
 
 /**
- * Carries wakeups and signals between nodes over AMQP 0-9-1, for example through RabbitMQ.
+ * Carries wakeups and other notices between nodes over AMQP 0-9-1, for example through RabbitMQ. It declares one fanout
+ * exchange, and an exclusive queue for each node. To use certificates, pass `{ url, socketOptions }`.
+ *
+ * If you pass your own connection, set `noDelay: true` on it. Do not pass the connection of your consumers, because
+ * RabbitMQ blocks every connection that publishes while it is low on memory or disk space.
  *
  * @example
  * ```ts

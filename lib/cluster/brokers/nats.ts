@@ -18,7 +18,11 @@ import { brokerName, type BrokerSource, type ClientOptions, SourceReader, splitS
 export type { BrokerOptions, BrokerSource };
 
 /**
- * Carries wakeups and signals between nodes over NATS.
+ * Carries wakeups and other notices between nodes over NATS, without JetStream.
+ *
+ * - Of several URLs, only the first can give `user:password@` or `token@`.
+ * - With the NATS option `tls.handshakeFirst`, the socket to a server that has stopped responding can stay open after the
+ *   shutdown. A script must then call `process.exit()` to end.
  *
  * @example
  * ```ts
@@ -29,7 +33,7 @@ export class NatsCoordinator extends BrokerCoordinator {
   /**
    * @param source - One or more comma-separated URLs, or the connection options or an existing connection of
    * `@nats-io/transport-node` or `nats`. Ratchet shares an existing connection with your app, and never closes it.
-   * Create such a connection with `maxReconnectAttempts: -1`, so that it always reconnects.
+   * Create such a connection without `noEcho`, and with `maxReconnectAttempts: -1`, so that it always reconnects.
    * @throws `INVALID_OPTION` if `source` or an option is invalid.
    * @throws `BROKER_PACKAGE_MISSING` if a NATS package is needed but not installed.
    */

@@ -2,6 +2,9 @@
  * The entry point `nestjs-ratchet/redis`. It sends wakeups over Redis Pub/Sub, through the package `ioredis` or
  * `redis`. It never writes a key.
  *
+ * Every connection uses version 2 of the Redis protocol, which is enough for Pub/Sub. Version 6 of both packages would
+ * choose version 3, in which a client does not recognize the messages of some compatible servers, such as Infinispan.
+ *
  * @module nestjs-ratchet/redis
  */
 import type * as IoRedis from 'ioredis';
@@ -14,7 +17,10 @@ import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from 
 export type { BrokerOptions, BrokerSource };
 
 /**
- * Carries wakeups and signals between nodes over Redis Pub/Sub.
+ * Carries wakeups and other notices between nodes over Redis Pub/Sub. It opens two connections, or one with `worker: false`.
+ *
+ * - A database number or a `keyPrefix` does not separate the messages of two apps, so set the option `channel`.
+ * - For Sentinel, use `ioredis`. For Redis Cluster, pass the URL of the cluster or of any of its nodes.
  *
  * @example
  * ```ts
@@ -119,6 +125,8 @@ function fromIoRedis(template: IoRedis.Redis): Broker {
       // Pub/Sub channels are shared by all Redis databases, so use database 0. Any other database would need a SELECT
       // command, and ioredis leaves a failed SELECT unhandled.
       db: 0,
+      protocol: 2,
+      replyMapping: 'legacy',
     });
     client.on('error', link.lose).on('end', link.lose);
     link.onClose(() => client.disconnect());
@@ -161,6 +169,10 @@ function fromNodeRedis(template: NodeRedis): Broker {
       clientSideCache: undefined,
       // In the legacy mode of version 4, commands take callbacks and `subscribe` does not accept a listener.
       legacyMode: false,
+      RESP: 2,
+      // These features need version 3 of the protocol.
+      emitInvalidate: undefined,
+      maintNotifications: 'disabled',
     });
     client.on('error', link.lose);
     link.onClose(() => (client.destroy ? client.destroy() : client.disconnect()));

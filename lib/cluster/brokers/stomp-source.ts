@@ -15,7 +15,12 @@ import { type ClientOptions, SourceReader, splitServers } from './source.js';
 export interface StompConnectionOptions {
   /**
    * A URL such as `stomp://user:password@broker:61613/virtualHost`, or `stomp+ssl://…` for TLS. For a broker with a
-   * standby, separate the URLs with commas, or write `failover:(url,url)`.
+   * standby, separate the URLs with commas, or write `failover:(url,url)`, whose parameters are ignored.
+   *
+   * - The schemes `stomp+tls`, `stomps`, `stomp+nio` and `stomp+nio+ssl` work too. A single URL takes no parameters.
+   * - Ratchet tries several servers in order, each for an equal share of the option `timeout`. A missing user, password
+   *   or virtual host comes from the first URL. If one URL asks for TLS, all use it.
+   * - Do not list independent brokers, because nodes on different brokers do not wake each other.
    */
   readonly url?: string | URL | undefined;
   /** The host name or IP address of the broker. It cannot be combined with `url`. */
@@ -23,6 +28,7 @@ export interface StompConnectionOptions {
   /** @defaultValue `61613`, or `61614` with TLS */
   readonly port?: number | string | undefined;
   readonly username?: string | undefined;
+  /** If ActiveMQ rejects a password with a backslash, write each backslash twice, because ActiveMQ reads it as an escape. */
   readonly password?: string | undefined;
   /**
    * The virtual host, which is sent as the header `host`.
@@ -32,7 +38,7 @@ export interface StompConnectionOptions {
   readonly virtualHost?: string | undefined;
   /**
    * Turns on TLS. Pass `true`, or options of Node's `tls.connect` such as `ca`, `cert` and `key`. The strings `'true'`
-   * and `'false'` work too.
+   * and `'false'` work too. The certificate and the host name are verified, unless `rejectUnauthorized` is false.
    *
    * @defaultValue `true` if the scheme of the URL asks for TLS
    */

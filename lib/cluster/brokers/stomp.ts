@@ -15,7 +15,8 @@ import { readServers, type StompConnectionOptions, type StompServer } from './st
 export type { BrokerOptions, StompConnectionOptions };
 
 /**
- * Carries wakeups and signals between nodes over a JMS topic of a broker that speaks STOMP, such as ActiveMQ.
+ * Carries wakeups and other notices between nodes over a JMS topic of a broker that speaks STOMP 1.1 or 1.2. It is tested
+ * with ActiveMQ Classic 5.17, but not with Artemis. {@link StompConnectionOptions} explains URLs, standbys and TLS.
  *
  * @example
  * ```ts

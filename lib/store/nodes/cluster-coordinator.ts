@@ -90,7 +90,9 @@ export interface CoordinatorHealth {
  * loses it. No method may throw, and correctness must never depend on a message.
  *
  * To write your own coordinator, extend {@link BroadcastCoordinator}, and test it with `describeCoordinatorContract`
- * from `nestjs-ratchet/testing`.
+ * from `nestjs-ratchet/testing`. If you extend this class directly, implement `announceAvailability` and
+ * `registerAvailabilityListener`, and pass on the `ticket` and `hasLimits` of each wakeup. Otherwise every node queries
+ * the database after every wakeup.
  */
 export abstract class ClusterCoordinator {
   /**

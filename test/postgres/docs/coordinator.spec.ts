@@ -1,4 +1,4 @@
-/** Runs the example of docs/writing-a-coordinator.md, which uses only public exports, through the contract. */
+/** Runs the example of docs/coordinators.md, which uses only public exports, through the contract. */
 // @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { pathToFileURL } from 'node:url';
 import type { BrokerCoordinator, BrokerOptions } from 'nestjs-ratchet';
@@ -14,7 +14,7 @@ new Parties();
 describeCoordinatorContract(
   "the manual's NotifyCoordinator",
   async () => {
-    const files = writeSnippets(snippetsOf('docs/writing-a-coordinator.md', 'ts'), 'coordinator');
+    const files = writeSnippets(snippetsOf('docs/coordinators.md', 'ts'), 'coordinator');
     const path = files.find(({ fileName }) => fileName === 'notify-coordinator.ts')?.path ?? 'missing';
     const { NotifyCoordinator } = (await import(pathToFileURL(path).href)) as {
       NotifyCoordinator: new (url: string, options: BrokerOptions) => BrokerCoordinator;
