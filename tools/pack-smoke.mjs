@@ -22,7 +22,12 @@ const checks = new Checks();
 /** The entries that are for users of optional peers. */
 const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validator'] };
 /** These pages are about the source and its tests, so the package leaves them out too. */
-const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
+const FOR_CONTRIBUTORS = [
+  'docs/architecture.md',
+  'docs/chaos.md',
+  'docs/mongodb-schema.md',
+  'docs/simulation.md',
+];
 /** Node needs about a millisecond for each module. */
 const MAX_LOADED_FILES = 20;
 /** The engine has about 3 MB of code, which the help must not load. */

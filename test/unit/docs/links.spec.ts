@@ -35,7 +35,12 @@ function filesIn(folder: string): string[] {
     .map((name) => join(folder, name));
 }
 
-const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
+const FOR_CONTRIBUTORS = [
+  'docs/architecture.md',
+  'docs/chaos.md',
+  'docs/mongodb-schema.md',
+  'docs/simulation.md',
+];
 
 const all = [
   ...pages(),
