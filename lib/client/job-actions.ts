@@ -43,7 +43,8 @@ export abstract class JobActions {
   /**
    * Cancels one job, or all jobs that match a filter. A job that is not running ends immediately. For a running job,
    * `ctx.signal` is aborted with the reason `canceled`, and the handler's result is discarded.
-   * If the job has steps with compensations, its undo runs before the job ends.
+   * If the job has steps with compensations, its undo runs before the job ends. The job keeps its business key meanwhile,
+   * and a second cancel returns false.
    *
    * For an id, or a filter with `id` or `businessKey`, the option `transaction` makes the cancel part of your transaction.
    *
@@ -148,7 +149,18 @@ export abstract class JobActions {
    * retries back. If a batch of `ctx.all` made a job fail, the failed jobs of that batch are redriven first.
    *
    * With a filter, a job stays in the dead letter if a live job holds its business key. Such a job counts as `matched`,
-   * but not as `changed`.
+   * but not as `changed`. So of two failed jobs with one business key, only one is redriven.
+   *
+   * - A job's failure and crash counts are reset, and its execution count continues.
+   * - One call redrives each job only once, even if the job fails again meanwhile.
+   * - Debounced jobs of one key that are redriven together run in their order, and before any job that is committed later.
+   * - A batch is left alone if it has `onFailure: 'continue'`, or if the handler has caught its error and gone on to
+   *   another step. The batch is still repaired if the job then fails with that error, or has that error as the `cause`.
+   * - A parallel batch that was still open when its parent failed is enqueued again as a whole.
+   * - A canceled child of `ctx.call` is replaced with a new child.
+   * - A filter never skips a child from `ctx.enqueue` because of its parent. Nor does it skip a child whose own undo has
+   *   failed, but that child only finishes its undo.
+   * - A tenant's call, and a filter with `tenant`, never redrive another tenant's children.
    *
    * @throws `JOB_NOT_FOUND` if no job has this id.
    * @throws `JOB_NOT_FAILED` if the job is not in the dead letter.
@@ -178,6 +190,16 @@ export abstract class JobActions {
    * Permanently deletes ended jobs with their payloads, results, executions, steps, logs and failure jobs. A live job is
    * never deleted, so cancel it first. An ended job is kept while it is still needed: by its failure handler, by a batch
    * that has not ended, or by a parent that may read its result from `ctx.all`.
+   *
+   * - A preview counts the jobs that are still needed in `matched`.
+   * - Statistics, batches and the occurrences of a schedule still count a discarded job. If a redrive reopens a batch, a
+   *   discarded failed job counts as canceled.
+   * - A key of a limit stays as long as it has a hold, its own numbers or a circuit breaker's record.
+   * - `result()` and `watch()` fail with `JOB_NOT_FOUND`, unless they were already waiting in this process.
+   * - What a canceled handler logs or returns after the discard is not kept.
+   * - If a redrive and a discard of the same job overlap, only one of them succeeds.
+   * - A discard by tag also erases the leftover errors, logs and steps of all deleted jobs. So its time grows with the
+   *   size of that data, however few jobs match.
    *
    * @returns For an id: true if the job was deleted, or false if it is live, is still needed or does not exist. For a
    * filter: the same counts as {@link JobActions.cancel}, with the jobs that are still needed in `leftOut`.

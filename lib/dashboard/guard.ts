@@ -87,6 +87,9 @@ export interface DashboardGuardContext<Request = DashboardRequest> {
   /**
    * True if the guard is asked whether the user may see payloads, results, errors, logs and other values of your app.
    * `access` is then `read`. If the guard refuses, the request succeeds with those values hidden.
+   *
+   * The error or query that a finding quotes, and the message of a database error, can come from any job. A user sees
+   * such a text only if the guard allows `reveal` for all jobs, and also without a `job`.
    */
   readonly reveal?: boolean | undefined;
   /**
@@ -94,7 +97,13 @@ export interface DashboardGuardContext<Request = DashboardRequest> {
    * node, a bucket or a signal.
    *
    * The guard is first called with a blank job. If the guard reads none of its fields, the answer applies to all jobs.
-   * Otherwise Ratchet ignores that answer, and calls the guard for the real jobs.
+   * Otherwise Ratchet ignores that answer, and calls the guard for the real jobs. So check the login and the role first,
+   * and read `job` only when you need it.
+   *
+   * - If the guard reads `job`, a filter can match at most 10 000 jobs, unless the filter has names and the guard reads
+   *   only `job.name`.
+   * - A failure job (`<name>#failed`) also needs the permission for the failed job, because it has a copy of that job's
+   *   payload and error.
    */
   readonly job?: DashboardJob | undefined;
   /**
@@ -109,6 +118,9 @@ export interface DashboardGuardContext<Request = DashboardRequest> {
 /**
  * The result of a dashboard guard. A user name allows the request, and is logged with the user's actions.
  * `{ challenge: 'basic' }` makes the browser ask for a user name and a password. Any other value rejects the request.
+ *
+ * To reject a request with the status 403, return `false` or nothing, or throw Nest's 401 or 403 exception. Ratchet also
+ * logs an error if the guard returns `true`, `"undefined"` or `"null"`, or throws any other error.
  */
 export type DashboardVerdict = string | { readonly challenge: 'basic' } | false | null | undefined;
 

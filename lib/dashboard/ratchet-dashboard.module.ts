@@ -48,6 +48,10 @@ import {
 export interface RatchetDashboardOptions<Request = DashboardRequest> {
   /**
    * The dashboard's path, after the app's global prefix. The dashboard handles every URL under this path.
+   *
+   * The path gets no API version, and a proxy may rewrite it. A request must spell the path and the prefix exactly.
+   * For `/jobs`, the spellings `/Jobs` and `/%6Aobs` get a 404, because they might bypass a rule in your proxy.
+   *
    * @defaultValue `'/ratchet'`
    */
   readonly path?: string | undefined;

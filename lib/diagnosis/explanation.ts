@@ -26,6 +26,7 @@ interface Delay {
 interface AtStep extends Pick<Delay, 'obstacle'> {
   /**
    * The name of the step at which the job is waiting. If there are several, this is the one that `sentence` describes.
+   * The reason names a retry first, then a batch, a signal and a time.
    */
   readonly step: string;
   /** When the job started to wait at `step`, if the store knows the time. */
@@ -185,7 +186,7 @@ export interface ReasonData extends ObstacleData {
   handlers_hung: { name: string; nodes: readonly string[] };
   /**
    * All slots are in use. `hung` is the number of slots held by handlers that still run after a cancel or timeout.
-   * `ahead` is the number of jobs before this job, capped at 1000.
+   * `ahead` is the number of due jobs before this job in its lane. It is capped at 1000, and leaves out jobs with limits.
    */
   slots_full: { lane: string; nodes: readonly string[]; hung: number; ahead?: number | undefined };
   isolated: { crashes: number };

@@ -37,7 +37,7 @@ export interface JobFilter {
   readonly status?: OneOrMore<JobStatus> | undefined;
   /**
    * Matches the `pending`, `waiting` and `paused` jobs that have never run. A job that waits for a retry, or whose
-   * handler is suspended, has started.
+   * handler is suspended, has started. A job that a node has claimed ahead is already `running`, and does not match.
    */
   readonly started?: false | undefined;
   /** Matches the workflows that are held, because their handler does not fit their recorded steps. */
@@ -60,7 +60,7 @@ export interface JobFilter {
   /** Matches jobs that have this tag. If you pass a list, a job must have all of the tags. */
   readonly tag?: OneOrMore<string>;
   readonly businessKey?: OneOrMore<string>;
-  /** Matches the jobs that the job with this id enqueued with `ctx.enqueue`. */
+  /** Matches the children of the job with this id, and the job of its failure handler. */
   readonly parentId?: string;
   /** Matches the failed jobs in an error group. `RatchetStatistics.deadLetter()` lists the groups. */
   readonly errorGroup?: OneOrMore<string> | undefined;
@@ -85,7 +85,12 @@ export interface JobFilter {
 export interface FindOptions {
   /** The page size, from 1 to 1000. A page has fewer jobs if the jobs are large. @defaultValue `50` */
   readonly limit?: number | undefined;
-  /** The `cursor` that the previous page returned. Omit it for the first page. */
+  /**
+   * The `cursor` that the previous page returned. Omit it for the first page, and pass the same filter for every page.
+   *
+   * A cursor does not expire. It is a position and not a snapshot, so later pages leave out the jobs that have stopped
+   * matching, and usually those that were enqueued after the first call.
+   */
   readonly cursor?: string | undefined;
 }
 
@@ -104,6 +109,12 @@ export interface CancelOptions {
   /**
    * Makes the cancel part of this transaction, so that both are committed or rolled back together. The job does not
    * start while the transaction is open, and a running handler is aborted only after the commit.
+   *
+   * - The later jobs of the job's ordered key also wait for the commit. So does the outcome of a running handler.
+   * - The business key is free for an enqueue in the same transaction, unless the job has steps to undo.
+   * - If another transaction has locked the job, the call waits. On MongoDB, the call gets a write conflict, which
+   *   `withTransaction` retries.
+   * - On MongoDB, the locked job briefly delays the other jobs of its node.
    *
    * @defaultValue the transaction that an enqueue would join
    */
@@ -147,6 +158,14 @@ export interface WorkflowCounts {
   /**
    * For `redrive`: how many of the jobs in `leftOut` are debounced jobs with an outdated payload, because a later job of
    * their key is live or has succeeded.
+   *
+   * - A job that was committed after the failure is a later job, even if its call came first. On PostgreSQL, this holds
+   *   if the key had no other live job at that failure. A job that gets its key only at its first claim is later only if
+   *   its call was.
+   * - A success counts even after retention or `history: 'drop'` has deleted the job.
+   * - The success of a job that overtook the failed job does not count if a newer call was merged into the failed job.
+   *   That success may also not count if the job overtook before the failed job's first run.
+   * - A job that has yet to undo its steps is always redriven, so that its compensations run.
    */
   readonly superseded?: number;
   /**
@@ -196,7 +215,7 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   readonly failAgain?: number;
   /**
    * The number of `waiting` jobs that did not match only because `status` has `pending` but not `waiting`. Absent if
-   * there are none, and for a cancel in a transaction.
+   * there are none. For a cancel in a transaction, it is also absent if no second connection is free within 2 seconds.
    */
   readonly waitingLeftOut?: number;
   /** True if `signal` stopped the action before it had processed all jobs. */

@@ -19,7 +19,17 @@ export interface ArchivedJob extends Omit<JobInfo, 'unreadable' | 'waitingFor'> 
 /**
  * Stores a page of up to 500 expired jobs. Retention deletes the jobs only after the returned promise has resolved, or
  * the returned Observable has completed. A job can arrive more than once, so write by its id. `signal` aborts when the
- * call times out or the node stops.
+ * call times out, the node stops, or another node takes over. A call that ignores `signal` can overlap the next call.
+ *
+ * - The function runs when a node starts, and then every hour. No job expires in less than an hour, so call the function
+ *   yourself to test it.
+ * - A page also ends at about 8 MB. An interrupted page arrives again, and so does a job that is redriven afterwards.
+ * - The function may also return an array of promises. A returned `fetch` response with an error status counts as a
+ *   failure, and so does work that has not started, such as a query builder.
+ * - The function can still read a job's logs, steps and stream with `JobScheduler`.
+ * - A job that retention keeps for a parent or batch is archived at the usual time.
+ * - `payload` is undefined if retention had deleted a large payload before you turned archiving on.
+ * - A partition of the history that you have detached is not archived, but retention still drops it.
  */
 export type ArchiveJobs = (jobs: ArchivedJob[], context: { readonly signal: AbortSignal }) => unknown;
 

@@ -70,7 +70,13 @@ export const FINDING_CODES = [
 
 export type FindingCode = (typeof FINDING_CODES)[number];
 
-/** A problem or a notable condition that `diagnose` has found. */
+/**
+ * A problem or a notable condition that `diagnose` has found.
+ *
+ * A diagnosis reads about the next 5 000 jobs in up to 500 lanes, and up to 50 000 schedules, so a count can be
+ * too low. It returns up to 10 findings for each code and severity. What it says about a node is only as recent as that
+ * node's last heartbeat.
+ */
 export interface Finding {
   readonly code: FindingCode;
   /**

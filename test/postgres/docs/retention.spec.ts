@@ -4,7 +4,7 @@ import { migrationSql } from '../../../lib/stores/postgres/migrations/migration-
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { readPage, snippetsOf } from '../../unit/docs/markdown.js';
 
-const PAGE = 'docs/jobs/retention.md';
+const PAGE = 'docs/jobs/managing.md';
 const snippets = snippetsOf(PAGE, 'sql');
 
 describe(PAGE, () => {
