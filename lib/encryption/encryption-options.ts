@@ -16,17 +16,35 @@ import { hasMethods } from '../support/input/shapes.js';
  * The module option `encryption`. Set either `keys`, or `wrap` and `unwrap`. Your key or KMS never encrypts jobs. It
  * only wraps (encrypts) the data keys, which Ratchet generates and stores in the database. You can also pass an
  * instance of a class that has the methods `wrap` and `unwrap`.
+ *
+ * - An encrypted value takes a third more space, plus about 85 bytes. The size limits apply to the plain value, except that a
+ *   job may keep more log lines than `limits.logBytes` allows.
+ * - Workflow signals are always encrypted. So are the payload and metadata of a job that is enqueued by name in a process
+ *   without its handler, even if its definition has `encrypted: false`.
+ * - A payload from SQL that is a string starting with `ratchet.enc` can be mistaken for an encrypted value. Use an object.
+ * - Ratchet does not notice a value that was replaced by plain text, or by the same kind of value from another job.
+ * - If a job's payload or metadata was changed in the database, its failure handler cannot run either. An ended job whose
+ *   result or error was changed keeps its status, but `result()` rejects.
+ * - In lists, the first line of an encrypted error is cut at 270 bytes.
+ * - A store that you wrap or replace sees the encrypted values.
  */
 export interface EncryptionOptions {
   /**
    * Your keys by name. A key has 32 random bytes, given as a Buffer, base64 or hex. The boot fails if a key is
    * `undefined`, so you can pass an environment variable directly. It also fails if the current key is clearly not random.
    * The names are stored in the database.
+   *
+   * A name has 1 to 40 characters. Never reuse a name for another key.
    */
   keys?: Readonly<Record<string, Uint8Array | string | undefined>> | undefined;
   /** The name of the key that wraps new data keys. It may be left out if there is only one key. */
   current?: string | undefined;
-  /** Encrypts a data key of 32 bytes with your KMS. */
+  /**
+   * Encrypts a data key of 32 bytes with your KMS.
+   *
+   * Ratchet checks that `unwrap` reverses the result before it stores a key. Each call of either function may take 10 s, and
+   * an enqueue that needs the key waits that long. The boot waits at most 5 s. A failed call is retried in the background.
+   */
   wrap?: ((dataKey: Buffer) => Uint8Array | string | PromiseLike<Uint8Array | string>) | undefined;
   /**
    * Decrypts what `wrap` returned, and returns the 32 bytes. The argument is a Buffer if `wrap` returned bytes, and a
@@ -36,6 +54,11 @@ export interface EncryptionOptions {
   /**
    * With `false`, the process can read encrypted values, but stores new values plain. Use this in the first deploy,
    * which can then still be rolled back. The strings `'true'` and `'false'` work too.
+   *
+   * That first deploy matters for processes with `worker: false`, which the database does not know. While such a process runs
+   * without the option `encryption`, its enqueues stay plain and its `result()` rejects. Its next boot without the option
+   * fails. With `migrations: 'off'`, it rejects its writes instead, once it has checked at its first write. Writes in a
+   * transaction do not wait for that check, and are stored plain until it has ended.
    *
    * @defaultValue `true`
    */

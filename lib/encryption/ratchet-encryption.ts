@@ -17,6 +17,8 @@ export interface RotateKeyOptions {
    * Continues even if some data keys cannot be unwrapped, and leaves those keys unchanged. Use this only after a key has
    * been lost, so that new jobs work again.
    *
+   * Processes that have the new key then become ready within 15 seconds, without a restart.
+   *
    * @defaultValue `false`
    */
   skipUnreadable?: boolean | undefined;
@@ -50,7 +52,18 @@ export class RatchetEncryption {
     this.#parts = parts;
   }
 
-  /** Returns the state of this process, or undefined if it lacks the module option `encryption`. */
+  /**
+   * Returns the state of this process, or undefined if it lacks the module option `encryption`.
+   *
+   * While a key is missing, jobs with `encrypted: false` work as usual. For all other jobs, these rules apply:
+   *
+   * - A job that this process claims is delayed by 5 to 60 s each time. Other nodes can run the job.
+   * - Changes of schedules that have a payload or a context reject, and a change to a `@Recurring` schedule waits for the key.
+   * - A buffered job stays in the buffer.
+   * - A job that this process started before encryption began can finish. Its result, errors, steps and logs are stored plain.
+   * - `result()` and `watch()` keep waiting for a result that the process cannot decrypt. Reading the items of a batch
+   *   rejects.
+   */
   status(): EncryptionStatus | undefined {
     return this.#parts.settings && this.#parts.keys.status();
   }
@@ -58,6 +71,8 @@ export class RatchetEncryption {
   /**
    * Wraps all data keys with your current key or KMS, and starts a new data key. Afterwards, you can remove your older
    * keys from the option `encryption`. No job is rewritten. Give the current key to every process before you rotate.
+   *
+   * A running process switches to the new data key about 2 s after its next write.
    *
    * @throws An error with the code `KEY_ROTATION_FAILED` if encryption has not started, or a data key cannot be wrapped
    * or unwrapped. Keep the old key then, fix the cause, and call this method again.

@@ -40,6 +40,9 @@ export interface ScheduleOptions {
    *
    * The cron expression is evaluated in this zone, such as `'Europe/Lisbon'`. The default is a module option.
    *
+   * The zone's rules come with Node.js (`process.versions.tz`). A process with old rules may calculate a wrong time, but no
+   * due time runs twice.
+   *
    * @defaultValue `recurring.timeZone` (UTC)
    */
   timeZone?: string | undefined;
@@ -50,6 +53,9 @@ export interface ScheduleOptions {
    * `timeZone`, and a date such as `'2027-03-01'` means the start of that day. An interval is first due at exactly this
    * time, and is counted from it. Without `from`, the schedule starts when it is created.
    *
+   * The date may be in the past, but there are no runs for the time before the schedule existed. `from` and `until` are stored
+   * as instants, so if `update` changes the time zone, pass local dates again to move them too.
+   *
    * @see docs/recurring/times.md#start-and-end
    * @defaultValue none
    */
@@ -59,6 +65,12 @@ export interface ScheduleOptions {
    *
    * Pass the latest due time, in the same forms as `from`. A date such as `'2027-03-31'` includes that whole day. After
    * its last occurrence, the schedule stays stored and is shown as `ended`.
+   *
+   * - An occurrence exactly at this time runs too.
+   * - The date restricts `ctx.scheduledFor`, so a queued, retried or missed occurrence can run later. Jitter never delays a
+   *   job beyond this time.
+   * - If `update` moves or removes the date, an ended schedule continues with its next occurrence from now. Queued occurrences
+   *   outside the new dates are skipped, but jobs that exist still run.
    *
    * @see docs/recurring/times.md#start-and-end
    * @defaultValue never
@@ -90,6 +102,13 @@ export interface ScheduleOptions {
    *
    * With `overlap: 'skip'`, the module's retries end before the next occurrence. See docs/recurring/README.md#retries.
    *
+   * Ratchet assumes that a retry takes as long as the failed execution. If the retry would not end at least a second before
+   * the next occurrence, the job fails permanently. A late or slow retry can still make a run skip, with a warning.
+   * Compensations, and steps with their own `maxRetries`, use all their retries.
+   *
+   * A schedule from `create` keeps the value that it has stored, which `get` shows. To remove that value, create the schedule
+   * again with `ifExists: 'replace'`.
+   *
    * @defaultValue the `maxRetries` in the job's definition, or else that of the module
    */
   maxRetries?: number | undefined;
@@ -117,6 +136,11 @@ export interface ScheduleOptions {
    * A run is missed if no node could start it in time. `'once'` runs one job for all missed runs, `'skip'` drops them,
    * and `{ catchUp: n }` runs the newest `n`.
    *
+   * - `n` can be 1 to 1000.
+   * - An occurrence that is at most 10 seconds late is on time, and runs with every setting. `'once'` then adds no further
+   *   run. If several were due in the 10 seconds before a node started or a dormancy ended, only the latest is on time.
+   * - While a schedule is paused or disabled, its due times do not count as missed.
+   *
    * @see docs/recurring/misfire-and-overlap.md#misfire
    * @defaultValue `'once'`
    */
@@ -126,6 +150,10 @@ export interface ScheduleOptions {
    *
    * `'skip'` drops the occurrence that is due, `'queue'` runs it after that job, and `'allow'` runs both jobs in
    * parallel.
+   *
+   * A job that is paused, or waits for a retry or its jitter, has not ended. With `'queue'`, an occurrence is skipped with a
+   * warning if 1000 are already waiting. With `'skip'`, a `catchUp` run waits for the earlier job, and occurrences that a node
+   * finds due at once run one after another.
    *
    * @see docs/recurring/misfire-and-overlap.md#overlap
    * @defaultValue `'skip'`

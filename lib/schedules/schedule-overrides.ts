@@ -10,7 +10,15 @@ import { zoneName } from '../support/input/zone-name.js';
 import { type ReadScheduleOptions, refuseLongJitter, SCHEDULE_RULES } from './schedule-options.js';
 import { parseRule, type RuleSource, type StoredRule } from './time/recurrence-rule.js';
 
-/** Settings that replace those of a `@Recurring`, or of an adopted `@Cron`. `undefined` keeps the decorator's value. */
+/**
+ * Settings that replace those of a `@Recurring`, or of an adopted `@Cron`. `undefined` keeps the decorator's value.
+ *
+ * A process with `worker: false` needs no expression, and the test kit treats a schedule without one as disabled. To set the
+ * lane, priority and retries, use `overrides.jobs`.
+ *
+ * If nodes disagree, the node that started last decides. When the last node with its settings shuts down or is declared dead,
+ * the schedule follows the remaining nodes within one heartbeat.
+ */
 export interface ScheduleOverride {
   /** A cron expression, an alias such as `'@daily'`, or an interval such as `'@every 15s'` or `{ every: '15s' }`. */
   expression?: string | { readonly every: number | string } | undefined;
@@ -19,6 +27,16 @@ export interface ScheduleOverride {
   /**
    * With `false` or `'false'`, the schedule needs no valid expression. A schedule with the scope `cluster` keeps running
    * while another live node enables it.
+   *
+   * - A disabled schedule keeps its stored expression, and its time zone may be empty. If the schedule has never had an
+   *   expression, you cannot list or trigger it.
+   * - `true` on any node wins against `enabled: false` in a decorator. Any node with the handler can run the jobs.
+   * - If a node enables the schedule again within five minutes, or a shorter `recurring.convergence`, `misfire` applies to the
+   *   missed runs. A `resume`, or a deploy that changes the schedule's job or options, restarts this period.
+   * - After that period, the schedule starts at its next due time. It also does so if a decorator had disabled it, or if it
+   *   became due while disabled and its last node has stopped since.
+   * - A `resume` of the disabled schedule drops the overdue runs. With encryption, that call needs the key if the schedule has
+   *   a payload.
    */
   enabled?: boolean | string | undefined;
 }

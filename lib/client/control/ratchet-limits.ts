@@ -74,6 +74,10 @@ export interface LimitKeyOption {
   /**
    * Selects one tenant of a `perTenant` limit. An empty value throws, and so does a limit that is not `perTenant`.
    *
+   * A key function divides a tenant's limit further. `set`, `clear`, `hold` and `unblock` then need `key`, and `pause` throws.
+   * `get`, `keys` and `resume` cover all keys of the tenant. A job with a `limitKey` follows only the values and holds of that
+   * key.
+   *
    * @defaultValue the tenant of the caller's context. Without one, the call covers all tenants.
    */
   tenant?: TenantId;
@@ -83,6 +87,9 @@ export interface LimitKeyOption {
 export interface LimitChangeOptions extends LimitKeyOption {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
+   *
+   * The old values apply until you commit. On PostgreSQL, another change of the same key, or of the same whole limit, waits
+   * until then.
    *
    * @defaultValue the transaction that an enqueue would join
    */
@@ -227,6 +234,8 @@ export class RatchetLimits {
   /**
    * Stops jobs with this limit from starting until you call {@link RatchetLimits.resume}. Returns false if the limit
    * was already paused. In a tenant's context, the pause of a `perTenant` limit is a hold of that tenant for 100 years.
+   *
+   * A `resume` of the whole limit also ends the pause of each tenant.
    */
   async pause(limit: LimitName): Promise<boolean> {
     const { store, intake } = this.#parts;
@@ -277,6 +286,11 @@ export class RatchetLimits {
   /**
    * Overrides the concurrency or the rate of a limit. A value that you leave out stays unchanged. Returns false if the
    * same values were already set.
+   *
+   * - Values without `key` apply to each key. A rate that your code does not have uses the keys of `concurrency.key`.
+   * - With `key`, the call rejects a setting that all keys share. It also rejects `{ key: undefined }`, so that a missing id
+   *   cannot change the limit for everyone.
+   * - If you raise an ordered limit above 1, its jobs stop running in order until the limit is 1 again.
    *
    * @param options - `key`: sets the values only for this key. They take precedence over the values of the whole limit.
    *

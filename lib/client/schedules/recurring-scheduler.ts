@@ -78,6 +78,8 @@ const DEFAULT_PREVIEW = 10;
  * With the module option `context.tenant`, a call in a tenant's request or job acts as
  * {@link RecurringScheduler.forTenant}. To work across tenants, use {@link RecurringScheduler.forAllTenants}.
  *
+ * Other nodes learn of a change through the coordinator, or else with their next heartbeat.
+ *
  * @example
  * constructor(private readonly recurring: RecurringScheduler) {}
  *
@@ -212,6 +214,9 @@ export class RecurringScheduler {
    * Adds an extra occurrence now, without changing the regular due times. This also works for a schedule that is
    * paused, has not started or has ended. The job gets the schedule's context, and not the caller's.
    *
+   * A triggered run counts for `ctx.previous` and `ctx.lastSucceeded`. If it overtakes a queued run, both can be later than
+   * that run's `scheduledFor`, which then has nothing left to cover.
+   *
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    * @throws `RECURRING_SCHEDULE_OF_NODES` if the schedule has `scope: 'node'`.
    * @throws `PRIORITY_DISABLED` if every live node that serves the schedule's lane has disabled its priority.
@@ -252,6 +257,10 @@ export class RecurringScheduler {
   /**
    * Deletes a schedule that was made with `create` or is dormant, together with its recorded occurrences. Its jobs are
    * canceled. A running job finishes its attempt, and is canceled if it would have to start again.
+   *
+   * Such a cancel undoes the job's steps. On MongoDB, the attempt of a transactional handler is rolled back, unless the
+   * handler itself deletes the schedule in its transaction. If you later redrive a failed job of the schedule, that job runs
+   * like any other.
    *
    * @throws `RECURRING_SCHEDULE_NOT_FOUND`
    * @throws `RECURRING_SCHEDULE_ANNOTATED` if a live node declares the schedule with `@Recurring`.

@@ -54,11 +54,26 @@ export interface RecurringScheduleInfo {
   /**
    * True if no live node declares this `@Recurring` schedule. The schedule then creates no jobs, and its jobs wait until
    * a node declares it again. The value is `undefined` for a schedule that was made with `create`, which is never dormant.
+   *
+   * - A starting node counts once it has saved its schedules. A node stops counting when it begins to shut down, or when its
+   *   `heartbeat.grace` has passed.
+   * - A running job finishes its attempt or its undo. On MongoDB, the attempt of a transactional handler is rolled back.
+   * - A triggered or redriven job waits too, even if a node still has the `@Job`. A job that you enqueue yourself runs.
+   * - The waiting jobs are `paused`, so they are no backlog and raise no alert. While no worker at all is alive, they stay
+   *   `pending`, and the alerts apply.
+   * - When the schedule returns, a job that you had paused stays paused. To keep any other job from continuing, cancel it.
+   * - You can pause and resume a dormant schedule. Due times up to the last `resume` never run.
    */
   readonly dormant?: boolean | undefined;
   /** Since when the schedule is dormant. The value is `undefined` until some worker has been alive without the schedule. */
   readonly dormantSince?: Date | undefined;
-  /** When the schedule was removed, because it had been dormant for `recurring.convergence`. */
+  /**
+   * When the schedule was removed, because it had been dormant for `recurring.convergence`.
+   *
+   * If the decorator comes back, the schedule starts at its next due time, with a warning. The runs since the removal count in
+   * `ctx.missed`, and do not run. After `retention.history`, a removed schedule is deleted, and would come back as a new
+   * schedule without `ctx.lastSucceeded`.
+   */
   readonly removedAt: Date | undefined;
   /**
    * The next due time, without jitter. It is `undefined` if the schedule is never due, or if each node keeps its own
@@ -79,7 +94,11 @@ export interface RecurringScheduleInfo {
    * method.
    */
   readonly handlerMissing: boolean;
-  /** The job that each occurrence creates. */
+  /**
+   * The job that each occurrence creates.
+   *
+   * These are the schedule's own settings, without the other settings of the job's definition.
+   */
   readonly job: {
     readonly name: string;
     readonly version: number;

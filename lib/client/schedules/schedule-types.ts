@@ -39,11 +39,17 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
      * A key of 1 to 200 characters that no other schedule may have. Unless `overlap` is `'allow'`, the schedule's jobs
      * get this business key, and an occurrence is skipped while another job holds the key.
      *
+     * Queued occurrences are skipped too. If an open transaction has enqueued a job with the key, the schedule waits for that
+     * transaction, and can miss the run. `trigger(id, { overlap: 'allow' })` always creates a job, without the key if the key
+     * is taken.
+     *
      * @defaultValue none
      */
     businessKey?: string | undefined;
     /**
      * Creates the schedule as this tenant, for example outside a request. It needs the module option `context.tenant`.
+     *
+     * To give a tenant to an existing schedule that has none, also pass `ifExists: 'replace'`.
      *
      * @defaultValue the caller's tenant
      */
@@ -55,6 +61,8 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
      * - `'keep'` leaves the existing schedule unchanged.
      * - `'replace'` applies the new settings. The next due time stays the same unless the timing changes, so calling
      *   `create` at every boot causes no extra run.
+     *
+     * `'replace'` also replaces the context, but a caller without a tenant never replaces a tenant's context.
      *
      * @defaultValue `'reject'`
      */
@@ -84,7 +92,11 @@ export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
   | (ScheduleChanges & { job: JobDefinition<In, Out, Result> } & SchedulePayload<NoInfer<In>>)
   | (ScheduleChanges & {
       job?: undefined;
-      /** The new payload. It is validated against the job's definition if this process has the job's handler. */
+      /**
+       * The new payload. It is validated against the job's definition if this process has the job's handler.
+       *
+       * The tags of the job's definition are derived again. In a process without the handler, pass `job` too for that.
+       */
       payload?: unknown;
     });
 
@@ -92,6 +104,11 @@ export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
 export interface ScheduleChangeOptions<Transaction = AnyTransaction> {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
+   *
+   * - Until you commit, the schedule creates no jobs, and other changes to it wait.
+   * - A rejected call leaves your transaction usable, except after `STORE_FAULT`. Then run the whole transaction again.
+   * - Ratchet logs the change and emits its events after the commit. With clients other than TypeORM, it does so even if you
+   *   have undone the change by rolling back to a savepoint.
    *
    * @defaultValue the transaction that an enqueue would join
    */
@@ -103,6 +120,8 @@ export interface TriggerOptions<Transaction = AnyTransaction> {
   /**
    * Replaces the schedule's payload for this run only. It is validated against the job's definition if this process has
    * the job's handler.
+   *
+   * The tags of the job's definition are also derived only in such a process.
    */
   payload?: unknown;
   /**

@@ -32,17 +32,31 @@ export interface RemoveTenantOptions {
   /**
    * Also removes the jobs that were stored before `context.tenant` was turned on, and whose saved context names the
    * tenant. This reads every job in the database. The default is false.
+   *
+   * The idempotency keys of those jobs stay until they expire.
    */
   readonly scanContexts?: boolean | undefined;
 }
 
-/** The result of `JobScheduler.removeTenant`, which counts the deleted data and the remaining jobs. */
+/**
+ * The result of `JobScheduler.removeTenant`, which counts the deleted data and the remaining jobs.
+ *
+ * The call in which `left` reaches 0 scans all executions, steps and logs, so it can be slow. The removal never joins a
+ * transaction, so a rollback does not undo it. In a transactional handler or step, Ratchet logs `COMMITS_SEPARATELY`.
+ */
 export interface TenantRemoval {
   readonly schedules: number;
   readonly jobs: number;
   /** The number of deleted keys, signals, batches, values of limits and logged actions. They go when `left` is 0. */
   readonly records: number;
-  /** The number of the tenant's jobs that still exist, except those in `spared`. Repeat the call later, until this is 0. */
+  /**
+   * The number of the tenant's jobs that still exist, except those in `spared`. Repeat the call later, until this is 0.
+   *
+   * - Undos, failure handlers and the jobs that they enqueue run to their end, up to three generations.
+   * - A canceled job stays until its handler has ended, for at most 10 minutes.
+   * - The call does not wait for a handler that has timed out, or whose job was claimed ahead. If such a handler ignores
+   *   `ctx.signal`, it can still enqueue jobs, so repeat the call later.
+   */
   readonly left: number;
   /** The ids of up to 10 of the jobs in `left`, for `explain`. */
   readonly leftIds: readonly string[];
@@ -52,11 +66,17 @@ export interface TenantRemoval {
    * The number of the tenant's jobs that were left alone, because the call came from a job. These are that job, its
    * parents, their children and the other jobs of their batches. The tenant's signals and batches then stay too, until
    * retention or a call from outside deletes them. The field is absent if no job was spared.
+   *
+   * All jobs of the caller's chunk are spared. Children come from `ctx.enqueue`, `ctx.call` or `ctx.all`, and are spared while
+   * their parent is unfinished or has failed. A job from `scheduler.enqueue` is not a child, and is removed.
    */
   readonly spared?: number;
   /**
    * The limits without `perTenant` in which a key that equals the tenant's id has its own numbers, a hold or an open
    * breaker. These stay, because the key may mean something else. The list is empty until `left` is 0.
+   *
+   * To remove such numbers, call `limits.clear(name, { key })`. Holds, rate starts and breaker records are deleted some time
+   * after they expire.
    */
   readonly globalLimits: readonly string[];
   /**

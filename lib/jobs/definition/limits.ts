@@ -20,6 +20,9 @@ import { SCOPE_PREFIX } from '../rules/tenants.js';
  * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.
  * The key must be a string of 1 to 200 characters, or a number. The function receives the same payload as the handler,
  * and the job's saved context, which is `undefined` if the job has none.
+ *
+ * `enqueue` calls the function. Keys are compared exactly, and operators can see them. A job of a schedule, from SQL, or from
+ * a process without the definition gets its key when a node claims it, and fails if its payload gives no key.
  */
 export type LimitKey<Payload> = KeyMethod<Payload>['key'];
 
@@ -35,6 +38,11 @@ interface KeyMethod<Payload> {
 /**
  * Limits how many jobs run at once in the whole cluster. To set the slots of a single node, use
  * `forRoot({ concurrency })`.
+ *
+ * A handler or step that still runs after a timeout or cancel counts as running until it ends, for at most `permitGrace`. With
+ * `limit: 1`, the next job of the key waits for it, and so do the job's own retry and compensations. `explain` and
+ * `waitingFor.keptBy` name its job. The handler stops counting when a shutdown stops waiting for handlers, and at once when
+ * you drain its bucket or after a failover.
  */
 export interface ConcurrencyLimit<Payload = unknown> {
   /** How many jobs may run at once. `concurrency: 5` is short for `{ limit: 5 }`. */
@@ -53,6 +61,12 @@ export interface ConcurrencyLimit<Payload = unknown> {
    * The order is that of the enqueues. A job that waits for a retry or is snoozed blocks the jobs behind it. Set this
    * to `false` to let those jobs go first.
    *
+   * - The order holds across job names, lanes and nodes.
+   * - A job from a transaction starts, after the commit, before the later jobs that no node has claimed yet.
+   * - A redrive or a resume returns a job to its old position.
+   * - Only one ordered limit decides the order of a job. From its other limits, the job only needs a free permit.
+   * - `ctx.all` rejects a child that would wait behind an ancestor which waits for that child.
+   *
    * @see docs/limits-reference.md#order
    * @defaultValue `true`
    */
@@ -61,6 +75,9 @@ export interface ConcurrencyLimit<Payload = unknown> {
    * `'hold'` makes ordered jobs wait behind a failed or paused job.
    *
    * They wait until that job is redriven from the dead letter, or resumed. With `'continue'`, the later jobs run.
+   *
+   * A failed job blocks all other jobs of its key. Retention keeps such a job, so the block does not expire. To end the block
+   * without a redrive, discard the job or call `limits.unblock`. For a paused job, a cancel ends the block too.
    *
    * @see docs/limits-reference.md#within-one-key
    * @defaultValue `'continue'`
@@ -71,12 +88,29 @@ export interface ConcurrencyLimit<Payload = unknown> {
 /**
  * Estimates how much of a rate a job uses, such as a number of tokens. The cost must be 0 or more, and may be a fraction.
  * The function receives the same arguments as a key function.
+ *
+ * - Fractions count to six decimal places.
+ * - If the function throws or returns anything else, `enqueue` and `recurring.create` throw `INVALID_COST`. A job that gets
+ *   its cost only when a node claims it fails with that error instead.
+ * - After a debounce or a replace, the cost is that of the last payload.
+ * - A job pays its estimate at each start, also after a retry, a snooze, a crash or a redrive, and as a fork.
+ * - A job pays nothing when it continues after a wait, or after a snooze that follows a wait. Neither does it pay when it
+ *   undoes its steps, or if its handler is never called.
+ * - The retry of a step pays too. It waits for the budget like a new job, and frees its slot meanwhile. If a workflow signal
+ *   or a child wakes a job whose next timer is such a retry, that execution pays.
+ * - The retry of a step pays without waiting inside a transaction that the handler has begun. It also does so if parallel
+ *   steps still run 5 seconds after it was due, a time that doubles with each such retry. The sum can then exceed `max`.
  */
 export type LimitCost<Payload> = KeyMethod<Payload>['cost'];
 
 /** Limits how many jobs start in the whole cluster within a sliding time window. A retry also counts as a start. */
 export interface RateLimit<Payload = unknown> {
-  /** How many jobs may start within `duration`. With `cost`, the most that their costs may add up to. */
+  /**
+   * How many jobs may start within `duration`. With `cost`, the most that their costs may add up to.
+   *
+   * A job counts from the call of its handler, if that call comes within 5 seconds of the claim. A transaction, a chunk, a
+   * replay, an asynchronous schema or `context.run` can delay the call.
+   */
   max: number;
   /** A sliding period of up to a year. */
   duration: Duration;
@@ -94,6 +128,18 @@ export interface RateLimit<Payload = unknown> {
    * The rate then adds up costs instead of counting starts. The handler can correct the estimate with `ctx.reportCost`. A job
    * whose cost is above `max` fails with `COST_ABOVE_LIMIT`.
    *
+   * - Such a job fails without a retry when it is next in its queue, also if you have lowered `max` while it waited. You can
+   *   redrive the job after you have raised `max` or fixed the function.
+   * - The first job that does not fit keeps its cost free. Later jobs of any name, lane and node can use only what it leaves.
+   *   A job of a higher priority, or one that continues after a wait, still goes first.
+   * - A job with an estimate of 0 waits too, also while the sum is above `max`, because it may report a cost.
+   * - A job with several budgets waits for those with a key first, so a tenant without budget holds back no other tenant.
+   * - A waiting job loses its share when it reaches its `expiresIn`, and while its tenant, its key or another of its limits is
+   *   paused or on hold. If no node can run the job, as in a paused lane, it loses its share within 35 seconds.
+   * - A cost can count up to 0.5% longer than `duration`, but never shorter. A large `max` needs no more space or time.
+   * - When a deploy adds `cost`, the budget starts empty. After a change of the function, a stored cost is computed again only
+   *   if it is above `max`.
+   *
    * @see docs/limits-reference.md#costs
    * @defaultValue none: the rate counts starts
    */
@@ -104,12 +150,33 @@ export interface RateLimit<Payload = unknown> {
  * A circuit breaker for the whole cluster. When too many jobs under the limit fail, the breaker opens, and the other
  * jobs wait without using retries. After `hold`, one trial job starts. The breaker closes if the trial succeeds, and
  * holds the limit again if the trial fails.
+ *
+ * - The trial is the job that has been due the longest, whatever its priority, but an ordered key keeps its order. The trial
+ *   needs its other permits too.
+ * - If the trial neither succeeds nor fails, as after a snooze, a cancel or a crash, the next trial starts.
+ * - If no trial starts within a week after the hold, the breaker closes.
+ * - In a workflow, call the service inside `ctx.step`. A trial closes the breaker if it runs a step or a compensation, and
+ *   then ends, snoozes or waits without a failure. A replay that runs no step normally does not close the breaker.
+ * - A step that does not call the service can close the breaker by mistake, which can cost the waiting jobs retries. A node
+ *   that notices this warns.
+ * - An open breaker also holds the retries of steps. But if a running parallel step outlasts the hold, the retry eventually
+ *   starts anyway, and is not counted if it fails.
+ * - A compensation that fails while the breaker is open or unreadable counts as a failed trial.
+ * - While you deploy a new breaker, nodes with the old code respect its holds, but report no outcomes. After a hold, they
+ *   start jobs as if the breaker were closed, and those jobs use retries. If the whole limit is new, they also ignore holds
+ *   for jobs that an old process has enqueued.
  */
 export interface BreakerOptions<Payload = unknown> {
   /**
    * How many failures within `window` open the breaker, from 1 to 1000. Successes do not reset the count.
    *
    * Each attempt of a job or step that throws or times out is a failure, unless the error is an `UnrecoverableError`.
+   *
+   * - A failure counts for all breakers of the job, because Ratchet cannot tell which service has failed.
+   * - Ratchet's own errors do not count, as for an invalid payload, an expired job or a failed child. Neither does an error
+   *   that the handler repeats in an undo, or the outcome of a job that was running when the breaker opened.
+   * - A job that always fails looks like an outage if no other job can be the trial, as under an ordered key. To prevent that,
+   *   throw an `UnrecoverableError` for bad data, or set this option above `maxRetries`.
    */
   failures: number;
   /** The sliding period in which the failures of all nodes are counted. */
@@ -133,7 +200,20 @@ export interface BreakerOptions<Payload = unknown> {
   scope?: 'key' | 'all' | undefined;
 }
 
-/** The settings of a limit. `defineLimit` takes them for a shared limit, and `defineJob` for the job's own limit. */
+/**
+ * The settings of a limit. `defineLimit` takes them for a shared limit, and `defineJob` for the job's own limit.
+ *
+ * - A job takes the permits of all its limits together, and only when a node is about to run it. A transactional handler
+ *   already has its permits while it waits for a connection, even if a hold begins meanwhile.
+ * - Keys are served in rotation. Ratchet compares the first waiting job of each key by priority and age, and a key's age
+ *   restarts whenever the key starts a job. Against a job without limits, age counts from the due time.
+ * - A job that continues after a wait or a long retry, or that undoes its steps, normally goes before the other jobs of its
+ *   priority. It does not while its breaker is open, or if new jobs would starve.
+ * - A node claims a job ahead only if each of the job's limits has a key, and none has a rate or a breaker.
+ * - When a deploy adds a limit or a key, an earlier job is claimed once to compute its keys. That claim counts against any
+ *   rate that the job already had.
+ * - A limit that a deploy removes stays listed for at least 7 days, and while it is paused or has values from `limits.set`.
+ */
 export interface LimitPolicy<Payload = unknown> {
   /**
    * Limits running jobs in the cluster.
@@ -426,6 +506,8 @@ export interface HoldOptions {
    * - `'all'`: every job under the limit. Under a `perTenant` limit, every job of this job's tenant. That throws if the
    *   limit is held separately for each key.
    *
+   * If `'key'` finds no key, or the keys of several other limits, Ratchet warns and holds the whole limit.
+   *
    * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
    */
   scope?: 'key' | 'all' | undefined;
@@ -449,6 +531,17 @@ export interface JobLimit {
   /**
    * Works like `ctx.reportCost`, but only for this limit. Use it if the job's rates count different things, such as input
    * tokens and output tokens.
+   *
+   * These rules apply to both methods:
+   *
+   * - The part above the estimate counts for one `duration` from the report. While the sum is above `max`, no job with a cost
+   *   starts.
+   * - In a workflow, the reports of different steps and attempts add up. A report between two steps counts like that of a
+   *   step.
+   * - The first report also replaces an estimate that was paid before a wait, and then counts in full for one `duration`. The
+   *   estimate of an attempt that has failed without a report stays.
+   * - In a chunk, report on the `ctx` of each item.
+   * - If the database is unreachable, Ratchet warns and keeps trying to add a higher cost. A lower cost then frees nothing.
    *
    * @throws `INVALID_COST` synchronously, if the cost is invalid, or if this limit has no rate with a `cost`.
    */

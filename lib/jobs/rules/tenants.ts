@@ -8,7 +8,15 @@ import { type Input, isPlainObject, textFault } from '../../support/input/reader
 import { hasMethods } from '../../support/input/shapes.js';
 import { EXTRAS_KEY, extrasOf, tenantOf } from '../values/job-extras.js';
 
-/** Identifies a tenant. `7` and `'7'` are the same tenant, and an ObjectId is the same tenant as its string. */
+/**
+ * Identifies a tenant. `7` and `'7'` are the same tenant, and an ObjectId is the same tenant as its string.
+ *
+ * Strings are compared exactly, although PostgreSQL's type `uuid` ignores the letter case. So normalize an id in `capture`, or
+ * before `cls.set`, and pass the same form to `forTenant`, `removeTenant` and filters.
+ *
+ * In a job's context, an ObjectId or a bigint arrives as a string. If the field is `undefined` or `null`, the job has no
+ * tenant.
+ */
 export type TenantId = string | number | bigint | { toHexString(): string };
 
 export const MAX_TENANT_LENGTH = 200;

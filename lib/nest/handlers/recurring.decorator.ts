@@ -32,7 +32,16 @@ import { zoneName } from '../../support/input/zone-name.js';
 import { decoratedMethod, RECURRING_MARK, type RecurringDeclaration, type RecurringMark } from './marks.js';
 import { readInstanceName } from '../../jobs/rules/instance-route.js';
 
-/** The options of `@Recurring`. */
+/**
+ * The options of `@Recurring`.
+ *
+ * Each worker saves its schedules at boot. After a change of the expression, the time zone, `enabled` or `scope`, the schedule
+ * starts at its next due time. Other changes keep the due time, if it is still inside the schedule's dates. But after a change
+ * of `from`, an interval is counted from the new date. A paused schedule stays paused, even if you delete its decorator and
+ * add it again.
+ *
+ * Two methods that are the same function, as after `B.prototype.run = A.prototype.run`, each get the decorators of both.
+ */
 export interface RecurringOptions extends ScheduleOptions {
   /**
    * A unique id of up to 200 characters. Always set it.
@@ -50,6 +59,15 @@ export interface RecurringOptions extends ScheduleOptions {
    * - `'cluster'`: Each occurrence runs as a job, once in the whole cluster.
    * - `'node'`: Every node calls the method itself. There are no retries, and the runs are not stored in the database.
    *   Use this to refresh a local cache, for example.
+   *
+   * These rules apply with `'node'`:
+   *
+   * - A run is not a job, so you cannot use `priority`, `lane`, `limits`, `transactional`, `misfire`, `trigger`, `ctx.snooze`
+   *   or `ctx.enqueue`. To create a job, call `scheduler.enqueue`.
+   * - `overlap`, `jitter`, `ctx.lastSucceeded` and `overrides.schedules` apply to each process separately. Lists show the
+   *   settings of the node that started last.
+   * - A node that was frozen runs only the latest due time. A shutdown waits for a run that is in progress.
+   * - Nodes notice a pause after about a second, or within a minute without a coordinator.
    *
    * @see docs/recurring/README.md#on-every-node
    * @defaultValue `'cluster'`

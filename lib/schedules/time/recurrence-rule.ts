@@ -17,6 +17,13 @@ import type { WallPattern } from './wall-pattern.js';
 /**
  * Says when a schedule is due. This can be a cron expression with 5 or 6 fields, an alias such as `'@daily'`, or an
  * interval such as `{ every: '15s' }` or `'@every 15s'`. An interval must be between one second and ten years.
+ *
+ * - Names such as `MON` and `JAN` may have any letter case. Both 0 and 7 mean Sunday.
+ * - If both the day of the month and the weekday are restricted, a day has to match only one of them. A field that allows all
+ *   values, such as `1-31` or `0-6`, is not a restriction, but a step of 2 is.
+ * - `@reboot`, impossible dates, and steps that exceed their field are rejected.
+ * - A name or an `H` must stand alone, and a number has no unit. Write `TUE,THU` instead of `TUE/THU`.
+ * - To skip holidays, check the date in your method. To run more than once a second, loop in the method.
  */
 export type RuleSource = string | { readonly every: Duration };
 

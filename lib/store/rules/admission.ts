@@ -4,6 +4,12 @@
  * `chooseAdmissions`, and claims the chosen jobs before any other admission runs.
  *
  * PostgreSQL has the same rules in the SQL functions `choose_in_fair_order`, `rate_room` and `look_at_lines`.
+ *
+ * The order also holds between lanes, and between nodes with different handlers: a bucket leaves a permit free for a more
+ * urgent or older job of another bucket. That job competes only after a bucket with a free slot has tried to claim it, so a
+ * job that no node can run blocks no permit. If the other bucket is dead or busy, the permit stays unused for about a second.
+ * A bucket that was too busy then keeps its next free slots empty for up to a second, so that jobs without limits cannot
+ * always take them.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/definition/priority.js';

@@ -8,6 +8,11 @@ export interface RedactContext {
   /**
    * The kind of value. For `error`, `log` and `sentence`, the value is a string. A `sentence` is part of an explanation
    * or finding, and may quote errors and queries.
+   *
+   * - `payload` is also the payload of a workflow signal that the job has received.
+   * - `result` is also the result of a step, or a part of the job's stream.
+   * - `metadata` is also the job's saved context.
+   * - The error of a broken schedule comes with the name of the schedule's job.
    */
   readonly field: 'payload' | 'result' | 'progress' | 'metadata' | 'error' | 'log' | 'sentence';
   /** The name of the job, if the value belongs to a job. */
@@ -17,6 +22,15 @@ export interface RedactContext {
 /**
  * A hook that returns the version of a value that people may see. The hook must be synchronous. If it throws, the whole
  * value is hidden.
+ *
+ * The value is also hidden if the hook returns nothing.
+ *
+ * For data that may come from another job, the hook is called twice, first with the name of that job. This applies to the
+ * data, errors and logs of a failure handler, and to an error that quotes a `JobFailedError`.
+ *
+ * A model can split a secret into several tokens of a stream. So Ratchet first joins a step's neighbouring strings, and
+ * neighbouring objects that differ only in their string `text` or `delta`. If your tokens have another shape, the hook never
+ * sees the whole secret, so hide that job's results.
  */
 export type Redact = (value: unknown, context: RedactContext) => unknown;
 
@@ -29,6 +43,14 @@ const MAX_DEPTH = 64;
  *
  * In objects, it hides the values of keys such as `password`, `api_key` or `X-Auth-Token`. In strings, it hides bearer
  * tokens, JWTs, private keys, passwords in URLs, and the values of secret keys in query strings or JSON.
+ *
+ * Such keys are recognized in any spelling and at any depth. Strings also lose `Basic` credentials, cookies, flags such as
+ * `--password`, the webhook paths of Slack and Discord, and keys that start with `sk_live_`, `ghp_`, `AKIA`, `AIza` and the
+ * like. Ordinary text stays, such as `Invalid token: expired`. Personal data, and a secret in a property with an ordinary
+ * name, are not recognized.
+ *
+ * Ratchet removes the same secrets from every error that it catches, whatever your hook does. That covers the message, the
+ * stack, causes and inner errors, thrown values that are not errors, the messages of schemas and the reason of `ctx.cancel`.
  *
  * @example
  * redact: (value, { name, field }) => (name === 'payroll.run' && field === 'payload' ? '[private]' :

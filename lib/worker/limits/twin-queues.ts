@@ -2,6 +2,9 @@
  * Keeps ordered and debounced jobs in order while a deploy turns `perTenant` on or off. The jobs of one tenant and key then
  * wait in two key queues, the global queue and the tenant's, which are each other's twin. `NodeLimits` calls this after
  * each admission. A job that would overtake a job of its twin queue is released behind that job, and returns with it.
+ *
+ * A job that failed under `onFailure: 'hold'` before the change still blocks the jobs from before the change. A later job
+ * waits only behind those of its own tenant. A new debounced call may get its own job instead of being merged.
  */
 import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { tenantOf } from '../../jobs/values/job-extras.js';
