@@ -30,7 +30,8 @@ describe('snippets of README and docs', () => {
   }, 120_000);
 
   it('are there', () => {
-    expect(migrationSnippets().length).toBeGreaterThan(30);
+    expect(migrationSnippets().length).toBeGreaterThan(70);
+    expect(migrationSnippets().map(({ code }) => code)).toContain('ctx.continue(payload)');
     expect(snippets.length - migrationSnippets().length).toBeGreaterThan(20);
     expect(new Set(snippets.map((snippet) => snippet.path)).size).toBe(snippets.length);
   });
