@@ -181,6 +181,8 @@ export class JobScheduler extends JobActions {
    * The payloads are read in chunks, so memory use does not grow with the size of the batch. If the iterable throws or
    * a payload is invalid, the jobs that were already enqueued are canceled.
    *
+   * If an unfinished call adds no job for an hour, the batch fails, and its jobs are canceled.
+   *
    * @throws `INVALID_STEP` if an argument is invalid, and the same errors as {@link JobScheduler.enqueueMany}.
    *
    * @example
@@ -245,6 +247,20 @@ export class JobScheduler extends JobActions {
    * If the job succeeds before it has received the signal, a new job is started. If the job fails or is canceled first, the
    * signal waits for the key's next job. With `transaction`, the signal and the job are saved when you commit.
    *
+   * - The key's live job receives the signal, however that job was enqueued. Each tenant has its own keys.
+   * - The order is that of the calls, also if one process makes several calls at once. A signal in a transaction can only be
+   *   received after the commit, so other signals can overtake it.
+   * - An open transaction delays neither the job nor other senders, unless it has started the job or has sent the same `id`. If
+   *   it has started the job, another sender waits for it, like any enqueue with that key.
+   * - The new job after a success has the `payload` and the options of the latest call. After `ctx.continue`, or if the job is
+   *   replaced, the unread signals go to the successor. After a failure or a cancel, they wait up to 30 days for a redrive or
+   *   the next job.
+   * - A signal that is sent while the job is being undone starts a new job after the undo.
+   * - A signal that a failed job has received stays with that job. After an undo, the redriven job receives the signals of the
+   *   undone steps again. A signal that a canceled or interrupted job has received is not delivered again.
+   * - If the handler never waits for the signal that has started its job, that signal starts no second job. Nor do unread
+   *   signals whose new job has received none of them. They wait for the key's next job, and Ratchet logs `SIGNALS_IGNORED`.
+   *
    * @returns A handle to the job that had the key. A later job may be the one that receives the signal.
    * @throws The same errors as {@link JobScheduler.signal} and {@link JobScheduler.enqueue}. No signal is then saved.
    *
@@ -298,6 +314,13 @@ export class JobScheduler extends JobActions {
    * or the counts of `ctx.all`, until the job ends. A failed job is emitted as a state, not as an error. Watching
    * continues through database outages, and completes early if this application shuts down.
    *
+   * - All watches of a process share one poll, which runs every 50 to 250 ms, so a watch can miss a state between two polls.
+   *   With `RatchetTester`, a watch sees the state after every action.
+   * - Unsubscribing does not affect the job. The unhandled errors of a subscriber are logged.
+   * - A job that `history: 'drop'` deletes is reported as `succeeded`, if the watch has seen the job and this process has its
+   *   handler.
+   * - The state has no `waitingFor`, because that field contains the ids of other users' jobs.
+   *
    * @returns An Observable that also works with `for await`. The Observable fails with `JOB_NOT_FOUND` if the job
    * does not exist or the id is not a UUID, with `RESULT_TIMEOUT` after the timeout, or with the reason of the
    * abort signal.
@@ -316,6 +339,13 @@ export class JobScheduler extends JobActions {
    * Reads the values that a job passes to `ctx.emit`, in order and on any node. A late reader gets all values from the start. If a
    * step or the handler runs again, a `drop` event names the values to remove. The last event is `end`, also for a failed job.
    * Reading continues through database outages.
+   *
+   * - A reader holds one page of about 256 kB, and reads the next page when the loop or the browser has taken that one. Nest 12
+   *   instead closes the connection of a slow browser, which then reconnects. On Nest 11, return the stream without `pipe`, or
+   *   Nest queues all of it for a slow browser.
+   * - With `history: 'drop'`, the stream stays for 5 s after the success, for the readers that are already connected. If the
+   *   node dies in that time, retention deletes the stream when the job would have left the history.
+   * - All readers of a process share one query, which runs every 20 ms while values arrive, and at least every 250 ms.
    *
    * @returns An Observable for an `@Sse` route, which also works with `for await`. It fails like {@link JobScheduler.watch}, and
    * with `STREAM_NOT_KEPT` if the job is deleted before all values are read. If this application shuts down, the Observable
@@ -452,6 +482,15 @@ export class JobScheduler extends JobActions {
   /**
    * Creates a new job with a copy of the recorded steps before `from`. The other steps run again, with new idempotency keys.
    * The original may be live or ended, is not changed, and keeps its keys and children. The fork never undoes a copied step.
+   *
+   * - The fork has the original's payload, version, tenant, context, metadata, tags, lane, priority, `limitKey`, retry
+   *   settings, `timeout` and `expiresIn`. Its stream starts with the values of the copied steps, and with those between them.
+   * - The fork has no parent, batch or idempotency key, and `ctx.idempotencyKey` is its own id. It gets the signals of
+   *   `signalOrStart` only if you pass `businessKey`.
+   * - The fork of a schedule's job has the same `ctx.recurrence`, but does not count as a run of that schedule.
+   * - The fork waits for its limits like a new job. Under an ordered limit, it waits for a live original.
+   * - The original must still be stored, so a job with `history: 'drop'` cannot be forked after its success. With encryption,
+   *   the calling process needs the keys.
    *
    * @throws `JOB_NOT_FOUND`, or `STEP_NOT_FOUND` with a list of the recorded steps.
    * @throws `FORK_REFUSED` if an earlier step was undone, or if the original can still undo that step.

@@ -35,7 +35,13 @@ export class JobFailedError extends RatchetError {
   readonly jobName: string;
   /** The last error of the job as a string, including the stack. */
   readonly error: string;
-  /** The parts of `error` that you can compare. If a step has failed the job, they describe that step's own error. */
+  /**
+   * The parts of `error` that you can compare. If a step has failed the job, they describe that step's own error.
+   *
+   * - If the job has failed in a `ctx.call` of its own, the code is `JOB_FAILED`. After a failed undo, it is `UNDO_FAILED`.
+   * - A code is always a string. An error without a code, whose message starts like `CARD_DECLINED: `, gets that word as its
+   *   code.
+   */
   readonly failure: { readonly name: string; readonly message: string; readonly code?: string };
   /** The number of executions that were started, including those that failed or crashed. */
   readonly executions: number;

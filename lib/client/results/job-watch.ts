@@ -33,6 +33,9 @@ export interface JobState<Result = unknown> {
   /**
    * How far the child jobs of `ctx.all` have come. The field appears when the handler calls `ctx.all`. The final counts
    * stay until the next call, or until the job ends.
+   *
+   * The counts include children with `history: 'drop'`. A large batch is counted less often, and a batch that ended before the
+   * watch began is not reported.
    */
   readonly batch?: WatchedBatch;
   /**
@@ -42,7 +45,7 @@ export interface JobState<Result = unknown> {
   readonly step?: string;
   /** The id of the child job, if `step` is a `ctx.call`. Watch that job for its progress. */
   readonly childId?: string;
-  /** The first line of the job's last error, without the stack trace. */
+  /** The first line of the job's last error, up to 500 characters and without the stack trace. */
   readonly error?: string;
   /**
    * The handler's return value, if the job has succeeded and keeps its history.

@@ -45,6 +45,9 @@ export interface StreamOptions extends WatchOptions {
   /**
    * The `id` of the last event that the reader has received, such as the header `Last-Event-ID`. Without it, or with an empty
    * string, the stream starts at the job's first value.
+   *
+   * If the id belongs to another job, or a failover has lost its value, the reader gets a `drop` of all that it has, and then
+   * the stream from the start.
    */
   readonly lastEventId?: string | null | undefined;
 }

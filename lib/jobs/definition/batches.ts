@@ -54,7 +54,11 @@ export interface BatchOptions extends EnqueueOverrides {
   maxFailures?: number | undefined;
 }
 
-/** The options of `ctx.call`. A call always creates its own job, so it takes no keys and no transaction. */
+/**
+ * The options of `ctx.call`. A call always creates its own job, so it takes no keys and no transaction.
+ *
+ * A call also refuses a definition with `debounce`.
+ */
 export type CallOptions = EnqueueOverrides & EnqueueWhen & RenameOptions;
 
 /** The options of `enqueueBatch`. */
@@ -107,6 +111,8 @@ export interface BatchItem<Result = unknown> {
   /**
    * The reason why `result` is missing: the result was larger than `limits.resultBytes` or could not be read, or the
    * job is no longer stored.
+   *
+   * If this is set, reading `result` throws `RESULT_NOT_KEPT`. To skip such a job, check this field first.
    */
   readonly resultNotKept?: string;
   readonly error: string | undefined;

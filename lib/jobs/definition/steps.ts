@@ -49,11 +49,23 @@ export function payloadVersion(stored: number, known = 0): number {
 
 /** The context that the function of a step or of a compensation receives. */
 export interface StepContext {
-  /** A key that is the same for every attempt of this step. Pass it to APIs that accept an idempotency key. */
+  /**
+   * A key that is the same for every attempt of this step. Pass it to APIs that accept an idempotency key.
+   *
+   * The key is valid in an HTTP header, and has the form `<job id>:<step name>`. A compensation has the key of a step with the
+   * name `@undo <step name>`. In two cases, the form is `<job id>.<restarts>.<hash of the name>` instead:
+   *
+   * - The name has a character that is not printable Latin-1, or ends with whitespace.
+   * - The job was undone and then redriven. `<restarts>` counts those redrives.
+   */
   readonly idempotencyKey: string;
   /** The number of this attempt, starting at 1. Crashes do not count. */
   readonly attempt: number;
-  /** Aborted when this attempt times out, or when the job is aborted. Inside the step, `ctx.signal` is the same object. */
+  /**
+   * Aborted when this attempt times out, or when the job is aborted. Inside the step, `ctx.signal` is the same object.
+   *
+   * A `ctx.signal` that you have read outside the step does not abort at the step's timeout.
+   */
   readonly signal: AbortSignal;
   /**
    * Works like `ctx.emit`, and always counts the value as a part of this attempt. Use it in the callbacks of a connection that
@@ -82,6 +94,14 @@ export interface RenameOptions {
    * The name that this call had before a deploy, or several such names with the oldest first. Jobs that have recorded any of
    * the names continue, and a step keeps the idempotency key of its oldest name.
    *
+   * - A job keeps the name under which it has recorded the call, and `scheduler.steps`, `explain` and the dashboard show that
+   *   name. The field `step` of an error has the name in your code.
+   * - No other call of the job may have one of the former names.
+   * - A renamed step needs one more commit before it starts, because the old code may have started the step without leaving a
+   *   record.
+   * - If you had deployed the new name without `formerly`, the steps that this deploy has recorded keep their keys. Only a step
+   *   that this deploy has interrupted before any record runs again with another key.
+   *
    * @see docs/steps.md#renaming-a-step
    */
   formerly?: string | readonly string[] | undefined;
@@ -89,13 +109,37 @@ export interface RenameOptions {
 
 /** The options of `ctx.step`. */
 export interface StepOptions<Result = unknown, Step = StepContext> extends RenameOptions {
-  /** How many times this step is retried after a failure. @defaultValue the job's `maxRetries` */
+  /**
+   * How many times this step is retried after a failure.
+   *
+   * Each recorded step resets the job's own counts of failures and crashes, so a job that makes progress never runs out of
+   * retries. A job that always crashes at the same point still reaches `maxCrashRedeliveries`.
+   *
+   * @defaultValue the job's `maxRetries`
+   */
   maxRetries?: number | undefined;
-  /** The delay before a retry of this step. @defaultValue the job's `backoff` */
+  /**
+   * The delay before a retry of this step.
+   *
+   * If the retry is due within a second, the job keeps its slot, as long as these pauses total at most 10% of the job's
+   * `timeout` in one execution. Any other retry is a long retry: the execution ends, and the job is `waiting` until the retry
+   * is due. To change that time, use `scheduler.reschedule` or the command `run-now`.
+   *
+   * @defaultValue the job's `backoff`
+   */
   backoff?: Backoff | undefined;
   /**
    * How long each attempt of this step or of its compensation may run. A timeout aborts the step's `signal`, discards a
    * late result, and counts as a failed attempt with the code `STEP_TIMEOUT`.
+   *
+   * - If the function ignores its timeout, the job goes on after 250 ms, so a retry can overlap the function. The function
+   *   keeps the job's slot and permits, and counts as hung.
+   * - A timeout rolls back the transaction of a transactional step. Your own transaction around the step stays open until the
+   *   function has ended, and is then rolled back.
+   * - The job's own clock is paused while a step runs. The clock restarts whenever a step or wait ends, even one that has lost
+   *   a race. If that clock runs out, the execution fails with `JOB_TIMEOUT`.
+   * - If the job's `timeout` passes while the recorded steps are loaded, or while the database cannot record a finished step,
+   *   the execution ends without using a retry. The node keeps trying to record such a step for up to a day.
    *
    * @defaultValue the job's `timeout`
    */
@@ -104,17 +148,53 @@ export interface StepOptions<Result = unknown, Step = StepContext> extends Renam
    * With `true`, the function never starts a second time, unless you redrive the job. After a crash, a timeout or a
    * shutdown, `ctx.step` rejects with a `StepFailedError` whose `failure.code` is `OUTCOME_UNKNOWN`. The option cannot
    * be combined with retries or with `compensate`, so use `compensateAlways`.
+   *
+   * - Every error fails the step, even an error with `retryAfter` or from a database that is down. `compensateAlways` is
+   *   retried as usual.
+   * - Before it calls the function, Ratchet commits a mark, outside any transaction. A crash between that commit and the call
+   *   also gives `OUTCOME_UNKNOWN`. A failover to a standby that lagged can lose the mark.
+   * - Code from before you added the option runs the step without a mark.
+   * - If your own transaction around the step rolls back, the step keeps its result if the transaction had written no rows by
+   *   the step's end. Otherwise the step fails with `OUTCOME_UNKNOWN`.
    */
   atMostOnce?: boolean | undefined;
   /**
    * Undoes the step if the job fails permanently or is canceled. The function uses the step's retry settings, and runs
    * in a transaction if the step is transactional.
+   *
+   * The undo is a separate execution, which works in this order:
+   *
+   * 1. Children that have not ended are canceled and undone. Children that have succeeded are not undone. If a child's undo
+   *    fails, that child stays in the dead letter, and the parent's undo continues.
+   * 2. The handler is replayed to collect the compensations. After a crash, the replay may stop at the last step that must be
+   *    undone. Variables that the handler assigns later may then be unset, so use only the `result` that this function gets.
+   * 3. A step with `compensate` that was interrupted, or was waiting for a retry, runs again to get a result. The step has the
+   *    same idempotency key and its remaining retries. If the step hangs, the undo waits, so set a `timeout`. A step that was
+   *    rolled back with your own transaction runs again too. If that run fails, its compensation gets the result of the first
+   *    run.
+   * 4. The steps that finished after the last `ctx.commit` are compensated, beginning with the step that started last.
+   *
+   * Further rules:
+   *
+   * - The function runs in the async context, such as the tenant, of the call of `ctx.step`. So switch tenants outside steps,
+   *   because a replay skips their functions.
+   * - The function can overlap a step that ignores its abort signal. Ratchet waits up to 5 s for such a step on the same node,
+   *   and not at all for a step on another node.
+   * - If the step's result cannot be stored, the job fails, and the step is undone too. The function then gets the result
+   *   without its large parts, which throw when they are read.
+   * - A job learns of a newly deployed `compensate` in its next execution. If you cancel the job earlier, and the job had
+   *   nothing else to undo, no undo runs.
+   * - After a complete undo, a redrive runs everything again from the first undone step, including batches and steps without
+   *   `compensate`. A wait then gets the oldest signal that the job has not received, even one from before the redrive.
    */
   compensate?: ((result: Recorded<Result>, step: Step) => unknown) | undefined;
   /**
    * Replaces `compensate` for a step that can have an effect although it fails, such as a charge whose reply times out.
    * If the step has failed or was interrupted, the undo calls this function with `undefined` as the result.
    * `stepIdempotencyKey` is the key that the step got.
+   *
+   * Unlike with `compensate`, the undo does not run an interrupted step again. The function is not called if you catch the
+   * step's error and the job succeeds.
    */
   compensateAlways?:
     | ((
@@ -132,6 +212,13 @@ export interface TransactionalStepOptions<
   /**
    * Runs the step in a transaction of the app's database client. The same transaction records the step, so its writes
    * are committed exactly once.
+   *
+   * - If the database is at fault, the step is postponed like a transactional handler, without using a retry.
+   * - The step can conflict with another transaction, for example under `SERIALIZABLE`. If that happens in Ratchet's own
+   *   statements or at the commit, the step is repeated without using a retry. A conflict in your own query is an ordinary
+   *   failure.
+   * - Inside a transaction that the handler has opened, the step still has a separate transaction. That transaction has only
+   *   the writes that use the step's `transaction`.
    */
   transactional: Transactional;
 }
@@ -179,6 +266,10 @@ export type SleepTime = Duration | { until: Date };
 export interface SignalWaitOptions {
   /**
    * Also accepts signals that were sent up to this long before the job was enqueued. At most 30 days. @defaultValue `0`
+   *
+   * Without this option, a job receives the signals that were sent after its `enqueue` call began. A job under an ordered limit
+   * receives only those that were sent after its insert into the database, which happens before `enqueue` resolves. That
+   * exception does not apply with `durability: 'buffered'`.
    */
   since?: Duration | undefined;
 }
@@ -196,6 +287,30 @@ export interface ForkOptions<Transaction> {
   /**
    * The name of the first step, wait or batch that runs again. `JobScheduler.steps` lists the names. For a renamed step, pass
    * a list of its names. The first name that the job has recorded counts.
+   *
+   * A step that was recorded with `formerly` is also found by its former names.
+   *
+   * - The fork gets the result or the failure of each step that began before this one, even if that step ended later. If such a
+   *   step has no result yet, the fork runs it too. If this step has failed or is running, the fork may also get the parallel
+   *   steps that began later.
+   * - A call to Ratchet before this step, such as `scheduler.enqueue`, gets the same handle or answer as in the original, even
+   *   if its key contains `ctx.jobId`.
+   * - The fork never receives a signal that the original has received, even with `since`. A wait that runs again needs a new
+   *   signal.
+   * - Of an earlier batch that has succeeded, the fork keeps a copy of the items, up to 100 MB for all batches. No cancel, undo
+   *   or redrive of the fork reaches those children.
+   * - If the original has taken the old path of `ctx.changed`, the fork takes the new path, unless a copied step comes after
+   *   the call.
+   * - This step and the later ones run again even with `atMostOnce`. An earlier step with that option never does: the fork gets
+   *   its result, or its `OUTCOME_UNKNOWN`.
+   *
+   * `FORK_REFUSED` names the earliest step that the fork cannot take over. You can always fork from that step. The causes are:
+   *
+   * - The step was undone.
+   * - The step has a compensation, no `ctx.commit` follows it, and the original is live or in the dead letter.
+   * - The step ran in your own transaction, which has not committed.
+   * - The step has `atMostOnce`, and is still running.
+   * - The step is a `ctx.call` or `ctx.all` that has not finished, even if it has lost a race.
    */
   from: string | readonly string[];
   /**
@@ -207,6 +322,8 @@ export interface ForkOptions<Transaction> {
   /**
    * What happens if a live job holds `businessKey`, as for `enqueue`. `'replace'` and `'interrupt'` throw
    * `ORIGINAL_HOLDS_KEY` if that job is the original.
+   *
+   * If `'return'` finds a job, nothing is copied.
    *
    * @defaultValue `'reject'`
    */
@@ -228,10 +345,18 @@ export interface SignalOptions<Transaction> {
    * @defaultValue none: the signal goes to the jobs that wait without a key
    */
   key?: string | number | undefined;
-  /** Deduplicates signals. Several signals with the same key and the same id count as one signal. */
+  /**
+   * Deduplicates signals. Several signals with the same key and the same id count as one signal.
+   *
+   * The id of a `perTenant` signal counts within its tenant. `signalOrStart` drops a repeated id for 30 days, and starts no job
+   * for it.
+   */
   id?: string | number | undefined;
   /**
    * Sends the signal when this transaction commits. With `false`, the signal is sent at once, even inside a transaction.
+   *
+   * The signal counts as sent at the time of the call, and a job ignores the signals from before its enqueue. So in one
+   * transaction, enqueue the job before you send the signal, or let the wait use `since`.
    *
    * @defaultValue the surrounding transaction, as for `enqueue`
    */

@@ -12,9 +12,18 @@ import type { ObservableLike } from './lazy-values.js';
  * - An `Error` keeps its name and message. An HTTP response keeps its status, headers and parsed body, but never its
  *   request.
  * - A promise becomes its value. Methods are left out. In an array, `undefined` becomes `null`.
+ * - An instance of a class keeps its own fields, or becomes what its `toJSON` returns. A `Buffer` or a typed array becomes a
+ *   plain object. `NaN` and `Infinity` are kept.
+ * - A response of axios loses `config` and `request`, which may contain credentials. A `Response` of `fetch` keeps only `ok`,
+ *   `status`, `statusText` and `headers`. An HTTP request, config or agent becomes `null`.
  *
- * The type cannot show that the getters of a class are lost, or that `NaN` becomes `null`. A step that loses such
- * values logs a warning.
+ * The type cannot show that the getters of a class are lost. Ratchet does not call them, because they can start a query or
+ * reveal a secret. Reading a getter or method of a class, another field of an error, or a circular reference throws
+ * `VALUE_NOT_STORED`, also in a job that gets the result as its payload. Copying, comparing or logging the result does not
+ * throw, and the copy lacks those members. `get`, `find` and the dashboard show the plain JSON, in which `NaN` is `null`.
+ *
+ * A step fails with `INVALID_STEP` if its result is too large, has more than 1 000 levels, contains a MongoDB cursor or client,
+ * or has a `toJSON` that throws. It fails with `LAZY_VALUE` if the result is work that has not started, such as a function.
  */
 export type Recorded<T> = unknown extends T
   ? T

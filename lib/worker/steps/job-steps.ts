@@ -1,8 +1,8 @@
 /**
  * Implements `ctx.step`, `ctx.call`, `ctx.all`, `ctx.commit`, `ctx.changed` and the waits, such as `ctx.sleep`. Each
  * execution creates one instance, and the job context forwards the handler's calls to it. If an earlier execution has
- * recorded a call's result, the call returns that result. Otherwise the call does its work. docs/steps-reference.md
- * lists the guarantees that must hold.
+ * recorded a call's result, the call returns that result. Otherwise the call does its work. The doc comments of
+ * `JobContext` and docs/steps.md list the guarantees that must hold.
  */
 import { ratchetError } from '../../errors/catalogue.js';
 import { propertyOf } from '../../errors/describe-error.js';
