@@ -8,13 +8,31 @@
  * are never sent to other processes.
  */
 export interface RatchetEventMap {
-  /** This process enqueued a job, and has seen its commit. */
+  /**
+   * This process enqueued a job, and has seen its commit.
+   *
+   * In a TypeORM transaction, the event is emitted at the commit, for the jobs that were not rolled back. There are two
+   * exceptions:
+   *
+   * - The event is missing if only raw SQL commits, if the reply to the commit is lost, or if the `subscribers` array of
+   *   your `DataSource` is frozen.
+   * - The event can be emitted for a job that raw SQL has rolled back. This happens if you do not await the rollback, or if
+   *   you create the savepoint directly on the pg client.
+   */
   'job.enqueued': JobEnqueuedEvent;
   /** A job with `durability: 'buffered'` could not be saved, or it is unknown whether the job was saved. */
   'job.unsaved': JobUnsavedEvent;
   /** A job was stored in the spool. The process that restores the job emits `job.enqueued`. */
   'job.spooled': JobEvent;
-  /** This node has claimed a job and is about to call its handler. */
+  /**
+   * This node has claimed a job and is about to call its handler.
+   *
+   * Each execution emits this event, also when a workflow continues after a wait. One event with the outcome follows, unless
+   * the process dies, or shuts down during a database outage.
+   *
+   * `job.released` and `job.failed` can arrive without this event. So count running jobs with `RatchetMonitor`, and not with
+   * events.
+   */
   'job.started': JobStartedEvent;
   /** A job succeeded, and its success has been recorded. */
   'job.succeeded': JobSucceededEvent;
@@ -23,7 +41,7 @@ export interface RatchetEventMap {
   /**
    * A job failed permanently and is in the dead letter.
    *
-   * If a crash caused this, the node that rescued the job emits the event.
+   * If a crash caused this, the node that rescued the job emits the event. Other crashes emit no event.
    */
   'job.failed': JobFailedEvent;
   /**
@@ -48,11 +66,18 @@ export interface RatchetEventMap {
   'job.lost': JobLostEvent;
   /**
    * A job failed permanently or was canceled, and its steps are being undone. `job.failed` or `job.canceled` follows.
+   *
+   * This event comes from the process that canceled the job, ran the failed execution, or rescued the crashed job. The node
+   * that undoes the steps emits the final event.
    */
   'job.undoing': JobUndoingEvent;
   /** This process canceled or replaced a job, or finished undoing a canceled job. */
   'job.canceled': JobCanceledEvent;
-  /** The result of a step, a compensation or `ctx.all` has been recorded. A replayed step emits no event. */
+  /**
+   * The result of a step, a compensation or `ctx.all` has been recorded. A replayed step emits no event.
+   *
+   * A wait emits no step event.
+   */
   'step.succeeded': StepSucceededEvent;
   /** A step failed permanently. A failed attempt that will be retried emits no event. */
   'step.failed': StepFailedEvent;
@@ -93,6 +118,8 @@ export interface RatchetEventMap {
   'fallback.opened': FallbackEvent;
   /**
    * This node stopped running a lane's jobs as a fallback, because a live node serves them again or no jobs are left.
+   *
+   * The event is not emitted if the node shuts down, or if you drain the fallback bucket yourself.
    */
   'fallback.retired': FallbackEvent;
   /** A person performed an action, such as a cancel, in the dashboard that this process serves. */

@@ -49,6 +49,11 @@ interface ListenerGroup {
  * not awaited. If a listener throws or rejects, the error is logged with the event's name, and jobs and other listeners
  * are not affected.
  *
+ * - Listeners run outside the job's async context. All listeners of an event get the same frozen object.
+ * - Do not rely on the order of events. A job's `job.enqueued` can arrive after its `job.started`.
+ * - There are no events for pausing, resuming, redriving or rescheduling a job. There are also none when a hold ends, when
+ *   retention deletes a job, or when Ratchet creates the job of a failure handler.
+ *
  * @example
  * ```ts
  * @Injectable()
@@ -65,7 +70,8 @@ interface ListenerGroup {
 export class RatchetEvents {
   /**
    * Emits every event, with its name in `type`. Completes when the application closes, after the drain. If a
-   * subscriber throws, the error is logged. This also holds after `pipe()`.
+   * subscriber throws, the error is logged. This also holds after `pipe()`, but not for a new Observable that you build
+   * from this one, such as `merge(events$, other$)`.
    *
    * @example
    * events.events$.pipe(filter((event) => event.type === 'job.failed')).subscribe(({ jobId }) => alerts.send(jobId));

@@ -23,6 +23,19 @@ export interface HealthDetails extends Record<string, unknown> {
   readonly reason?: string;
   /**
    * Problems that need attention but do not make the check fail, with one message for each. Absent if there are none.
+   *
+   * - The process still waits for its database, or new jobs go to the spool.
+   * - A statement or the transactions of handlers keep failing.
+   * - The coordinator or a named instance is down.
+   * - A lane is blocked, runs as a fallback, or has no bucket on this node.
+   * - Handlers ignore a timeout or cancel.
+   * - The node has held a workflow whose steps have changed.
+   * - An encryption key is unavailable, or encryption waits for other nodes.
+   * - The last heartbeat is older than half of `heartbeat.grace`.
+   * - In the last minute, the event loop was blocked for longer than `heartbeat.grace`.
+   * - The job history has partitions for fewer than 3 future days. Only the node that last checked them reports this.
+   *
+   * Paused lanes and jobs that wait for a limit are not reported, even if the limit is paused.
    */
   readonly degraded?: readonly string[];
   /** The instance that the other details describe. Absent in an app with one unnamed instance. */
@@ -87,9 +100,12 @@ export class RatchetHealthIndicator {
   }
 
   /**
-   * The readiness check. The status is down during startup, from the beginning of a shutdown, and while no heartbeat
-   * has succeeded within `heartbeat.grace`. The module option `readiness` can drop the last condition, and can
-   * require a working encryption key.
+   * The readiness check. The status is down during startup, and from the beginning of a shutdown. With the module option
+   * `readiness.requireDatabase`, a worker without a spool is also down while no heartbeat has succeeded within
+   * `heartbeat.grace`.
+   *
+   * The status is also down while `encryption.keys` cannot unwrap the current data key, unless the process has
+   * `write: false`. An outage of the KMS or an unreadable older data key fails no check.
    *
    * Smaller problems leave the status up and are listed in `degraded`. Examples are a coordinator that is down,
    * database statements that keep failing, and history partitions that run out soon.

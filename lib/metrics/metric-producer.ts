@@ -29,7 +29,8 @@ export interface ProducedHistograms {
  * bucket itself, so that the SDK is not called for every job. Pass the same instance to the reader's `metricProducers`
  * and to the option `openTelemetry.producer`.
  *
- * The histograms are always cumulative, and the SDK's views do not apply to them.
+ * The histograms are always cumulative, and the SDK's views do not apply to them. They have no minimum, maximum or
+ * `error.type`.
  */
 export class RatchetMetricProducer {
   #read: (() => ProducedHistograms) | undefined;

@@ -19,6 +19,17 @@ export interface RatchetMetricsOptions {
    *
    * Requires the package `prom-client`.
    *
+   * - Jobs that are created for schedules and failure handlers do not count as enqueued.
+   * - An outage of a service also counts as an execution with the outcome `snoozed`.
+   * - Replayed steps, and attempts of a step that will be retried, are not counted. The series for workflows appear only
+   *   after a job has used a step or a wait.
+   * - A workflow that is undone after a failure has the outcome `undoing` first. Only the execution that undoes its steps
+   *   has the outcome `failed`.
+   * - A job with two limits is counted for both.
+   * - The duration of a database request includes the wait for a connection. Heartbeats are measured only when the main
+   *   thread sends them.
+   * - One module measures every named instance. `maxNames`, `maxLanes` and the alert rules apply to each instance.
+   *
    * @defaultValue `false`
    */
   prometheus?: boolean | PrometheusOptions | undefined;
@@ -26,6 +37,9 @@ export interface RatchetMetricsOptions {
    * `true` sends metrics and spans to the globally registered OpenTelemetry SDK. Start the SDK before the app.
    *
    * Requires the package `@opentelemetry/api`.
+   *
+   * The metrics count as described for `prometheus`. A collector adds `_seconds` to the names of times, but OpenTelemetry's
+   * `PrometheusExporter` does not. The alert rules and the Grafana dashboard accept both spellings.
    *
    * @defaultValue `false`
    */
@@ -35,6 +49,14 @@ export interface RatchetMetricsOptions {
    * duration that is longer than your scrape or export interval. With `false`, this process never reports the backlog.
    *
    * Only one process at a time reports the backlog metrics for the whole cluster.
+   *
+   * - The first process that is scraped becomes the reporter. When it shuts down, the next one takes over.
+   * - A process with `worker: false` can report too, over one more database connection. So the backlog stays visible when
+   *   all workers are down.
+   * - A former reporter removes the series from its Prometheus endpoint. In OpenTelemetry it reports 0, because the SDK
+   *   would otherwise repeat the last value.
+   * - The values are cached, and a scrape waits at most 1 s for the database. An empty lane reports 0.
+   * - An instance whose database is down has no backlog series. The alert `RatchetBacklogUnreported` names that instance.
    *
    * @defaultValue `'90s'`
    */
@@ -72,7 +94,8 @@ export interface PrometheusOptions {
   /**
    * The path of the endpoint. With `false`, Ratchet serves no endpoint.
    *
-   * Nest's global prefix and guards do not apply to the endpoint.
+   * Nest's global prefix and guards do not apply to the endpoint, but your middleware does. A wildcard route does not
+   * hide the endpoint. If a controller has the same path, Express uses your route, and Fastify rejects the duplicate.
    *
    * @defaultValue `'/metrics'`, or `false` if `registry` is set and `port` is not
    */
@@ -123,6 +146,15 @@ export interface OpenTelemetryOptions {
    *
    * With `true`, an execution continues the trace of the call that enqueued the job. With `'link'`, the new trace links
    * to that call.
+   *
+   * - The trace context is stored with the job, outside its `metadata`, and is passed on to the failure handler. A job
+   *   without a trace context, such as the job of a schedule, starts a new trace.
+   * - Each enqueue call has one `send` span, also `enqueueMany`. The span ends when the call returns. In a transaction, or
+   *   with `durability: 'buffered'`, that is before the commit.
+   * - If a trace is not sampled, Ratchet starts no span and does not call the sampler. The handler still runs with the id of
+   *   that trace. With `'link'`, each execution is sampled separately.
+   * - Your propagator passes baggage and `tracestate` to the handler, unless the two together exceed 2 kB. The module option
+   *   `encryption` covers both.
    *
    * @defaultValue `true`
    */

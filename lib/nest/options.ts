@@ -36,6 +36,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    * Two processes that run at the same time must not share an id. With a stable id, such as a pod name, a restarted
    * process recovers its interrupted jobs immediately.
    *
+   * If two running processes do share an id, the one that started first loses its jobs as if it had crashed, and continues
+   * under the id `<id>~<8 hex digits>`.
+   *
    * @defaultValue `<hostname>-<pid>-<8 hex digits>`
    */
   nodeId?: string | undefined;
@@ -109,6 +112,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    * Replaces settings from your code, by name. Each value may be a string from the environment, and `undefined` keeps
    * the value from your code. Give every process of the app the same overrides. See "Overrides" in docs/configuration.md.
    *
+   * The boot log lists what is overridden, and each name that matches no handler so far. An override that contradicts the
+   * definition fails the boot. A process without the handler notices the contradiction only at the enqueue. To catch typos
+   * when compiling, declare `RatchetOptionsInput` as the return type of `useFactory`.
+   *
    * @example
    * overrides: { jobs: { 'mail.send': { timeout: process.env.MAIL_TIMEOUT } } }
    */
@@ -119,9 +126,25 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          * `concurrency`, `rateLimit` and `breaker`.
          *
          * Use the name that the dashboard shows.
+         *
+         * - A failure handler is `mail.send#failed`. It has the priority of its job, and moves with the job if both share a
+         *   lane. A schedule's own job is `daily-report#recurring`.
+         * - A job keeps a value that it got from its call, or from a `@Recurring` on a `@Job` method.
+         * - A replaced lane is still served, so its waiting jobs run. If you set `serveLanes`, list both lanes.
+         * - `concurrency`, `rateLimit` and `breaker` change the limit that has the job's name, even if other jobs share that
+         *   limit.
+         * - `backoff.maxDelay` rises to `delay` if it would be shorter.
          */
         jobs?: Record<string, JobOverride | undefined> | undefined;
-        /** By the name that `defineLimit` got: the numbers of `concurrency`, `rateLimit` and `breaker`. */
+        /**
+         * By the name that `defineLimit` got: the numbers of `concurrency`, `rateLimit` and `breaker`.
+         *
+         * You can add a concurrency, a rate or a breaker that the code does not have, if you give all of its numbers. If the
+         * limit has a key or `perTenant`, the new setting applies to each key or tenant.
+         *
+         * The order of jobs never changes. `concurrency: 1` does not make a limit ordered, and an ordered limit rejects a
+         * higher number.
+         */
         limits?: Record<string, ConfiguredLimit | undefined> | undefined;
         /**
          * By the id of a `@Recurring` schedule: `expression`, `timeZone` and `enabled`. See
@@ -141,6 +164,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
   /**
    * How often each lane polls the database for jobs, in case a wakeup was lost. The intervals must be between `'20ms'`
    * and `'1h'`, and satisfy `burst` <= `min` <= `max` <= `deepIdle`.
+   *
+   * When one lane polls, a single query checks all idle lanes whose own poll is at most half an interval away. So an idle
+   * node sends about as many statements for 30 lanes as for one.
    */
   poll?:
     | {
@@ -180,7 +206,16 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
         deepIdleAfter?: Duration | undefined;
       }
     | undefined;
-  /** How this node proves that it is alive, and when other nodes consider it dead. */
+  /**
+   * How this node proves that it is alive, and when other nodes consider it dead.
+   *
+   * A worker thread sends the heartbeats. Modules that you preload with `--require` or `--import` do not run in that thread,
+   * except for the loader of Yarn Plug'n'Play. In these cases, Ratchet warns and uses the main thread instead:
+   *
+   * - The connection settings contain callbacks in `stream` or `ssl`. A `password` function is not a problem.
+   * - The thread cannot start, because of the permission model of Node.js or because Ratchet is bundled.
+   * - The thread cannot connect to the database. It takes over again once it is connected.
+   */
   heartbeat?:
     | {
         /**
@@ -194,7 +229,11 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          * A node that sends no heartbeat for this long is declared dead (1s–1h). If two nodes have different values,
          * the longer one applies between them.
          *
-         * Other nodes recover the jobs of a dead node.
+         * Other nodes recover the jobs of a dead node, even without their handlers.
+         *
+         * A node that was only frozen or disconnected stops claiming after this time. When it learns that it was
+         * declared dead, it aborts its handlers with the reason `lost`, and registers again. After an outage of the
+         * database, nodes get half of this time to reconnect.
          *
          * @defaultValue `'30s'`
          */
@@ -233,6 +272,12 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    * How long running jobs get to finish in a drain, such as at shutdown (up to 1d).
    *
    * Jobs that are still running after this time are released and will run again.
+   *
+   * - Heartbeats continue meanwhile, so no other node takes over a running job.
+   * - After half of this time, a job does not start or undo another step, and another node continues the job. Steps inside
+   *   your own transaction can use the whole time, so that the transaction can commit.
+   * - A wait for `result()` rejects with `RESULT_ABANDONED` once this time has passed since `app.close()` began, and the
+   *   drain has ended. After that, `result()` returns only a result that is already stored.
    *
    * @defaultValue `'25s'`
    */
@@ -464,6 +509,15 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          * `'continue'` starts the app without the database, and keeps trying in the background. Until the database is
          * migrated and checked, no jobs run and calls fail as in any outage.
          *
+         * With `'continue'`:
+         *
+         * - The boot goes on at once if the database refuses connections, or after 3 seconds of silence.
+         * - While a worker waits, it is live but not ready. A process with `worker: false` or a spool is ready, and lists
+         *   the wait under `degraded`.
+         * - A wrong password, a database that does not exist, a schema that does not fit or a missing option `encryption`
+         *   still fails the boot. If such an error shows only later, Ratchet logs it, calls reject with it, and both health
+         *   checks fail. Ratchet keeps trying.
+         *
          * @defaultValue `'wait'`, or `'continue'` for a named instance with the option `connection`
          */
         onDatabaseDown?: 'wait' | 'fail' | 'continue' | undefined;
@@ -514,6 +568,13 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
   redact?: Redact | undefined;
   /**
    * The codes of the warnings that are not logged. Each warning ends with its code. See docs/warnings.md.
+   *
+   * An unknown code fails the boot. Each named instance has its own list. For the dashboard and for metrics of the whole
+   * app, the list of the default instance applies, or else that of the first instance by name.
+   *
+   * A warning that is "logged only once" is logged once by each instance, until the process restarts. If it is logged once
+   * for each job name or another key, it stops after 1 000 keys.
+   *
    * @defaultValue `[]`
    */
   silenceWarnings?: readonly RatchetWarningCode[] | undefined;
@@ -594,6 +655,11 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * Use the hook to report errors to a service such as Sentry. The hook runs in the job's async context, and cannot
    * change the outcome of the job.
+   *
+   * - The hook is not awaited, and its own errors are only logged.
+   * - The hook is also called for timeouts, invalid payloads, expired jobs and failed trials of a circuit breaker. It is not
+   *   called for other snoozes, cancels, shutdowns or crashes.
+   * - A thrown value that is not an error arrives as the `cause` of an `Error`.
    */
   onError?: JobErrorHook | undefined;
 }

@@ -28,6 +28,9 @@ import { DEFAULT_INSTANCE, type InstanceIdentity, readInstanceName } from '../jo
 /**
  * Your replacement for a part of Ratchet: a class, or a Nest provider without its `provide` token. The replacement can
  * inject providers from the options `imports` and `extraProviders` of the same `forRoot` or `forRootAsync` call.
+ *
+ * The replacement and `extraProviders` get the providers of their own instance. Neither they nor the factory of
+ * `forRootAsync` can inject `RatchetInstances`, which exists only after all instances.
  */
 export type PortOverride<T> =
   | Type<T>
@@ -38,6 +41,8 @@ export type PortOverride<T> =
 
 /**
  * The parts of Ratchet that you can replace, called ports. In tests, you can also replace them with `overrideProvider`.
+ *
+ * For a named instance, override the token that `getRatchetToken` returns, such as `getRatchetToken(LockStore, 'billing')`.
  */
 export interface RatchetPorts {
   /**
@@ -51,7 +56,7 @@ export interface RatchetPorts {
   /**
    * A `LockStore`, which stores leases (locks that expire).
    *
-   * Leases are for tasks that one node performs for the whole cluster.
+   * Leases are for tasks that one node performs for the whole cluster. All other data stays in the store.
    *
    * @defaultValue the store's
    */
@@ -91,7 +96,19 @@ export interface RatchetExtras extends RatchetPorts {
    * Creates a named instance, with its own database or schema. See docs/instances.md.
    *
    * The instance also has its own slots and providers. Inject its scheduler with `@InjectJobScheduler(name)`. A name
-   * has 1 to 48 letters, digits, `_` and `-`.
+   * has 1 to 48 letters, digits, `_` and `-`, and starts with a letter or a digit.
+   *
+   * - An app does not need an unnamed instance. The loggers of a named instance have a context such as
+   *   `RatchetStore:billing`.
+   * - Two instances with the same database and schema fail the boot with `INSTANCE_CONFLICT`. If the second one connects
+   *   only after the boot, it logs that error, rejects all calls and runs no jobs.
+   * - That check needs the database. So among several instances, one with `migrations: 'off'` always starts as with
+   *   `startup.onDatabaseDown: 'continue'`.
+   * - All instances shut down at the same time, and none closes its connections while another still runs jobs.
+   * - Another instance rejects this instance's definitions with `WRONG_INSTANCE`, also in a filter. A name that is a string
+   *   is not checked, so `find({ name })` finds the jobs that a moved definition has left behind. `enqueueNamed` can check
+   *   the instance only if this process has the job's handler.
+   * - `@Cron` methods belong to the one instance that has `adoptCron`.
    *
    * @defaultValue `'default'`
    */
@@ -101,6 +118,11 @@ export interface RatchetExtras extends RatchetPorts {
    *
    * A job whose `instance` is the group can be enqueued on every instance of that group, and `RatchetInstances.pick`
    * chooses one by a key.
+   *
+   * - Give every process the same members. The boot warns if a live node has others, but cannot see processes with `worker:
+   *   false`.
+   * - On a method whose `@Job` belongs to a group, `@Recurring` must name an instance or that group.
+   * - While a member's database is down, calls on that member reject, and the metrics lack its backlog.
    */
   group?: string | undefined;
   /**

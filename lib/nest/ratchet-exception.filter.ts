@@ -33,6 +33,9 @@ abstract class AnsweredError {
  * held business key 409, and an invalid time zone 400. The body is `{ statusCode, code, message }`, and quotes no value.
  * A microservice and a GraphQL resolver fail with the same body. Other transports, such as a gateway, answer as without this filter.
  *
+ * The log gets the error's real message, at the level `debug` below status 500. Errors without a fitting status, such as
+ * `JOB_FAILED`, go to your other filters. If one of those catches everything, list it before this filter.
+ *
  * @example
  * providers: [{ provide: APP_FILTER, useClass: RatchetExceptionFilter }]
  */

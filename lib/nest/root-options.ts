@@ -34,6 +34,10 @@ export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> 
 /**
  * {@link RatchetOptions} as they may come from environment variables. Each number, boolean and duration may also be a
  * string, such as `'20'`, `'false'` or `'5 min'`. An empty or invalid string fails the boot with `INVALID_OPTION`.
+ *
+ * A boolean is `'true'`, `'false'`, `'1'` or `'0'`, in upper or lower case. Only `connection.password` may be empty. If
+ * `connection.url` is `undefined`, Ratchet uses the other keys of `connection` and the `PG*` environment variables. The
+ * coordinators, and functions such as `fromPrisma`, accept strings too.
  */
 export type RatchetOptionsInput<Ambient = DefaultAmbient> = WithStrings<
   RatchetOptions<Ambient>,

@@ -54,6 +54,15 @@ export interface ManualRatchetOptions {
  * one at a time. Everything else stays real, including the database. Moving the tester's clock changes the time only
  * for this application's store. Each named instance gets a tester of its own.
  *
+ * Tests on one schema share schedules, limits and signals, so give each parallel test its own `schema`, or at least its own
+ * keys:
+ *
+ * - If a test moves its clock an hour ahead and uses up a rate limit, the other tests must wait that extra hour.
+ * - `clear()` and `app.close()` reset the rate limits and holds of every key that the app used, also for other apps.
+ * - `RatchetLimits.pause` and `set` apply until you call `resume` or `clear` on `RatchetLimits`.
+ *
+ * You can empty or drop Ratchet's tables while no app is running.
+ *
  * @param builder - The testing module builder of an application that imports `RatchetModule`.
  * @returns The same builder.
  * @throws `INVALID_OPTION` if an option is invalid.

@@ -79,6 +79,13 @@ export interface DrainJobsOptions {
  * {@link RatchetTester.advance} moves the clock. Lanes do not run in parallel: the default lane goes first, and then
  * the other lanes. Within a lane, jobs run in the same order as in production.
  *
+ * These details differ from production:
+ *
+ * - Every retry of a step ends the execution, so the functions of `ctx.defer` run before each retry.
+ * - A replay must reach each recorded step within 1 second of real time, instead of 5 seconds.
+ * - The `timeout` of `result()` follows the tester's clock for a job, but real time for a batch.
+ * - A schedule's job with limits is `pending`, not `waiting`, until the tester first tries to run it.
+ *
  * @example
  * ```ts
  * const tester = RatchetTester.of(app);
@@ -278,6 +285,9 @@ export class RatchetTester {
    * Moves the clock forward. During the move, running handlers time out and report progress, and recurring schedules
    * fire each occurrence at its time. Jobs that become due do not run until you call `runNext` or `drain`.
    *
+   * The first job of a schedule therefore stays `pending`, and a schedule with `overlap: 'skip'` skips all later
+   * occurrences. To run each occurrence, use `drain` with `within`.
+   *
    * @throws `TESTING_INVALID_TRAVEL` if `duration` is negative or is not a duration.
    *
    * @example
@@ -343,6 +353,9 @@ export class RatchetTester {
   /**
    * Releases the running jobs and aborts their handlers. With `manualRatchet`, it also removes the `@Recurring` schedules
    * that only tests have declared, and resets the other schedules that it used. `app.close()` calls this for you.
+   *
+   * A schedule stays if another running app declares it. A schedule that is reset returns to the real time, and loses the
+   * test's jobs that have not run. A paused schedule stays paused.
    */
   close(): Promise<void> {
     this.#closing ??= this.#close();

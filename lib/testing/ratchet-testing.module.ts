@@ -88,6 +88,9 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
      * A function is called for each transaction, and returns the object. Jobs, signals, cancels and changes
      * of limits in the transaction take effect only if the handler or step succeeds.
      *
+     * Changes to schedules take effect immediately. If the mock is itself a function, as a Knex transaction is, pass `() =>
+     * mock`.
+     *
      * @defaultValue none: transactional handlers and steps fail with `TESTING_NEEDS_DATABASE`
      */
     mockTransaction?: MockTransactionOption | undefined;

@@ -127,6 +127,9 @@ const LONG_WAIT_FOR_OTHERS_MS = 200;
  *
  * You can safely call every method twice, before the start, or while another method is in progress.
  *
+ * If you replace this provider with `overrideProvider`, as `manualRatchet` does, Nest calls the lifecycle hooks of your
+ * replacement instead. Ratchet then neither runs jobs nor closes the store.
+ *
  * @hideconstructor
  */
 export class RatchetRuntime
@@ -246,6 +249,9 @@ export class RatchetRuntime
    *
    * If the database is unreachable, this method returns after the first failed attempt and keeps trying in the
    * background, so that your app can start and report the problem.
+   *
+   * If a hook awaits a job's `result()`, Ratchet usually calls this method for you. That does not work in a hook that runs
+   * before Ratchet's own bootstrap hook, which can happen in a global or deeply imported module.
    *
    * @throws The error of the database if retrying cannot fix it, for example a missing permission.
    */

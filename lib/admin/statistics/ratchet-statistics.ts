@@ -129,6 +129,14 @@ export class RatchetStatistics {
   /**
    * Returns one entry for each lane and priority that has live jobs, sorted by lane and then with the most urgent
    * priority first.
+   *
+   * - `running` is always exact. So is a lane with fewer than 500 jobs, unless the result has dozens of entries.
+   * - The cost of the call grows with the number of lanes, and with the first few thousand keys of limits.
+   * - A job that its limits would let start counts as `due`, although its status stays `waiting`.
+   * - If several lanes or priorities share a limit, its free capacity is counted once: first for the highest priority, then
+   *   for the oldest jobs, and last for paused lanes.
+   * - Until a worker has saved a limit's concurrency and rate, a process without the handler considers only the order of the
+   *   jobs.
    */
   async backlog(): Promise<readonly BacklogInfo[]> {
     const backlog = await this.#cache.get('backlog', () => this.#store.backlog());
@@ -138,6 +146,9 @@ export class RatchetStatistics {
   /**
    * Returns outcomes, wait times, durations and the backlog over time. Nodes report their counts every 5 s, so a node
    * that crashes loses its most recent counts.
+   *
+   * An outage of the database loses counts too. The outcomes include those of jobs with `history: 'drop'`.
+   * `RatchetTestingModule` has no series.
    *
    * @throws `INVALID_JOB_FILTER`
    */
@@ -156,7 +167,24 @@ export class RatchetStatistics {
     return { stepMs, points: withBacklogBetweenSamples(points, stepMs) };
   }
 
-  /** Returns a summary of the failed jobs, grouped by job name and error. */
+  /**
+   * Returns a summary of the failed jobs, grouped by job name and error.
+   *
+   * Errors are compared by the start of their first line, without the words that contain a digit or `@`. These codes still
+   * keep errors apart:
+   *
+   * - A number with a label, such as `status code 503`, `HTTP 429`, `exit code 137`, `SQLSTATE 40P01` or `code=7`.
+   * - An HTTP status at the start of the message, or as in `returned 503` and `POST /charges 503`.
+   * - A well-known code, such as `E11000` or `ORA-00942`.
+   * - The error's `code` or `status`, or the code of its cause. These are stored in front of the error, as in `[23505]`,
+   *   `[status 503]` or `[cause ECONNREFUSED]`.
+   *
+   * Beyond the 2 000 newest failed jobs, only a sample may be read. The filter `errorGroup` still selects the whole group.
+   * In a tenant's context, the tenant's newest 10 000 failed jobs are read, and the result is not cached.
+   *
+   * If a group has several `messages`, the dashboard and `jobs --errors` show them, also in the preview of an action on the
+   * group. A preview counts among the newest 5 000 matching jobs at most.
+   */
   async deadLetter(): Promise<DeadLetterSummary> {
     const store = this.#callersStore();
     // The summaries of many tenants would push the other results out of the cache.
@@ -167,6 +195,13 @@ export class RatchetStatistics {
   /**
    * Finds jobs like `JobScheduler.find`, but returns the shorter form that lists need. If few jobs match, the search
    * stops after reading a few thousand jobs and sets `partial`.
+   *
+   * These filters reach old jobs quickly:
+   *
+   * - `id` or `businessKey`.
+   * - `lane`, with the `status` of jobs that have not ended.
+   * - `limit`, with such a status, if at most 5 000 jobs in total are running, are paused or have limits.
+   * - `created.until` or `ended.until`. These can miss jobs from a machine whose clock was more than a minute ahead.
    *
    * @throws `INVALID_JOB_FILTER`
    */

@@ -69,6 +69,8 @@ export class RatchetInstances {
    * only on the key and on the names in the group, so it is the same in every process and in every release. A new
    * instance takes over an equal share of the keys, and all other keys stay where they are.
    *
+   * The chosen instance is the one with the highest SHA-256 of `<name>:<key>`.
+   *
    * @param key - A non-empty string, an integer or an ObjectId. Each is the same key as its string, as with `7` and `'7'`.
    * @throws `INVALID_OPTION` if the key is invalid.
    * @throws An error with the code `UNKNOWN_INSTANCE` if the app has no such group.

@@ -118,7 +118,7 @@ export interface BacklogView {
   /** The number of jobs that nodes have claimed, including jobs that still wait in a node's buffer. */
   readonly running: number;
   readonly paused: number;
-  /** How long the oldest due job has been due. */
+  /** How long the oldest due job has been due, including any wait for a limit. */
   readonly oldestDueMs?: number | undefined;
   /** True if there were too many jobs to count, so at least one number is estimated from a sample. */
   readonly estimated: boolean;

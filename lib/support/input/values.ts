@@ -9,6 +9,10 @@ import { isTimestamp } from './timestamps.js';
  * A length of time: a number of milliseconds, or a string with a unit from milliseconds to weeks, such as `'30s'`,
  * `'5 min'`, `'1.5h'` or `'2 days'`. A string may have several parts, with the largest unit first: `'1h30m'`,
  * `'1 hour 30 minutes'`. The only string that needs no unit is `'0'`.
+ *
+ * Spaces and case do not matter, except that `'1M'` is rejected, because it could mean a month. A timestamp such as
+ * `date.getTime()` is rejected. That is any number from 10¹² (32 years), except whole years of 365 days. A timestamp in
+ * seconds cannot be recognized, and means about three weeks.
  */
 export type Duration =
   | number

@@ -8,6 +8,7 @@ export const CALL_WARNINGS = {
   CANCEL_OUTSIDE_SNAPSHOT: `[once] scheduler.cancel found no job in its transaction, but a matching job is live outside.
     Unless the transaction has already canceled that job, the job is newer than its snapshot, and will run. Cancel it
     with transaction: false.`,
+  /** On a sharded cluster, a job can start before a plain read shows the data of its transaction. */
   SHARDS_COMMIT_LATE: `[once] Job "<jobName>" was enqueued in a transaction on a sharded cluster. Shards do not commit
     at the same instant, so such a job can start before a plain read shows the data of that transaction. In your
     handlers, read that data with { session: ctx.transaction } and transactional: true, or with { readConcern:
@@ -15,6 +16,7 @@ export const CALL_WARNINGS = {
   JOB_SENT_AGAIN: `[once for each <jobName>] Job <id> (<jobName:value>) is sent again, because its insert got no reply
     and the job was not found. If the job has history: 'drop', it may already have succeeded, and then runs twice. Pass
     an idempotencyKey to prevent that.`,
+  /** A job from the spool may run out of order with another job of its key. See docs/spool.md. */
   RESTORED_OUT_OF_ORDER: `[every 10s for each <jobName>] Job <id> (<jobName>) was restored from the spool <when>. If
     both have the same ordered or debounced key, they may run out of order. Enqueue such jobs with their definition, so
     that they are not spooled. See "Order" in ${DOCS}/spool.md.`,
@@ -24,6 +26,7 @@ export const CALL_WARNINGS = {
   /** A call names a lane that no node serves. Check the spelling. */
   LANE_UNKNOWN: 'No node serves lane <lane:value>. <near:guess>',
 
+  /** Calls keep postponing a debounced job that has no `maxWait`. */
   DEBOUNCE_ENDLESS: `[once for each <jobName>] Job "<jobName>" (<id>) has waited for <waited>, and another call has
     postponed it. The job never runs while such calls continue. Set debounce.maxWait.`,
   /** A debounced job was paused or rescheduled, so an older payload can run last. Cancel the older job then. */
@@ -42,8 +45,10 @@ export const CALL_WARNINGS = {
   JOB_WITHOUT_TENANT: `[once for each <jobName>] Job <id> (<jobName:value>) has no tenant, although its definition or
     one of its limits is perTenant. The job runs without a tenant. This is normal for jobs from before perTenant was
     set. Otherwise enqueue with forTenant(id), or with the option tenant in SQL.`,
+  /** `removeTenant` covers only its own instance, and the app has others. */
   TENANT_IN_OTHER_INSTANCES: `[once] removeTenant() covers only <instance>. If tenants also have data in <others>, call
     it there too.`,
+  /** A call could not delete some `@Recurring` schedules, and they keep running. */
   SCHEDULES_NOT_DELETED: `<call>: <count#@Recurring schedule> cannot be deleted and will keep running: <ids>. Call
     pause(id) to stop a single schedule, or pass { pauseAnnotated: true } to pause all @Recurring schedules with this
     tag.`,

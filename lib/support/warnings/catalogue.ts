@@ -1,7 +1,8 @@
 /**
  * Lists every warning that Ratchet logs. `EngineLogger` reads the table, and `npm run docs:tables` writes it into
- * docs/warnings.md, where an entry's doc comment replaces its text. Apps silence a warning by its code, so never rename
- * a released code, and give the removal of one an upgrade step. The text may change.
+ * docs/warnings.md. That page shows an entry's doc comment, or else its first sentence, which must make sense alone.
+ * Apps silence a warning by its code, so never rename a released code, and give the removal of one an upgrade step.
+ * The text may change.
  */
 import { CALL_WARNINGS } from './call-warnings.js';
 import { HANDLER_WARNINGS } from './handler-warnings.js';

@@ -13,6 +13,7 @@ export const OPERATION_WARNINGS = {
     a worker thread. (${RUNBOOK}#node_stalled)`,
   NODE_DRAINED: `[until resolved] Node <node> was drained manually. It opens no buckets and claims no jobs until you
     undrain it. (${RUNBOOK}#node_drained)`,
+  /** A handler is still running after a timeout or cancel. See docs/operations.md#hung_jobs. */
   HANDLER_HUNG: `Job "<jobName>" (<id>): <handler> is still running <when>. Make the handler stop when ctx.signal is
     aborted. <others?> <stopped?> (${RUNBOOK}#hung_jobs)`,
   /** A job has not ended for so long that it may be stuck. See docs/operations.md#job_stuck. */
@@ -20,6 +21,7 @@ export const OPERATION_WARNINGS = {
   /** The handler's code does not fit the recorded steps of a job. See docs/operations.md#steps_changed. */
   JOB_HELD: `[every 1m for each <jobName>] The job is held, and will be replayed in <delay>. This does not use a retry,
     but the job fails after 24 hours. <cause> (${RUNBOOK}#steps_changed)`,
+  /** A lane has due jobs, but no slot becomes free. See docs/operations.md#lane_blocked. */
   LANE_BLOCKED: `Lane "<lane>" is blocked. Jobs are due, but no slot has become free for <duration>. The slots are
     occupied by <holders>. <fix> (${RUNBOOK}#lane_blocked)`,
   /** A waiting workflow has blocked its ordered key for an hour. See docs/operations.md#line_blocked. */
@@ -50,6 +52,7 @@ export const OPERATION_WARNINGS = {
   SCHEDULE_COUNT_SLOW: `The recurring schedule <schedule:value> has missed so many occurrences since <since> that
     counting them has already taken <seconds> s. The schedule will run when the count is done. To drop the missed
     occurrences instead, pause the schedule and then resume it.`,
+  /** A schedule that had been removed is declared again, and has missed runs. */
   SCHEDULE_RETURNED: `The recurring schedule <schedule:value> is back, and has missed <count#run>. It was removed at
     <removedAt>, because no live node had declared it for recurring.convergence. That removal also canceled its queued
     runs. To run the schedule once, call trigger().`,
@@ -69,11 +72,13 @@ export const OPERATION_WARNINGS = {
   /** A wrong clock shifts the delays and signals of spooled jobs. See docs/operations.md#clock_skew. */
   SPOOL_CLOCK_SKEW: `<sentence> It also shifts the delays and signals of the jobs that this process has spooled since
     its start, if another process restores those jobs from spool.put. <fix> (${RUNBOOK}#clock_skew)`,
+  /** The times of a job from the spool come from a clock that was never compared with the database's. */
   RESTORED_BY_UNCHECKED_CLOCK: `[every 10s] <restored> The process that enqueued the job had never reached the database,
     so delays and signals count by that process's clock. If that time is not plausible, synchronize the clocks with
     NTP.`,
   ENCRYPTION_UNCHECKED: `This process could not check in time whether encryption has started, so it stores plain values
     until the database replies. To find such jobs, run diagnose after the deploy.`,
+  /** A connection of your database client is read-only, and Ratchet cannot remove it from its pool. */
   CONNECTION_READ_ONLY: `[every 1m for each <client>] A connection of your <client> is read-only, and Ratchet cannot
     remove it from its pool. That is harmless if your code began a READ ONLY transaction. If instead the primary has
     changed, restart the app, because writes on that connection fail until the pool closes it. For the future, limit the
@@ -84,6 +89,7 @@ export const OPERATION_WARNINGS = {
   /** The charts lack a node's counts. Check the migrations, and the privileges and locks on `tally`. */
   STATISTICS_NOT_SAVED: `[every 1h] This node could not save its statistics. Jobs still run, but their counts are
     missing from the charts. <fix> Cause: <error>`,
+  /** A handler ended late, and the node could not save a note of its outcome. */
   LATE_OUTCOME_NOT_SAVED: `[once] The handler of job <id> ended late, and its outcome could not be noted: <cause> Make
     sure that the node may update executions and failed jobs (on PostgreSQL, the tables "execution" and
     "dead_letter").`,
@@ -97,6 +103,7 @@ export const OPERATION_WARNINGS = {
     ${DOCS}/upgrading.md#the-indexes-for-tenants`,
   MIGRATION_TABLE_EMPTIED: `The schema "<schema>" is at migration <found>, but its table "migration" was emptied.
     Ratchet is restoring the rows. Skip that table when you clean the database.`,
+  /** The job history exceeded `retention.historyBytes`, so retention removed jobs early. */
   HISTORY_TOO_LARGE: `The job history was larger than retention.historyBytes (<historyBytes>), so retention <removed>
     early. Raise retention.historyBytes to keep finished jobs for longer.`,
   PARTITIONS_NOT_OWNED: `Retention cannot drop old partitions, because the database role does not own them. Each

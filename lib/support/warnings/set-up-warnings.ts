@@ -26,31 +26,37 @@ export const SET_UP_WARNINGS = {
     other nodes if a handler blocks the event loop for longer than heartbeat.grace. <advice?>`,
   /** An entry of the option `overrides` has no effect. Move or remove the entry, as the warning says. */
   OVERRIDE_UNUSED: '<path> <problem>',
+  /** An adopted `@Cron` expression runs as it does with `@nestjs/schedule`, which may not be what you intended. */
   CRON_READ_DIFFERENTLY: `adoptCron: The cron expression <written:value> of <owner> runs as <expression:value>, as it
     does with @nestjs/schedule. A step that is larger than the range of its field matches only the first value, and a
     month or weekday name in the wrong field or place is read as its number. Write the second expression, or the one
     that you intended. For an interval of any length, use @Recurring({ every: "90m" }).`,
   /** The live nodes have different settings for one schedule. See docs/operations.md#schedule_disputed. */
   SCHEDULE_DISPUTED: `<sentence> <fix> (runbook: ${DOCS}/operations.md#schedule_disputed)`,
+  /** Two processes have different members for one group, so `pick` sends a key to different instances. */
   GROUP_MEMBERS_DIFFER: `The group <group:value> has the members <own> in this process, but <other> on node
     <node:value>. So pick() sends some keys to different instances, and their jobs lose their order and deduplication.
     Give the same members to every process that calls pick().`,
   COST_IGNORED: `[every 10m for each <node>] Node <node:value> has a handler for the job <jobName:value>, but its nestjs-ratchet is
     too old for the cost of the limit <limit:value>. That node can run the jobs of schedules, of SQL and of old processes without
     counting their costs, so the cluster can exceed the limit. Upgrade or stop that node.`,
+  /** Two nodes have different numbers for one limit, so the cluster can exceed the lower ones. */
   LIMIT_NUMBERS_DIFFER: `The limit <limit:value> has <here> on this node, but <there> on another node. Each node applies
     its own numbers, so the cluster can exceed the lower ones. Unless a deploy is in progress, give all workers the same
     option overrides.`,
 
+  /** A handler uses a lane that the options do not list, although they list a similar name. */
   LANE_NOT_CONFIGURED: `A handler of this node uses the lane <lane:value>, which is not in the option <option>.
     <effect> The option has the similar name <near:value>, which no handler of this node uses so far. If both mean the
     same lane, correct one of the names.`,
   /** No live node serves a lane. Fix its name, or serve it. See docs/operations.md#lane_unserved. */
   LANE_UNSERVED: `[every 1m for each <lane>] <what>, but no live node serves this lane. <near:guess> <others> Fix the
     name, or serve the lane. ${HOW_TO_SERVE} (runbook: ${DOCS}/operations.md#lane_unserved)`,
+  /** A lane has due jobs, but no running node serves it. See docs/operations.md#lane_unserved. */
   LANE_JOBS_WAITING: `No running node serves lane "<lane>", which has <jobs> (<names>). The oldest job has been due for
     <seconds> s. Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${HOW_TO_SERVE}
     (runbook: ${DOCS}/operations.md#lane_unserved)`,
+  /** No live node serves a lane or priority, so this node runs its jobs. See docs/operations.md#lane_fallback. */
   LANE_FALLBACK: `No live node serves <what>, which has <jobs>. Until that is fixed, this node runs the jobs in a
     fallback bucket. <fix> <near:guess> (runbook: ${DOCS}/operations.md#lane_fallback)`,
   JOBS_WITHOUT_HANDLER: `[once for each <lane> and <jobName>] Lane "<lane>" has due jobs that this node skips, because
@@ -66,11 +72,13 @@ export const SET_UP_WARNINGS = {
   TENANT_OPTION_MISSING: `A perTenant signal is in use, but the module option context.tenant is not set on <nodes>. Such
     a node can give one tenant's signal to another tenant's job. Deploy context.tenant to every process before you add
     perTenant.`,
+  /** A job has no tenant, because `context.capture` did not return the field that `context.tenant` names. */
   TENANT_FIELD_MISSING: `[once] <jobName:value> has no tenant, because context.capture() returned no field
     <field:value>, only <fields:value>. Check the spelling in the module option context.tenant. If the call really has
     no tenant, return { <field>: undefined } to avoid this warning.`,
   CLS_TENANT_MISSING: `[once] The CLS store has no value for "<key>", so jobs get no tenant from it. Check the spelling
     in fromCls({ tenant }). If the request really has no tenant, set the key to null to avoid this warning.`,
+  /** The module option `transaction` is set without `context`, so your services do not see the job's transaction. */
   TRANSACTION_HIDDEN: `[once] <owner>: The module option transaction is set, but context is not, so your services do not
     see the job's transaction. Their writes commit separately, and a retry repeats them. Pass ctx.transaction on in the
     module option context (${DOCS}/jobs/context.md). If the job writes only through its own transaction, you need not
@@ -90,6 +98,7 @@ export const SET_UP_WARNINGS = {
     transaction mode, jobs from other processes are only found by polling, unless the option coordinator uses Redis,
     NATS, AMQP or STOMP. For full speed, give Ratchet a direct URL with the option connection or with a second
     DataSource. (runbook: ${DOCS}/operations.md#pooler)`,
+  /** The database's encoding lacks a character of a result, error or log line, so an escape is stored. */
   CHARACTER_ESCAPED: `[once] A result, error, log line or progress report contains <character>. Such characters are
     stored as escapes, like <escape>. To store them unchanged, use a database with the encoding UTF8.`,
   PRISMA_EXTENSION_ESCAPES: `[once] The Prisma client has a query extension that mentions $transaction, as the
@@ -111,6 +120,7 @@ export const SET_UP_WARNINGS = {
   INSTANCE_UNENCRYPTED: `[once] The instance "<encrypting>" has the option encryption, but the instance "<name>" does
     not, so its jobs are stored unencrypted. Each instance needs the option. If plain jobs are intended, set the option
     with write: false.`,
+  /** The `redact` hook has failed for a field, so the whole field is hidden. */
   REDACT_HOOK_FAILED: `[once] The redact hook <how> for the field "<field>", so the whole field is hidden. The hook must
     return a JSON value synchronously for any input.`,
   /** The dashboard's guard does not read the request. Let the guard check the user that your login has set. */
@@ -122,6 +132,7 @@ export const SET_UP_WARNINGS = {
     prometheus.path to another path, or to false if your route already serves the metrics.`,
   METRICS_WITHOUT_SERVER: `The metrics are not served at <path>, because this app has no HTTP server. Set
     prometheus.port to serve them on a separate server.`,
+  /** The metrics have reached `maxNames` or `maxLanes`, and count further names as `_other`. */
   METRICS_TOO_MANY_LABELS: `[once for each <kind>] The metrics count <label:value> and any further <kind> as "<other>",
     because <option> is <bound>. Raise <option>, or do not put ids into job names and lane names.`,
   METER_PROVIDER_MISSING: `No OpenTelemetry MeterProvider is registered, so no metrics are sent to OpenTelemetry.

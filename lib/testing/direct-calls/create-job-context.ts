@@ -57,6 +57,11 @@ import { argumentRefusal } from '../../support/input/option-section.js';
  * Creates a context for calling a handler directly in a unit test. Steps run once, sleeps return immediately, and
  * `recorded` shows what the handler has done.
  *
+ * - A step's result goes through JSON. If the step throws or exceeds its `timeout` in real time, `ctx.step` rejects with
+ *   `StepFailedError`.
+ * - `ctx.cancel` throws, as in production, so expect the handler to reject. `ctx.continue` resolves, unlike in production.
+ * - Child jobs are validated, but do not run. Only `RatchetTestingModule` fully checks their instance or group.
+ *
  * @param definition - Supplies the type of the payload, and the defaults for the name, lane, priority, retries and deadline.
  * @throws `INVALID_OPTION` if an option is unknown or invalid.
  *
@@ -82,6 +87,8 @@ export function createJobContext(first?: object, second?: object): TestJobContex
 
 /**
  * Creates the two arguments for calling a handler with the option `chunk` directly in a unit test.
+ *
+ * An item's `error` is only set by `fail`. If the handler returns promises or rejects, check those yourself.
  *
  * @param options - The fields that the contexts of all items share.
  * @throws `INVALID_OPTION` if an argument is invalid.

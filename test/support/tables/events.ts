@@ -1,4 +1,4 @@
-/** Builds the table of docs/jobs/events.md from `RatchetEventMap`. */
+/** Builds the table of events in docs/metrics.md from `RatchetEventMap`. */
 import ts from 'typescript';
 import { code, codeList, type Tables } from './markdown.js';
 import { SourceTypes, summaryOf } from './sources.js';

@@ -23,29 +23,29 @@ const FILES = [
 /** The keys of these options belong to another library. */
 const NOT_EXPANDED = ['prometheus.registry'];
 
-/** The top-level options of each table in docs/configuration.md, in the order of the rows. */
+/** The options that most apps set. They form the first table, and no other table repeats them. */
+const COMMON = [
+  'dataSource',
+  'connection',
+  'store',
+  'handlerTransactions',
+  'schema',
+  'worker',
+  'concurrency',
+  'drainTimeout',
+  'context',
+  'retention.history',
+];
+
+/** The top-level options of each further table in docs/configuration.md, in the order of the rows. */
 const SECTIONS = {
-  database: [
-    'dataSource',
-    'connection',
-    'database',
-    'store',
-    'schema',
-    'migrations',
-    'transaction',
-    'handlerTransactions',
-    'pool',
-    'startup',
-  ],
+  database: ['connection', 'database', 'migrations', 'transaction', 'pool', 'startup'],
   node: [
-    'worker',
     'nodeId',
-    'concurrency',
     'serveLanes',
     'lanes',
     'buckets',
     'heartbeat',
-    'drainTimeout',
     'shutdownSignals',
     'readiness',
     'permitGrace',
@@ -75,7 +75,14 @@ const SECTIONS = {
 const types = new SourceTypes(FILES);
 
 export function optionTables(): Tables {
-  const options = readOptions('RatchetOptions');
+  const all = readOptions('RatchetOptions');
+  const common = COMMON.map((path) => {
+    const option = all.find((candidate) => candidate.path === path);
+    if (!option)
+      throw new Error(`Remove "${path}" from COMMON in test/support/tables/options.ts. It is not an option.`);
+    return option;
+  });
+  const options = all.filter((option) => !common.includes(option));
   const topKeyOf = ({ path }: Option) => path.split('.')[0]!;
   const unplaced = options.map(topKeyOf).find((key) => !Object.values(SECTIONS).flat().includes(key));
   if (unplaced)
@@ -83,7 +90,10 @@ export function optionTables(): Tables {
       `Add "${unplaced}" to SECTIONS in test/support/tables/options.ts, and run "npm run docs:tables".`,
     );
 
-  const tables: Record<string, Table> = { extras: optionTable(readOptions('RatchetExtras')) };
+  const tables: Record<string, Table> = {
+    common: optionTable(common),
+    extras: optionTable(readOptions('RatchetExtras')),
+  };
   for (const [section, keys] of Object.entries(SECTIONS))
     tables[section] = optionTable(
       keys.flatMap((key) => options.filter((option) => topKeyOf(option) === key)),
@@ -124,8 +134,8 @@ function optionsIn(type: ts.Type, prefix: string): Option[] {
     if (NOT_EXPANDED.includes(path)) return [{ path, declaration }];
 
     const keysByVariant = types.variantsOf(property).map((variant) => optionsIn(variant, `${path}.`));
-    // An option that only groups other options, such as `heartbeat`, needs no row.
-    const takesPlainValue = keysByVariant.some((keys) => keys.length === 0);
-    return [...(takesPlainValue ? [{ path, declaration }] : []), ...keysByVariant.flat()];
+    // An option that only groups other options, such as `heartbeat`, needs no row unless it is a common option.
+    const hasRow = COMMON.includes(path) || keysByVariant.some((keys) => keys.length === 0);
+    return [...(hasRow ? [{ path, declaration }] : []), ...keysByVariant.flat()];
   });
 }

@@ -24,22 +24,26 @@ function tableOf(section: string, entries: Record<string, string>): Table {
   const source = readSource(`lib/support/warnings/${section}-warnings.ts`);
   const rows = Object.entries(entries).map(([name, entry]) => {
     const [, comment] = new RegExp(String.raw`/\*\* (.*) \*/\n  ${name}:`).exec(source) ?? [];
-    if (!comment && /<(fix|advice|problem|sentence|why)>/.test(entry) && !entry.includes('runbook:'))
-      throw new Error(
-        `The text of ${name} leaves its cause or fix to the caller. Give the entry a doc comment of one line.`,
-      );
-    return [`<a id="${name.toLowerCase()}"></a>${code(name)}`, comment ?? proseOf(entry)];
+    return [`<a id="${name.toLowerCase()}"></a>${code(name)}`, comment ?? summaryOf(name, entry)];
   });
-  return [['Code', 'Cause and fix'], ...rows.sort(([a], [b]) => (a! < b! ? -1 : 1))];
+  return [['Code', 'What happened'], ...rows.sort(([a], [b]) => (a! < b! ? -1 : 1))];
 }
 
-/** Replaces each detail with an ellipsis, and leaves out the details that may be empty. */
-function proseOf(entry: string): string {
-  return readWarning(entry)
-    .text.replace(/\s+/g, ' ')
+/**
+ * Returns the first sentence of a warning, and the page that the warning names. The fix is left to the log line.
+ * Each detail becomes an ellipsis, except for the details that may be empty.
+ */
+function summaryOf(name: string, entry: string): string {
+  const text = readWarning(entry).text.replace(/\s+/g, ' ');
+  const sentence = text.replace(/(?<=\.) .*/, '');
+  if (/^<|<(fix|advice|problem|sentence|why)>/.test(sentence))
+    throw new Error(
+      `The first sentence of ${name} is unclear without its details. Give the entry a doc comment of one line.`,
+    );
+  const [page] = /docs\/[\w/-]+\.md(?:#[\w-]+)?/.exec(text) ?? [];
+  const prose = sentence
     .replace(/ ?<\w+(\?|:guess)>/g, '')
     .replace(/<\w+#([^>]+)>/g, '… $1s')
-    .replace(/<[^>]+>/g, '…')
-    .replace(/\(runbook: (\S+)\)/, 'See $1.')
-    .replaceAll('node_modules/nestjs-ratchet/', '');
+    .replace(/<[^>]+>/g, '…');
+  return page ? `${prose} See ${page}.` : prose;
 }
