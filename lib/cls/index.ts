@@ -41,13 +41,32 @@ export interface FromClsOptions<Saved = SavedValues> {
   keepInSchedules?: readonly string[] | undefined;
   /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
   transactionHost?: string | { readonly tx: unknown } | false | undefined;
-  /** The proxy providers to resolve before each job. If a listed one fails, so does the attempt of a job that has saved values. The default, `true`, resolves all, and a failed one throws its error when it is used. */
+  /**
+   * The proxy providers to resolve before each job. If a listed one fails, so does the attempt of a job that has saved
+   * values. The default, `true`, resolves all, and a failed one throws its error when it is used.
+   *
+   * Pass `false` to resolve all providers yourself, for example after a guard. nestjs-cls resolves a provider once for each
+   * store. To act for another tenant, call `cls.proxy.resolve([Account])` inside `cls.runWith({ tenantId }, …)`.
+   */
   resolveProxyProviders?: readonly InjectionToken[] | boolean | undefined;
 }
 
 /**
  * Creates the module options `context` and `transaction`. A handler then sees the named CLS values of the enqueue call, an
  * enqueue joins `@Transactional()`, and `txHost.tx` joins a transactional handler or step.
+ *
+ * Ratchet takes the `ClsService` and the `TransactionHost` from your app's providers. The store may come from the
+ * middleware, `ClsGuard` or `ClsInterceptor`. Inside a transactional handler or step, these rules apply:
+ *
+ * - A service with the propagation `Required`, `Mandatory` or `Supports` commits with the job. `Nested` uses a savepoint, if
+ *   the adapter has savepoints.
+ * - A service with `RequiresNew` or `NotSupported` commits separately, on another connection. `ctx.enqueue` still joins.
+ * - Work that nobody awaits commits separately after the job's commit, and is rejected after a rollback. As in a request,
+ *   such work fails if it was started inside a method with `Required` or `Nested`. During the commit, TypeORM's statements
+ *   wait for the result, and other clients reject them.
+ * - A fresh store from `cls.runWith` has no transaction, so its `txHost.tx` commits separately. Its enqueues still join.
+ * - The job fails with `INVALID_OPTION` if Ratchet and the plugin's adapter have separate clients of TypeORM, Prisma,
+ *   Drizzle, Kysely or Knex.
  *
  * @example RatchetModule.forRoot({ dataSource: 'default', ...fromCls({ tenant: 'tenantId', keys: ['userId'] }) })
  * @throws `INVALID_OPTION` if an option is invalid. If the `TransactionHost` is missing, enqueues and jobs throw this

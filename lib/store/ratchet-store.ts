@@ -6,6 +6,10 @@ import type { Store, StoreConnection, StoreContext } from './store.js';
  * `connection`, `dataSource` or `database` selects. Any `Store` can take its place, whether or not it extends this
  * class. Ratchet adds encryption around the replacement, too. See docs/stores.md.
  *
+ * After `overrideProvider`, the app does not contact the database in its options, but the options must still be valid. A
+ * store cannot inject providers that need the store, such as `JobScheduler` or `LockStore`. The factory of `forRootAsync`
+ * returns the store itself, and not a provider.
+ *
  * @example
  * builder.overrideProvider(RatchetStore).useValue(memoryStore());
  */

@@ -40,6 +40,13 @@ import type { WaitGraph } from './steps/wait-graph.js';
  * Connects Ratchet to the database that keeps its jobs. Pass it to `RatchetModule.forRoot({ store })`. Several apps can
  * use one `Store` object, even at the same time, and each app gets its own connection.
  *
+ * Do not keep the state of a connection in this object. Return copies, because a caller may modify an object after passing
+ * it to the store or receiving it from the store.
+ *
+ * A wrapper of a store does not see every new job in `jobs.insert`. A job can also arrive through `queue.insertClaimed`,
+ * `jobs.restore` and the part `schedules`. On PostgreSQL, `transactions.join` also inserts the first job of a transaction,
+ * unless the wrapper leaves out its second argument.
+ *
  * @experimental
  */
 export interface Store {
@@ -90,7 +97,10 @@ export interface StoreConnection<Tx = unknown> {
 
   /** Needed for the commands `migrate` and `status`. */
   readonly migrations?: Migrations | undefined;
-  /** Needed for the option `transaction` and for transactional handlers. */
+  /**
+   * Needed for the option `transaction` and for transactional handlers. A store with this part also needs `jobs.cancelWithin`,
+   * `jobs.holdersWithin`, `limits.within` and `schedules.within`.
+   */
   readonly transactions?: Transactions<Tx> | undefined;
 
   /**

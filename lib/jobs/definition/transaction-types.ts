@@ -42,6 +42,27 @@ export interface TransactionHandles {
  * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, Sequelize, pg, pg-promise or postgres.js, or a
  * session of the MongoDB driver or Mongoose. In most of these libraries, a plain client has the same type as a
  * transaction. Passing a plain client therefore compiles, but is rejected at run time.
+ *
+ * - Await every call before you commit, and before you send savepoint commands as raw SQL. The commit waits for an
+ *   unfinished call only with TypeORM, or if the call has joined a callback by itself. Otherwise the call is rejected or the
+ *   commit fails.
+ * - Ratchet cannot detect that the transaction of a pg client has ended, or that of a Drizzle `tx` that it has never seen.
+ *   The call then joins the next transaction on that connection.
+ * - With pg, Drizzle, Kysely and TypeORM, the object of a savepoint that was rolled back joins the outer transaction.
+ * - With TypeORM, a call after `RESET ALL` is rejected with `TRANSACTION_NOT_ACTIVE`, because that statement removes the
+ *   setting by which Ratchet recognizes the transaction.
+ * - At levels stricter than `READ COMMITTED`, a conflict over a key aborts the transaction, and throws `ENQUEUE_CONFLICT`.
+ *
+ * Ratchet sees the commit at once with TypeORM, pg, Knex, Sequelize, MikroORM 6, and Drizzle on node-postgres. With the
+ * other PostgreSQL clients, it polls for the commit.
+ *
+ * An enqueue usually sends one statement. It sends two or three if Ratchet must first make sure that the transaction is
+ * open, as in the first call on a connection. With a client that Ratchet polls, or a pg without `getTransactionStatus`, that
+ * also applies to the first write of a transaction, so write your own rows first.
+ *
+ * After a failover, Ratchet discards the read-only connections that it meets with TypeORM, pg, Knex, Sequelize, MikroORM 6,
+ * and Drizzle on node-postgres. With postgres.js and Prisma 7, it does so only before a transactional handler or step. With
+ * Kysely and MikroORM 7, that also depends on whether Kysely closes a connection whose rollback has failed.
  */
 export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
 
@@ -52,6 +73,17 @@ export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
  * - `false`: the call commits separately, even inside a transaction that the call would otherwise join.
  * - `null`: the same as `false`, but the call throws if the module option `transaction` finds an open transaction.
  *   `ctx.enqueue` also throws in a transactional handler or step.
+ *
+ * `undefined` is the same as leaving the option out. Sequelize's hooks and Mongoose's `$session()` can produce `null`.
+ *
+ * A call without this option joins the surrounding callback of the module option `dataSource` or `handlerTransactions`, also
+ * from a subscriber's `beforeTransactionCommit`. The commit waits for such a call even if you do not await it. The call does
+ * not join on a replica, or while `@Transactional()` has suspended the transaction. To see the callbacks, Ratchet wraps the
+ * client's method until the app closes.
+ *
+ * If the module option `transaction` returns a committed transaction of Knex, Sequelize or MikroORM, the call commits
+ * separately. After a released savepoint of Knex or Sequelize, the call uses the transaction around that savepoint. After a
+ * rollback, the call is rejected.
  */
 export type TransactionOption = AnyTransaction | false | null;
 
@@ -60,6 +92,9 @@ export type TransactionOption = AnyTransaction | false | null;
  *
  * The member `transaction` is the type that transactional handlers, steps and compensations receive. Ratchet does not
  * check that the type matches the module option `handlerTransactions`.
+ *
+ * The file with the declaration must have an `import` or an `export`. Otherwise TypeScript replaces Ratchet's types instead
+ * of extending them. On MongoDB, declare `transaction: ClientSession`.
  *
  * @example
  * declare module 'nestjs-ratchet' {

@@ -22,7 +22,8 @@ export interface StoredDataKey {
  * Keeps the data keys. Ratchet never deletes a key.
  *
  * Ratchet adds the first key only after it has activated the feature `encryption` with `NodeRegistry.activateFeatures`.
- * For as long as any key exists, the store must reject the registration of a node that lacks this feature.
+ * For as long as any key exists, the store must reject the registration of a node that lacks this feature. Both
+ * `registerNode` and `returnNode` reject it with a `fatal` error, because the node's handlers would get ciphertext.
  */
 export interface DataKeyStore {
   /** Returns all keys, oldest generation first. */

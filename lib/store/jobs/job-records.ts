@@ -48,7 +48,8 @@ export interface JobRecords<Tx = unknown> {
   /**
    * Inserts jobs from the spool like `insert`, and commits a receipt for each job with them, which lasts 30 days. A job
    * that has a receipt, or was saved earlier, is not inserted and is reported as `existing`. An idempotency key
-   * counts from `acceptedAt`, whatever the order of the restores.
+   * counts from `acceptedAt`, whatever the order of the restores. All jobs of a `call` are skipped if one of them exists
+   * or was recently discarded.
    */
   restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]>;
   /** Maps each id that has a receipt to its job, which is an earlier job if the idempotency key was taken. */
@@ -169,7 +170,8 @@ export interface JobRecords<Tx = unknown> {
 
   /**
    * Deletes data that is older than its retention period. When `signal` aborts, the method stops soon, and the next
-   * call deletes the rest. The store must keep the jobs that still wait for the archive.
+   * call deletes the rest. The store must keep the jobs that still wait for the archive, and the jobs and signals
+   * that a workflow or an ordered key still needs.
    */
   retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
 

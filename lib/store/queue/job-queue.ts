@@ -31,6 +31,12 @@ export interface JobQueue {
    *
    * When the store rescues a job that was claimed ahead (`wantAhead`), it must count an execution, because the job may have
    * started.
+   *
+   * A claim skips the jobs that the node cannot run, and may give up after many such jobs. `foreign` then tells the worker
+   * where its own jobs begin.
+   *
+   * After `NodeRegistry.updateNode`, the `handlers` and `limits` in a bucket's requests can change. A request without
+   * `handlers` still records its outcomes, and claims nothing.
    */
   exchange(request: ExchangeRequest): Promise<ExchangeAnswer>;
   /**

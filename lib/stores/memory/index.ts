@@ -16,6 +16,9 @@ import { isProduction } from '../../support/input/environment.js';
  *
  * Apps that receive the same store object and use the same `schema` share their jobs, like the nodes of a cluster.
  *
+ * Each call creates an empty store. Only a dashboard inside your app can reach it. Ended jobs stay in memory, so shorten
+ * `retention.history` for an app that runs for days.
+ *
  * @example
  * RatchetModule.forRoot({ store: memoryStore() });
  */

@@ -13,6 +13,24 @@ export interface MongoStoreOptions {
    * Ratchet sends its requests through this client. The option `transaction` and transactional handlers need it,
    * because a session only works with its own client.
    *
+   * - Ratchet reads and writes with the concern `majority` on the primary, and ignores the client's `timeoutMS`. If Ratchet
+   *   writes in your transaction, it adds `w: 'majority'` to the commit.
+   * - A worker keeps one connection of the pool for wakeups. If that would be the last one, the worker warns and polls
+   *   instead. The log line at boot and `diagnose` count connections only with the role `clusterMonitor`.
+   * - If a primary stays silent after its successor was found, Ratchet closes the client's connections to it. Your own
+   *   commands on those connections then fail or are repeated, as after the driver's own timeout.
+   * - With Mongoose's `transactionAsyncLocalStorage`, add `.session(null)` to a query that must write outside a
+   *   transactional handler. A module option `transaction` of your own replaces the search for Mongoose's session, even if
+   *   it returns `undefined`. With `fromCls`, an enqueue outside `@Transactional()` still joins that session.
+   * - Ratchet wraps `startSession` to notice a transaction that a handler starts around its steps. If the driver repeats the
+   *   callback, the steps that were rolled back run again, with the same idempotency keys. If such a step is still running,
+   *   the attempt fails instead.
+   * - A transaction of `startTransaction` counts for all steps and waits that the handler calls while it is open, also in
+   *   parallel branches. After a rollback, even a step that only read through the session runs again before its
+   *   compensation.
+   * - With MikroORM, an enqueue in `afterTransactionCommit` or `afterTransactionRollback` commits separately. MikroORM's
+   *   transaction hooks do not fire for a transactional handler, because Ratchet ends that transaction.
+   *
    * @see docs/mongodb.md#transactions
    */
   readonly client?: { startSession(): unknown } | undefined;
@@ -22,6 +40,13 @@ export interface MongoStoreOptions {
    *
    * The URL starts with `mongodb://` or `mongodb+srv://`. Without `client`, the URL or `database` must name the
    * database.
+   *
+   * The heartbeat thread has one connection of its own, and one to each member for monitoring. Without `url`, the main
+   * thread sends the heartbeats.
+   *
+   * Without a primary, each request waits for `serverSelectionTimeoutMS`, even with `startup.onDatabaseDown: 'fail'`. At
+   * shutdown, a connection attempt can keep the process alive for `connectTimeoutMS`. Both default to 15 seconds for
+   * Ratchet's own client.
    *
    * @see docs/clustering.md
    */

@@ -18,9 +18,10 @@ function fillIn(sql: string): string {
   return Object.entries(VARIABLES).reduce((text, [name, value]) => text.replaceAll(name, value()), sql);
 }
 
-const snippets = ['docs/troubleshooting.md', 'docs/operations.md', 'docs/postgresql.md'].flatMap((page) =>
-  snippetsOf(page, 'sql'),
-);
+/** sql-enqueue.spec.ts runs the blocks with the mark `enqueue`. */
+const snippets = ['docs/troubleshooting.md', 'docs/operations.md', 'docs/postgresql.md']
+  .flatMap((page) => snippetsOf(page, 'sql'))
+  .filter(({ mark }) => mark !== 'enqueue');
 
 describe('SQL of docs/troubleshooting.md, docs/operations.md and docs/postgresql.md', () => {
   let database: TestDatabase;

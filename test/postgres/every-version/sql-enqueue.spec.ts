@@ -796,8 +796,8 @@ describe('the SQL function enqueue', () => {
     const client = await apps.database.connect();
     // Roles belong to the server, not to the test's database.
     const role = apps.database.name;
-    const page = 'docs/enqueueing-from-sql.md';
-    for (const { code } of snippetsOf(page, 'sql')) await client.query(code.replaceAll('app_producer', role));
+    const examples = snippetsOf('docs/postgresql.md', 'sql').filter(({ mark }) => mark === 'enqueue');
+    for (const { code } of examples) await client.query(code.replaceAll('app_producer', role));
     try {
       expect(
         await apps.database.query(`select payload from ratchet.jobs where name = 'order.confirm'`),

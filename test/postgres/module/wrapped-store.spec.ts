@@ -1,4 +1,4 @@
-/** Tests which calls a wrapper of the PostgreSQL store sees, as docs/stores.md describes. */
+/** Tests which calls a wrapper of the PostgreSQL store sees, as the doc comment of `Store` describes. */
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob } from 'nestjs-ratchet';
 import { postgresStore } from 'nestjs-ratchet/postgres';

@@ -62,6 +62,9 @@ export const knex: Client = {
 /**
  * Creates the module option `handlerTransactions` for Knex. `ctx.transaction` is then a `Knex.Transaction`.
  *
+ * After `rollback()` without an error, later calls in that transaction are rejected. Without this function, Ratchet notices
+ * such a rollback only if the module option `transaction` has returned an object of Knex before it.
+ *
  * @throws `INVALID_OPTION` if `db` is not an instance that `knex()` returned, or if an option is invalid.
  */
 export function fromKnex(

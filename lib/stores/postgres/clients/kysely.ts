@@ -85,6 +85,8 @@ function failRollback(connection: Connection): void {
  * Creates the module option `handlerTransactions` for Kysely. `ctx.transaction` is then a Kysely `Transaction`. Ratchet
  * cannot read the size of Kysely's pool, so set `poolSize` unless the pool has 10 connections.
  *
+ * Add `error` listeners to the pool, or a lost connection ends the process. See docs/postgresql.md#connections.
+ *
  * @throws `INVALID_OPTION` if `db` is not a Kysely instance outside a transaction, or if an option is invalid.
  */
 export function fromKysely(

@@ -52,6 +52,13 @@ export const mikroOrm: Client = {
  * Creates the module option `handlerTransactions` for MikroORM. `ctx.transaction` is then a fork of the EntityManager.
  * Ratchet flushes the fork when the handler returns.
  *
+ * MikroORM's hooks fire in the same order and with the same arguments as in a request. After the commit or rollback of a
+ * job, the hook's `em` has no transaction and you can use it, unlike in a request.
+ *
+ * An enqueue in a subscriber joins the transaction that the subscriber's `em` is in, also during the final flush. In
+ * `afterTransactionCommit` and both hooks of a rollback, the enqueue commits separately, unless the hook belongs to a
+ * savepoint.
+ *
  * @throws `INVALID_OPTION` if `orm` is neither a MikroORM instance nor an EntityManager, or if an option is invalid.
  */
 export function fromMikroOrm(

@@ -160,6 +160,10 @@ export function guardedQuery(client: PgClient, requireOpen: (statement: unknown)
  * Creates the module option `handlerTransactions` for node-postgres. `ctx.transaction` is then a client from `pool`, on
  * which `BEGIN` has been sent.
  *
+ * On a connection without a pooler, Ratchet prepares the statement of an enqueue, until you run `DISCARD ALL` or
+ * `DEALLOCATE` there. Ratchet cannot see a `DEALLOCATE` inside a function, a procedure or a `DO` block. The next enqueue
+ * then fails once with `STORE_FAULT`, and you must repeat its transaction.
+ *
  * @throws `INVALID_OPTION` if `pool` is not a `Pool` of pg, or if an option is invalid.
  */
 export function fromPg(

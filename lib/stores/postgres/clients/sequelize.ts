@@ -104,6 +104,9 @@ export const sequelize: Client = {
 /**
  * Creates the module option `handlerTransactions` for Sequelize. `ctx.transaction` is then a Sequelize `Transaction`.
  *
+ * An enqueue takes a managed or an unmanaged transaction, or a savepoint. Ratchet's statements bypass Sequelize's `logging`
+ * and query hooks, so your log shows no payloads.
+ *
  * @throws `INVALID_OPTION` if `db` is not an instance of Sequelize with the dialect `postgres`, or if an option is
  * invalid.
  * @throws an error with the code `UNSUPPORTED_LIBRARY` for Sequelize 7.
