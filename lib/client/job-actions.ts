@@ -256,6 +256,13 @@ export abstract class JobActions {
    * Changes the lane, the priority or both of jobs that have not ended and are not running. The jobs keep their due
    * time, their keys, and the order within an ordered key. Paused jobs stay paused.
    *
+   * - Retries and redrives use the new values, but later enqueues do not. So a later call for a debounced job brings its own
+   *   lane and priority.
+   * - A job that a node has claimed ahead counts as running.
+   * - If the call throws `PRIORITY_DISABLED`, no job is moved.
+   * - If no node serves the new lane, Ratchet warns, and the jobs run in a fallback bucket. To cap their slots, add the lane to
+   *   the module option `lanes`.
+   *
    * @returns For an id: true if the job now has this lane and priority. False if it could not be moved because it is
    * running, has ended or does not exist. For a filter: the same counts as {@link JobActions.cancel}.
    * @throws `PRIORITY_DISABLED` if a job would get a priority that every node of its lane has disabled.

@@ -67,6 +67,9 @@ export type TenantScheduler = Omit<
  * With the module option `context.tenant`, a call in a tenant's request or job acts as {@link JobScheduler.forTenant}.
  * To work across tenants, use {@link JobScheduler.forAllTenants}.
  *
+ * The tenant is read when you make the call. A handle, an iterator or an Observable keeps that tenant. Without a tenant, an
+ * action by `businessKey` throws `TENANT_REQUIRED` if a tenant holds that key.
+ *
  * @example
  * constructor(private readonly scheduler: JobScheduler) {}
  *
@@ -213,6 +216,9 @@ export class JobScheduler extends JobActions {
   /**
    * Saves the jobs of an entry that `spool.put` received. Acknowledge the entry only afterwards. Safe to repeat for 30
    * days, also on several nodes at once.
+   *
+   * Deliver the entries in order. Concurrent calls in one process are put into the right order. After an error that needs no
+   * operator, repeat the call until it succeeds, before you restore the next entry.
    *
    * @throws `SPOOL_ENTRY_INVALID` or `SPOOL_ENTRY_REFUSED` if an operator must look at the entry. Otherwise try again.
    */
@@ -470,6 +476,9 @@ export class JobScheduler extends JobActions {
    * Returns the exact number of jobs that match a filter. The database visits every matching job, so a large count is
    * slow.
    *
+   * Only `id`, `businessKey` and `tenant` are looked up by index. Add `status`, `ended` or `created.from` to shorten other
+   * searches.
+   *
    * @throws `INVALID_JOB_FILTER` if the filter is invalid.
    *
    * @example
@@ -512,6 +521,10 @@ export class JobScheduler extends JobActions {
    * whatever the caller's context says. Any other job is not found. An action that names a job without a tenant throws
    * `JOB_NOT_FOUND` for an id, and `TENANT_CONFLICT` for a business key. This method does not query the database.
    *
+   * The result has every method except `diagnose`, `restore`, `removeTenant`, `forTenant` and `forAllTenants`. A new job keeps
+   * the caller's context, unless that context belongs to another tenant. The job's context then has only the tenant, as a
+   * number if you passed a number.
+   *
    * @throws `INVALID_TENANT` if the id is missing or empty, or if the module has no option `context.tenant`.
    */
   forTenant(id: TenantId): TenantScheduler {
@@ -522,6 +535,8 @@ export class JobScheduler extends JobActions {
    * Returns a scheduler that ignores the caller's tenant. That scheduler reads and changes the jobs of every tenant, and
    * the jobs without one. A job that it enqueues has no tenant. Without the module option `context.tenant`, this method
    * returns the scheduler itself.
+   *
+   * An action by `businessKey` reaches the job of each tenant. A new job does not get a tenant's context.
    *
    * @example
    * const failed = await scheduler.forAllTenants().count({ status: 'failed' });

@@ -53,6 +53,11 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    * `'auto'` applies pending migrations at boot. `'check'` only verifies that the schema is up to date, and `'off'`
    * does neither.
    *
+   * On PostgreSQL, a migration gives up its wait for a lock after 200 ms, and tries again when the blocking transaction has
+   * ended. The wait grows to 2 seconds if one slow transaction follows another, or if the process gets no second connection. An
+   * upgrade commits after the migration of each release, and the server rolls back the unfinished part if the process dies or
+   * freezes.
+   *
    * @defaultValue `'auto'`
    */
   migrations?: 'auto' | 'check' | 'off' | undefined;
@@ -81,6 +86,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * This also applies if its handlers or the option `lanes` name others. To serve the default lane, include
    * `'default'`. The node does not claim jobs of other lanes, even if no other node serves them.
+   *
+   * The node ignores the settings of other lanes, so all nodes can share the same option `lanes`. Each name is trimmed. A name
+   * that has a comma, or starts or ends with a quote, fails the boot unless `lanes` has that name too.
    *
    * @defaultValue the default lane, the lanes in `lanes`, and the lanes of this node's handlers
    */
@@ -255,6 +263,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * That node logs a warning that says what the configuration lacks.
    *
+   * Only one node does this for a lane, and another node takes over if that node stops. These jobs get free slots before the
+   * node's other jobs. Limits apply as usual.
+   *
    * @defaultValue `'150s'`
    */
   fallbackAfter?: Duration | undefined;
@@ -263,7 +274,13 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *
    * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
    * `0` also turns off claiming in advance, unless a lane sets `bufferSize`. Together with `maxRetries: 0`, it also keeps
-   * trouble of the database from repeating a handler: the job then fails, and logs `JOB_NOT_POSTPONED`. To protect a single job or step, use `atMostOnce` instead.
+   * trouble of the database from repeating a handler: the job then fails, and logs `JOB_NOT_POSTPONED`. To protect a single
+   * job or step, use `atMostOnce` instead.
+   *
+   * - Jobs that have crashed twice never run together on one node, which protects them from a job that kills its process. With
+   *   a value below 2, that protection can come too late.
+   * - A job that was claimed in advance may not have started. So instead of a crash, the job gets a `released` execution that
+   *   says `may have begun`. This happens at most once for each job.
    *
    * @defaultValue `3`
    */
@@ -278,6 +295,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    *   your own transaction can use the whole time, so that the transaction can commit.
    * - A wait for `result()` rejects with `RESULT_ABANDONED` once this time has passed since `app.close()` began, and the
    *   drain has ended. After that, `result()` returns only a result that is already stored.
+   *
+   * The wait never throws, and ends at most 2 seconds after this time. Closing the app can take 2 more seconds. A finished job
+   * whose outcome the database rejects is released too. If the database is down, another node rescues these jobs later, as
+   * after a crash.
    *
    * @defaultValue `'25s'`
    */
@@ -320,7 +341,26 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    * @defaultValue `'24h'`
    */
   idempotencyExpiry?: Duration | undefined;
-  /** Stores new jobs in a second place while the database is unavailable. See docs/spool.md. */
+  /**
+   * Stores new jobs in a second place while the database is unavailable. See docs/spool.md.
+   *
+   * - A database that is read-only, full or blocked by a lock counts as unavailable too, and so does a lost reply. Later calls
+   *   go straight to the spool until the database answers again.
+   * - If the database may have saved the jobs of a call that is not spooled, the error is `ENQUEUE_IN_DOUBT`. Inside a handler,
+   *   `STORE_FAULT` replaces `ENQUEUE_NOT_SPOOLED`, so a transactional handler is postponed without using a retry.
+   * - A buffered job stays in memory. A shutdown spools the job and resolves `saved`, unless the job has an ordered limit. A
+   *   buffered job with `history: 'drop'` can then run twice, and `restore` logs a warning.
+   * - To spool a call whose job has `history: 'drop'` while its insert is under way, give the job an `idempotencyKey` that
+   *   lasts at least an hour.
+   * - A spooled job goes to the dead letter if its idempotency key belongs to another job name (`IDEMPOTENCY_KEY_HELD`) or
+   *   tenant (`TENANT_CONFLICT`), or needs a tenant (`TENANT_REQUIRED`). Its failure handler runs, but no `job.failed` is
+   *   emitted. The other jobs of the call run.
+   * - The entries of one process for one job name are moved in order, so an entry that is being retried holds up the later
+   *   ones.
+   * - With `encryption`, an entry is encrypted unless all of its jobs opt out, even if the process has started during the
+   *   outage.
+   * - The health check reports `degraded` during an outage, and for 30 seconds after a failed `put`.
+   */
   spool?:
     | {
         /**
@@ -328,18 +368,41 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          *
          * The function must resolve or complete afterwards. A `fetch` response with an error status counts as a
          * failure. Pass the entry to `JobScheduler.restore` later.
+         *
+         * Delays, expiry and workflow signals count from the `enqueue` call, by the database's clock. The caller's own clock is
+         * used only if that process has started during the outage, and another process restores its entry. `restore` then
+         * warns, so keep the clocks in sync.
+         *
+         * Only the process that enqueued a job can explain it as `spooled`, and only for its last 10 000 jobs. An entry above 1
+         * MB is compressed. If the entry is still too large for NATS, raise `max_payload`. A Redis stream needs
+         * `appendonly yes` and `appendfsync always`, or a power failure can lose entries.
          */
         put?: ((entry: string, id: string) => PromiseLike<unknown> | Observable<unknown>) | undefined;
-        /** The name of another instance that keeps the entries, and moves them back. Set either this or `put`. */
+        /**
+         * The name of another instance that keeps the entries, and moves them back. Set either this or `put`.
+         *
+         * Each entry is a job named `ratchet.spool.<main instance>`, followed by the `schema` if that is not the default. Give
+         * each app its own schema in that instance. An outage uses no retries, although each try is recorded as an execution.
+         * If you cancel or discard an entry, the `result()` of its jobs waits until its timeout.
+         *
+         * Waiting entries hold their slots. So if the instance also runs other jobs, the lane `spool` gets half of the slots,
+         * unless you set `lanes.spool.concurrency`. The command line and the dashboard find a spooled job by its id if they
+         * know this instance, but never show its content.
+         */
         instance?: string | undefined;
         /**
          * How long an enqueue waits for a silent database before it uses the spool (10ms–1m).
+         *
+         * A large call waits this much longer for each 10 000 jobs. Once an outage is known, a call that cannot be spooled
+         * waits at most this long, unless it is made in a transaction or a handler.
          *
          * @defaultValue `'1s'`
          */
         after?: Duration | undefined;
         /**
          * How long the spool may take to store an entry (10ms–1m).
+         *
+         * If the database is silent too, the call also waits for the database as it would without a spool.
          *
          * @defaultValue `'5s'`
          */
@@ -435,6 +498,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
         /**
          * How long succeeded and canceled jobs are kept (at least 1h). See docs/jobs/retention.md.
          *
+         * A batch is kept this long after it has ended, and also while any of its jobs is stored, or while its parent is
+         * unfinished or failed.
+         *
          * @defaultValue `'7d'`
          */
         history?: Duration | undefined;
@@ -444,6 +510,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          * The size includes the tables and their indexes. Above this size, the oldest days are dropped early. Today's
          * jobs are never dropped. Payloads above 1 kB are stored in a separate table and do not count.
          *
+         * To turn the maximum off, set a very large number.
+         *
          * @defaultValue `20_000_000_000`
          */
         historyBytes?: number | undefined;
@@ -452,11 +520,15 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          *
          * This applies to executions that did not end their job, such as attempts that were retried.
          *
+         * On MongoDB, a job's executions are deleted with the job at the latest.
+         *
          * @defaultValue `'30d'`
          */
         executions?: Duration | undefined;
         /**
          * How long permanently failed jobs are kept (at least 1h).
+         *
+         * If your own foreign key or trigger prevents the deletion of a failed job, Ratchet logs and skips that job.
          *
          * @defaultValue `'30d'`
          */
@@ -486,6 +558,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
          * docs/postgresql.md#connections.
          *
          * A busy node opens these in addition to the four connections that a node always holds.
+         *
+         * Raise this only if those connections are always active, several buckets are busy, and the database server has spare
+         * cores.
          *
          * @defaultValue `1`
          */
@@ -606,6 +681,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
    * If your app imports `ScheduleModule`, it must use `ScheduleModule.forRoot({ cronJobs: false })`. `@Interval`,
    * `@Timeout` and anything that you add to the `SchedulerRegistry` still run on every node.
    *
+   * An empty `TZ` variable means UTC, and a value such as `JST-9` means a fixed offset. An expression with a step that is too
+   * large, or with a name in the wrong place, keeps the meaning that it has in `@nestjs/schedule`, with a warning. So `MON` as
+   * the month means January, and `TUE/THU` means Tuesday and Saturday.
+   *
    * @defaultValue `false`
    */
   adoptCron?: boolean | undefined;
@@ -631,6 +710,11 @@ export interface RatchetSettings<Ambient = DefaultAmbient> {
   /**
    * Carries values such as the tenant and the request id from the code that enqueues a job to the job's handler. The
    * values also reach child jobs, compensations and failure handlers.
+   *
+   * A worker without this option leaves a job with a context to the other nodes. The job keeps its position in an ordered key,
+   * and uses no retry. If the worker's definition lacks the job's limit, the worker snoozes the job instead.
+   *
+   * Child jobs and the jobs of run-time schedules inherit saved contexts even if `capture` returns `undefined`.
    *
    * @example
    * context: {

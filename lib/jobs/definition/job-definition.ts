@@ -46,6 +46,20 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * The keys are the idempotency keys, business keys and debounce keys. With `true`, an enqueue without a tenant throws
    * `TENANT_REQUIRED`.
    *
+   * - A key without a tenant and a tenant's key meet only under the same job name. To let jobs of different names exclude each
+   *   other across tenants, give both `perTenant: false`.
+   * - A redrive and the run of a schedule take a business key by the same rules as a call.
+   * - Debounced calls merge only within one tenant. A tenant holds a debounce key while its job is live, and that job runs
+   *   after an earlier job of the key that has no tenant. With `false`, the jobs of a key run one at a time, whatever their
+   *   tenant.
+   * - A debounce key gets slower if thousands of tenants use it at once with `false`. On PostgreSQL, a debounced call without a
+   *   tenant gets slower with the number of tenants that have live jobs.
+   * - Ratchet cannot refuse a debounced job whose key it learns only later: that of a schedule, a redrive, the spool, a
+   *   buffered call, or a call without the definition and without `orderKey`. Without a tenant, such a job can run beside a
+   *   tenant's job of its key.
+   * - SQL's `enqueue`, and `enqueueNamed` with a key, follow this option once a worker with the definition has started. While
+   *   two builds run, either definition can apply. A job that still arrives without a required tenant runs with a warning.
+   *
    * @see docs/tenants.md#keys
    * @defaultValue none: a key belongs to the caller's tenant, and a call without a tenant takes its key for all tenants
    */
@@ -56,6 +70,9 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * The job's own limit consists of its `concurrency`, `rateLimit` and `breaker`. In an app with tenants, this option is
    * required if that limit has a key function, or gets keys from the enqueue option `limitKey`. With `true`, an enqueue
    * without a tenant throws `TENANT_REQUIRED`.
+   *
+   * `perTenant: false` chooses nothing for the limit. The boot cannot see `limitKey`, so without a choice a tenant's enqueue
+   * throws. A job from SQL, or from a process without the definition, then fails when a node claims it, and can be redriven.
    *
    * @see docs/tenants.md#limits-and-signals
    * @defaultValue `true` with `perTenant: true`, and otherwise `false` for a limit without keys
@@ -114,6 +131,15 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * After a crash, a timeout or a shutdown, the job fails with the code `OUTCOME_UNKNOWN`. The job has no retries, and
    * cannot use steps, which have this option themselves.
    *
+   * Ratchet commits a mark before it calls the handler:
+   *
+   * - A job whose node stops before the mark is committed runs on another node. A lost claim, or a crash between the mark and
+   *   the call, gives `OUTCOME_UNKNOWN`. An interrupted chunk fails all its jobs.
+   * - A thrown error fails the job, even if the error has `retryAfter`, or was thrown because the database is down.
+   * - The job is claimed like a job under a limit, so it can start a little later than a less urgent job.
+   * - A job from SQL, from a schedule or from a process with an older definition is protected from the moment that a node with
+   *   this option first claims it.
+   *
    * @see docs/handlers.md#at-most-once
    * @defaultValue `false`
    */
@@ -160,7 +186,9 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
   /**
    * `'drop'` deletes a job when it succeeds.
    *
-   * The job's result is deleted too.
+   * The job's result is deleted too. Its logs, steps and errors follow a moment later, but its idempotency key is kept.
+   * PostgreSQL also keeps the times and outcomes of the job's earlier executions. The child of a `ctx.call` is kept, without
+   * its logs and steps.
    *
    * @see docs/jobs/retention.md#not-keeping-successful-jobs
    * @defaultValue `'keep'`
@@ -207,7 +235,8 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    * Converts older payloads.
    *
    * Needs a `version` above 1. The function runs at each execution, before the schema, and counts towards the timeout.
-   * The function may be async. If the function throws, the execution fails. The stored payload is not changed.
+   * The function may be async, and need not return JSON. If the function throws, the execution fails. The stored payload is
+   * not changed.
    *
    * @see docs/jobs/changing-definitions.md
    * @defaultValue none: an older payload is passed on unchanged
@@ -218,6 +247,16 @@ export interface JobPolicy<Payload = unknown> extends LimitPolicy<Payload> {
    *
    * Such jobs come from SQL, or from `enqueueNamed` in a process without the handler. Needs `upcast`. Set this option if
    * the formats look alike, so that such a job would fail with `PAYLOAD_UPCAST_FAILED`.
+   *
+   * Without this option, these rules choose the version:
+   *
+   * - If the schema accepts the payload only as it is, or only after `upcast`, that decides.
+   * - Otherwise the payload has version 1 if the definition has no schema, and `upcast` adds fields without changing or
+   *   wrapping the others.
+   * - The payload has the newest version if `upcast` would only lose fields.
+   *
+   * The same holds for a payload that you pass to `update` or `trigger` of a schedule, if the process has no definition of the
+   * schedule's version.
    *
    * @see docs/jobs/changing-definitions.md
    * @defaultValue 1 or `version`, whichever the payload fits
@@ -363,6 +402,9 @@ export abstract class JobContext<out P = unknown> {
    *
    * Outside a step, it is also true during an undo, and from when a step or batch throws its permanent failure until
    * the next step or wait starts. Rethrowing that failure ends the job, but a new error may still be retried.
+   *
+   * The value also depends on `expiresIn`, circuit breakers and the next run of a schedule. If a scheduled job reads `false`
+   * before the node has read its schedule, the job gets that retry, even if the next run is then skipped.
    */
   abstract readonly isLastAttempt: boolean;
   /**
@@ -388,7 +430,10 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly instance: string;
   /** The id of the OpenTelemetry trace that this execution belongs to. Needs `nestjs-ratchet/metrics`. */
   abstract readonly traceId: string | undefined;
-  /** When the job was enqueued. For a debounced job, this is the time of the first call. */
+  /**
+   * When the job was enqueued. For a debounced job, this is the time of the first call. Retries and redrives do not change the
+   * value.
+   */
   abstract readonly createdAt: Date;
   /**
    * The time at which the job was due. For a job of a recurring schedule, this is the planned time of the occurrence,
@@ -475,6 +520,8 @@ export abstract class JobContext<out P = unknown> {
    *
    * A later report replaces an earlier one. In a workflow, the reports of different steps add up, and a replay reports nothing
    * again. `null` and `undefined` change nothing. You need not await the promise, which never rejects.
+   *
+   * The report applies to all of the job's rates that have a cost. {@link JobLimit.reportCost} lists further rules.
    *
    * @throws `INVALID_COST` synchronously, if `actual` is not a number of 0 or more, if the job has no rate with a `cost`, or
    * if its rates have different estimates. In the last case, use `ctx.limit(name).reportCost`.

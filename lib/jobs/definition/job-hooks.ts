@@ -48,6 +48,20 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
    * The field of the saved context that holds the tenant, such as `'tenantId'`. See docs/tenants.md.
    *
    * Ratchet then keeps the jobs of different tenants apart. The tenant is stored unencrypted.
+   *
+   * While you deploy this option, nodes without it leave the jobs that have a tenant to the other nodes. Until the first worker
+   * with the option has started, a call from SQL can overlook the very first key of a tenant, while that key is not committed.
+   *
+   * A job from before this option has no tenant in the database. If its saved context names a tenant, these rules apply:
+   *
+   * - Its children and keys belong to that tenant, which can read the job by id, and change it by id or `businessKey`.
+   * - A tenant's enqueue throws `TENANT_CONFLICT` if it cannot read the context of the job that has its key. SQL's `enqueue`
+   *   cannot read an encrypted context.
+   * - An idempotency key whose job has been deleted counts as taken without a tenant. Another tenant's schedule or redrive
+   *   cannot take a business key while such a job is live.
+   * - An earlier schedule belongs to its context's tenant. Its jobs are stored with that tenant once you call `update(id, {})`.
+   *
+   * A waiting job without any tenant takes any tenant's workflow signal.
    */
   tenant?: string | undefined;
   /**

@@ -130,6 +130,9 @@ export interface EmbeddedDatabaseOptions {
   /**
    * The port on which the server listens, at the address 127.0.0.1.
    *
+   * Set a port to use the command line while your app runs. For the port 54329, pass
+   * `--url postgres://postgres:ratchet@127.0.0.1:54329/postgres`.
+   *
    * @defaultValue a free port, chosen again at each start
    */
   port?: number | undefined;
