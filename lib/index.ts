@@ -157,20 +157,22 @@ export type {
 export {
   type ContextFor,
   type ContextOf,
-  type InputOf,
   JobContext,
   type JobDecorator,
-  type JobDefinition,
   type JobHandler,
+  JobTransactionContext,
+  RecurringContext,
+  TransactionalJobContext,
+} from './jobs/definition/job-context.js';
+export {
+  type InputOf,
+  type JobDefinition,
   type JobPolicy,
   type JobPolicyWithSchema,
-  JobTransactionContext,
   type PayloadOf,
-  RecurringContext,
   type ResultOf,
   type ResultType,
   resultType,
-  TransactionalJobContext,
 } from './jobs/definition/job-definition.js';
 export type {
   BulkOptions,

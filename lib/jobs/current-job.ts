@@ -4,7 +4,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { EngineLogger, type JobWarnings } from '../support/logging/engine-logger.js';
 import type { StepsAwareContext } from './handler-registry.js';
-import type { JobContext } from './definition/job-definition.js';
+import type { JobContext } from './definition/job-context.js';
 import type { CallRecorder } from './replayable-call.js';
 
 /** Holds the job and the step that the current code runs in. */

@@ -6,7 +6,7 @@ import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/definition/backoff.js';
 import { makeDefinition } from '../../lib/jobs/definition/define-job.js';
 import { ChildIntake, HandlerRegistry, type RegisteredHandler } from '../../lib/jobs/handler-registry.js';
-import { type JobContext } from '../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../lib/jobs/definition/job-context.js';
 import { type AnnotatedSchedule } from '../../lib/jobs/definition/recurrence.js';
 import { DefaultRetryPolicy } from '../../lib/jobs/definition/retry-policy.js';
 import {

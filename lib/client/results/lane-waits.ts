@@ -3,7 +3,7 @@
  * back a signal that those jobs need.
  * `ResultWaiter` reports each such wait here. This file never rejects or delays a wait.
  */
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';

@@ -24,7 +24,7 @@ import {
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import type { ResultOptions } from '../../jobs/definition/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-context.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { resultOutsideCallback } from './callback-result.js';
 import type { JobStatus } from '../../jobs/job-status.js';

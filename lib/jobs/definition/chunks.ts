@@ -5,7 +5,7 @@
 import type { LoggerService } from '@nestjs/common';
 import { accept, type Input, type RulesFor } from '../../support/input/reader.js';
 import type { Duration } from '../../support/input/values.js';
-import type { JobContext } from './job-definition.js';
+import type { JobContext } from './job-context.js';
 import type { Observed } from '../values/lazy-values.js';
 import type { ChunkHandlerFault, HandlerKey, InferMethod } from './type-messages.js';
 

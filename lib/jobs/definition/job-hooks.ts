@@ -2,7 +2,7 @@
  * Declares the functions of the app that Ratchet calls around jobs: the module options `context` and `onError`.
  * `client/enqueue/job-origin.ts` calls `capture`, and `worker/execution/hooks.ts` calls the others.
  */
-import type { JobContext } from './job-definition.js';
+import type { JobContext } from './job-context.js';
 import type { Recorded } from '../values/recorded.js';
 import type { DeclaredTransaction, DefaultAmbient } from './transaction-types.js';
 

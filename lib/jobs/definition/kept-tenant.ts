@@ -8,7 +8,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { defined } from '../../support/collections/defined.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import { tenantField } from '../rules/tenants.js';
-import type { JobContext } from './job-definition.js';
+import type { JobContext } from './job-context.js';
 import type { JobContextHooks, JobContextOptions } from './job-hooks.js';
 
 /** Holds the saved context of the calling job, if `capture` did not find that context's tenant inside `run`. */

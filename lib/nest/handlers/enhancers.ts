@@ -5,7 +5,7 @@
 import type { ContextId, ExternalContextCreator, ModuleRef, ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import { CONTEXT_TYPE, type JobContextOptions } from '../../jobs/definition/job-hooks.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
 import { type AppliedKind, appliedKinds } from './declared-enhancers.js';

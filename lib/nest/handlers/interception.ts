@@ -8,7 +8,7 @@ import type { ExecutionContext, NestInterceptor } from '@nestjs/common';
 import type { ExternalContextCreator } from '@nestjs/core';
 import { Observable } from 'rxjs';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import { contextEnhancers, type JobContextOptions } from '../../jobs/definition/job-hooks.js';
 import { requireKeptTenant } from '../../jobs/definition/kept-tenant.js';
 import { isObservable, type LazySource, runLazy } from '../../jobs/values/lazy-values.js';

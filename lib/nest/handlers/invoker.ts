@@ -13,7 +13,8 @@ import {
   type RegisteredHandler,
   type StepsAwareContext,
 } from '../../jobs/handler-registry.js';
-import type { JobContext, JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { type JobFailure, readFailure } from '../../jobs/definition/job-failure.js';
 import { type LazySource, runLazy } from '../../jobs/values/lazy-values.js';
 import type { AnnotatedSchedule } from '../../jobs/definition/recurrence.js';

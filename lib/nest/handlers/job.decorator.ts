@@ -3,13 +3,8 @@
  * metadata that `JobExplorer` finds at boot.
  */
 import type { ChunkDecorator, ChunkOptions } from '../../jobs/definition/chunks.js';
-import type {
-  DefinitionOption,
-  JobDecorator,
-  JobDefinition,
-  JobPolicy,
-  OfferedContext,
-} from '../../jobs/definition/job-definition.js';
+import type { JobDecorator, OfferedContext } from '../../jobs/definition/job-context.js';
+import type { DefinitionOption, JobDefinition, JobPolicy } from '../../jobs/definition/job-definition.js';
 import {
   failureDefinition,
   type JobFailureDecorator,

@@ -6,13 +6,12 @@ import type { JobFailedError } from '../../errors/result-errors.js';
 import type { ChunkContext, ChunkItem, ChunkOptions, ChunkResults } from '../../jobs/definition/chunks.js';
 import { makeDefinition, reservedSuffixOf } from '../../jobs/definition/define-job.js';
 import { instanceField, type InstanceRoute } from '../../jobs/rules/instance-route.js';
+import type { JobContext, TransactionalJobContext } from '../../jobs/definition/job-context.js';
 import type {
   DefinitionOption,
-  JobContext,
   JobDefinition,
   JobPolicy,
   PayloadOf,
-  TransactionalJobContext,
 } from '../../jobs/definition/job-definition.js';
 import {
   failureDefinition,

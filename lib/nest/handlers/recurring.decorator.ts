@@ -7,11 +7,11 @@ import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../
 import type { ChunkContext, ChunkItem } from '../../jobs/definition/chunks.js';
 import { readSharedLimits } from '../../jobs/definition/define-job.js';
 import type {
-  JobDefinition,
   OfferedContext,
   RecurringContext,
   TransactionalJobContext,
-} from '../../jobs/definition/job-definition.js';
+} from '../../jobs/definition/job-context.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { LimitDefinition } from '../../jobs/definition/limits.js';
 import { NO_EXPRESSION, type RecurringScope } from '../../jobs/definition/recurrence.js';
 import {

@@ -17,7 +17,8 @@ import {
   newBatchId,
 } from '../../jobs/definition/batches.js';
 import { jobStorage, warningsOf } from '../../jobs/current-job.js';
-import type { JobContext, JobDefinition } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import { runLazy } from '../../jobs/values/lazy-values.js';
 import { encodeResult, withEncodedResult } from '../../jobs/values/result-codec.js';
 import {

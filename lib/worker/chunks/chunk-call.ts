@@ -6,7 +6,7 @@
 import { CHUNK_UNMATCHED } from '../../errors/table/result-errors.js';
 import type { ChunkItem } from '../../jobs/definition/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import type { JobContextOptions } from '../../jobs/definition/job-hooks.js';
 import { UnknownResult } from '../../jobs/values/result-codec.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';

@@ -11,7 +11,7 @@ import { ratchetError } from '../../errors/catalogue.js';
 import { errorHeadline } from '../../errors/describe-error.js';
 import type { ChunkContext } from '../../jobs/definition/chunks.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/definition/job-attributes.js';
-import { JobContext } from '../../jobs/definition/job-definition.js';
+import { JobContext } from '../../jobs/definition/job-context.js';
 import { type ArrayFinisher, isObjectLiteral } from '../../jobs/values/lazy-values.js';
 import { loggerOfJob } from '../../jobs/current-job.js';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';

@@ -16,11 +16,8 @@ import type { BatchResult } from '../../jobs/definition/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/definition/enqueue-options.js';
 import type { ChildIntake, ParentClaim, StepsAwareContext } from '../../jobs/handler-registry.js';
-import {
-  JobContext,
-  type JobDefinition,
-  type RecurringContext,
-} from '../../jobs/definition/job-definition.js';
+import { JobContext, type RecurringContext } from '../../jobs/definition/job-context.js';
+import type { JobDefinition } from '../../jobs/definition/job-definition.js';
 import type { CallRecorder } from '../../jobs/replayable-call.js';
 import { extrasOf, forkOf, ownMetadata, tenantOf } from '../../jobs/values/job-extras.js';
 import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/definition/limits.js';

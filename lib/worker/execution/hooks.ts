@@ -8,7 +8,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { isDeepStrictEqual } from 'node:util';
 import { ratchetError } from '../../errors/catalogue.js';
 import { describeError, errorHeadline, errorText, propertyOf } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/definition/job-hooks.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { isolated, type InContext } from '../../support/timing/clock.js';

@@ -5,7 +5,7 @@
 import { inspect } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import type { KeptLog } from './log-keeper.js';
 import { logAbout, type LoggedJob } from './outcome.js';

@@ -4,7 +4,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { describeError, errorMessage, errorText } from '../../errors/describe-error.js';
-import type { JobContext } from '../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../jobs/definition/job-context.js';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { currentJob } from '../../jobs/current-job.js';

@@ -1,7 +1,7 @@
 /** The variants of `ExecutionContext` for a transactional handler and for a run without a job. `assembleExecution` chooses among them. */
 import { ratchetError } from '../../errors/catalogue.js';
 import type { JobHandle } from '../../jobs/definition/enqueue-options.js';
-import type { TransactionalJobContext } from '../../jobs/definition/job-definition.js';
+import type { TransactionalJobContext } from '../../jobs/definition/job-context.js';
 import type { DeclaredTransaction, EntityManager } from '../../jobs/definition/transaction-types.js';
 import type { ParentClaim } from '../../jobs/handler-registry.js';
 import type { AppTransaction } from '../../store/transactions/transactions.js';

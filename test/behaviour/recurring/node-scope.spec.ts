@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { makeDefinition } from '../../../lib/jobs/definition/define-job.js';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
 import { isVirtualTime, monotonicMs, tookMs } from '../../support/time.js';
 

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { currentJob } from '../../../lib/jobs/current-job.js';
 import { type TestHandler } from '../../support/engine-node.js';

@@ -1,6 +1,6 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 import { deferred } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
 import { until } from '../../support/until.js';

@@ -1,5 +1,5 @@
 import { beforeEach } from '@jest/globals';
-import { type JobContext, type RecurringContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext, type RecurringContext } from '../../../lib/jobs/definition/job-context.js';
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/definition/recurrence.js';
 import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import {

@@ -12,6 +12,7 @@ export interface Option {
 /** The keys of an option get their own rows if one of these files declares them. */
 const FILES = [
   'lib/nest/options.ts',
+  'lib/nest/node-options.ts',
   'lib/nest/root-options.ts',
   'lib/nest/lane-options.ts',
   'lib/nest/ports.ts',

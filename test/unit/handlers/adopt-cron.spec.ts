@@ -15,7 +15,7 @@ import { type TestingModule } from '@nestjs/testing';
 import { RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 import { type ScheduleSpec } from '../../../lib/jobs/definition/recurrence.js';
 import { Apps, ended } from '../../support/module/app.js';
 import { useVirtualTime } from '../../support/time.js';

@@ -14,7 +14,7 @@ import { Test } from '@nestjs/testing';
 import { JobMetadataAccessor } from '../../../lib/nest/handlers/job-metadata.accessor.js';
 import { Job } from '../../../lib/nest/handlers/job.decorator.js';
 import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 
 /** One tree per tenant, as Nest's documentation shows it. */
 class PerTenant implements ContextIdStrategy<{ metadata: { tenant: string } }> {

@@ -8,7 +8,7 @@ import { Job, OnJobFailure } from '../../../lib/nest/handlers/job.decorator.js';
 import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
 import { JOB_MARK } from '../../../lib/nest/handlers/marks.js';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 
 let app: TestingModule | undefined;
 afterEach(async () => {

@@ -9,11 +9,8 @@ import { Job, OnJobFailure } from '../../../lib/nest/handlers/job.decorator.js';
 import { JobExplorer } from '../../../lib/nest/handlers/job.explorer.js';
 import { Recurring } from '../../../lib/nest/handlers/recurring.decorator.js';
 import { defineJob } from '../../../lib/jobs/definition/define-job.js';
-import {
-  type JobContext,
-  type PayloadOf,
-  type TransactionalJobContext,
-} from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext, type TransactionalJobContext } from '../../../lib/jobs/definition/job-context.js';
+import { type PayloadOf } from '../../../lib/jobs/definition/job-definition.js';
 
 let app: TestingModule | undefined;
 afterEach(async () => {

@@ -1,6 +1,6 @@
 import { expect, it, jest } from '@jest/globals';
 import { moverDefinition, moverHandler } from '../../../lib/client/enqueue/spool/mover.js';
-import type { JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import type { JobContext } from '../../../lib/jobs/definition/job-context.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { deferred } from '../../support/engine-node.js';
 

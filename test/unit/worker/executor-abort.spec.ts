@@ -5,7 +5,7 @@ import { setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { type AbortKind, RatchetAbort } from '../../../lib/errors/execution-errors.js';
-import { type JobContext } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
 import { settled } from '../../support/fake-clock.js';
 import { ExecutorFixture } from './executor-fixture.js';
 

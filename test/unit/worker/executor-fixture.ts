@@ -7,7 +7,8 @@ import {
   type ParentClaim,
   type RegisteredHandler,
 } from '../../../lib/jobs/handler-registry.js';
-import { type JobContext, type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
+import { type JobContext } from '../../../lib/jobs/definition/job-context.js';
+import { type JobDefinition } from '../../../lib/jobs/definition/job-definition.js';
 import { DefaultRetryPolicy } from '../../../lib/jobs/definition/retry-policy.js';
 import { type ClaimedJob, type ProgressReport } from '../../../lib/store/queue/exchange.js';
 import type { ExecutorParts } from '../../../lib/worker/execution/executor-parts.js';

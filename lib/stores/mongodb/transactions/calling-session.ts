@@ -6,7 +6,7 @@
 import type { AsyncLocalStorage } from 'node:async_hooks';
 import type { ClientSession, MongoClient } from 'mongodb';
 import { jobStorage, loggerOfJob } from '../../../jobs/current-job.js';
-import type { JobContext } from '../../../jobs/definition/job-definition.js';
+import type { JobContext } from '../../../jobs/definition/job-context.js';
 import { OwnTransaction } from '../../../jobs/own-transaction.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { TransactionContext } from '../../../store/transactions/transactions.js';
