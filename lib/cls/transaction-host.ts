@@ -39,6 +39,7 @@ export function adoptTransaction(app: AppCls, store: Store, host: Host, transact
       "uses another database client than the job's transaction. Give the plugin's adapter and the module option " +
         'dataSource or handlerTransactions the same client, or pass the right connectionName or TransactionHost.',
     );
+  // The store holds a getter, so that code which has left the job's transaction finds no transaction there.
   for (const key of keysOf(app, host))
     Object.defineProperty(store, key, {
       configurable: true,

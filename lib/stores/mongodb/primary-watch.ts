@@ -47,6 +47,9 @@ export class PrimaryWatch {
    *
    * The driver holds a read back during an election, so the time is only added when the command is sent. A causal
    * session would do the same, but only for the writes of that session.
+   *
+   * `mongos` hides elections from the client. Behind it, a claim can still miss its own jobs, and the scan for orphaned claims
+   * then finds those jobs.
    */
   keepCurrent(db: Db): ReadConcern {
     const concern = db.readConcern as ReadConcern;

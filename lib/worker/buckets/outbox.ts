@@ -21,6 +21,7 @@ const MAX_PARKED = 1_000;
 
 /** A batch carries at most this many bytes of results, errors and progress, unless a single item is larger. */
 export const MAX_BATCH_BYTES = 1_000_000;
+/** After an outcome was skipped this often because its job's row was locked, a separate request waits for that lock. */
 export const SKIPS_BEFORE_WAITING = 5;
 /**
  * If a request has waited in vain for locked job rows, later requests skip locked rows instead of waiting, for this

@@ -2,6 +2,9 @@
  * Writes the `ctx.logger` lines of jobs with `keepLogs` to the store, and reads them back. Each such execution opens a
  * log here. Handlers and outcomes never wait for these writes: if the store cannot keep up, lines are dropped and
  * counted. While there is nothing to write, no timer runs and no request is sent.
+ *
+ * Kept logs are not streams, because they promise the opposite: a log drops its oldest lines, never delays a job, and takes lines
+ * after the claim has ended. The two only share their deletion.
  */
 import { defined } from '../../support/collections/defined.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';

@@ -1,5 +1,5 @@
 /**
- * Varies a generated workload: its table of defaults, and the ordinary code that is easy to get wrong. `generate.ts` calls this
+ * Varies a generated workload, mostly with the ordinary code that is easy to get wrong. `generate.ts` calls this
  * last, so that these choices do not change which jobs and faults a seed has.
  */
 import { JOB_PRIORITIES } from '../../../lib/jobs/definition/priority.js';

@@ -1,8 +1,10 @@
 /**
  * The `Transactions` part of the PostgreSQL store, created by `postgres-store.ts`. It joins a transaction of the app,
  * which is passed to a call, found through the module option `transaction`, or that of a surrounding callback. It also
- * chooses the database client that starts the transactions of transactional handlers. TypeORM has its own code path, and `ClientCalls`
- * serves all other clients.
+ * chooses the database client that starts the transactions of transactional handlers.
+ *
+ * `ClientCalls` serves all clients except TypeORM. TypeORM has its own code path, which needs fewer statements: its notifications
+ * let many calls share one mark, and let the commit wait for unfinished calls.
  */
 import type { ModulesContainer } from '@nestjs/core';
 import { ratchetError } from '../../../errors/catalogue.js';

@@ -5,8 +5,14 @@
  * still set. The database supplies the id of the transaction, and later reports how the transaction ended.
  *
  * The statement that sets the mark is sent at the moment of the call. So it can also insert the call's job, and the
- * enqueue takes one round trip. If that statement cannot be sure that it runs inside the transaction, it only sets the
- * mark.
+ * enqueue takes one round trip. That statement only sets the mark, and a second statement inserts the job, in these cases:
+ *
+ * - Nothing proves that the statement runs inside the transaction. The proofs are the transaction status that pg got with the
+ *   server's last reply, and a transaction id from an earlier write.
+ * - The job is not known at the moment of the call, as with an asynchronous schema, or the call has several jobs.
+ * - An earlier call in the same transaction has not finished.
+ * - It is not yet known that the client leads to the right database, or the client has `needsSeparateMark`.
+ * - The transaction of a transactional handler or step is open in this process.
  */
 import { randomBytes } from 'node:crypto';
 import { isRatchetError, ratchetError } from '../../../errors/catalogue.js';
