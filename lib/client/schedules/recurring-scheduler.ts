@@ -402,8 +402,8 @@ export class RecurringScheduler {
 
   /**
    * Returns a scheduler that creates schedules as this tenant, whatever the caller's context says. That scheduler finds
-   * no other run-time schedule, and throws `TENANT_CONFLICT` if a call would change or trigger one. `@Recurring`
-   * schedules stay available by their ids, and with the filter `origin: 'annotation'`.
+   * no other run-time schedule, and throws `TENANT_CONFLICT` if a call would change or trigger any other schedule.
+   * `@Recurring` schedules can still be read by their ids, and with the filter `origin: 'annotation'`.
    *
    * @throws `INVALID_TENANT` if the id is missing or empty, or if the module has no option `context.tenant`.
    */

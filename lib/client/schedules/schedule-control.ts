@@ -114,7 +114,7 @@ type Origin = Pick<JobExtras, 'tenant' | 'context'>;
 /**
  * Creates, changes and deletes schedules with optimistic locking. Each write names the revision that it is based on,
  * and is retried if another writer was faster. Nodes are notified of a new due time after the commit, because their
- * timers may have to fire earlier. An instance serves one call. If the caller has a tenant, the instance changes no run-time
+ * timers may have to fire earlier. An instance serves one call. If the caller has a tenant, the instance changes no
  * schedule but that tenant's.
  */
 export class ScheduleControl {
@@ -288,11 +288,6 @@ export class ScheduleControl {
       const { row } = await this.#existing('delete', id);
       if (row.origin === 'annotation' && (await this.#read(id))?.row.dormant === false)
         throw ratchetError('RECURRING_SCHEDULE_ANNOTATED', 'delete', id, row.owner ?? id);
-      if (row.origin === 'annotation' && this.#caller.tenant !== undefined) {
-        const problem =
-          'comes from @Recurring and has no tenant, but the call has one. Make the call with forAllTenants().';
-        throw ratchetError('TENANT_CONFLICT', `delete: The schedule ${showValue(id, 200)} ${problem}`);
-      }
       const canceled = (await this.#delete([row])).get(id);
       if (canceled) return canceled.length;
     }
@@ -336,8 +331,7 @@ export class ScheduleControl {
   async cancelByTag(label: string, tag: string, pauseAnnotated: boolean): Promise<number> {
     const { store } = this.#target;
     let count = 0;
-    for await (const rows of schedulePages(store, { tag, origin: 'api', tenant: this.#caller.tenant }))
-      count += (await this.#delete(rows.filter((row) => this.#mayChange(row)))).size;
+    // The pauses come first, so that a tenant's call fails before it has deleted anything.
     const staying: string[] = [];
     for await (const rows of schedulePages(store, { tag, origin: 'annotation' })) {
       for (const { id } of rows.filter(({ paused }) => !paused)) {
@@ -345,6 +339,8 @@ export class ScheduleControl {
         else if (await this.pause(id)) count += 1;
       }
     }
+    for await (const rows of schedulePages(store, { tag, origin: 'api', tenant: this.#caller.tenant }))
+      count += (await this.#delete(rows.filter((row) => this.#mayChange(row)))).size;
     if (staying.length > 0)
       this.#logger.warn('SCHEDULES_NOT_DELETED', {
         call: label,
@@ -388,17 +384,18 @@ export class ScheduleControl {
 
   #mayChange(row: StoredSchedule): boolean {
     const { tenant } = this.#caller;
-    return (
-      tenant === undefined || row.origin === 'annotation' || certainTenantOf(row, this.#field) === tenant
-    );
+    return tenant === undefined || certainTenantOf(row, this.#field) === tenant;
   }
 
   #requireOwn(call: string, row: StoredSchedule): void {
     if (this.#mayChange(row)) return;
+    const adoption =
+      row.origin === 'api'
+        ? ", or give the schedule a tenant with create({ tenant, ifExists: 'replace' })"
+        : '';
     const problem = this.#isOfOtherTenant(row)
       ? 'belongs to another tenant. All tenants share the ids of schedules, so put the tenant into the id.'
-      : 'has no tenant, but the call has one. Make the call with forAllTenants(), or give the schedule a tenant ' +
-        "with create({ tenant, ifExists: 'replace' }).";
+      : `has no tenant, but the call has one. Make the call with forAllTenants()${adoption}.`;
     throw ratchetError('TENANT_CONFLICT', `${call}: The schedule ${showValue(row.id, 200)} ${problem}`);
   }
 

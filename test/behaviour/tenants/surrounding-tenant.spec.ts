@@ -306,7 +306,7 @@ describe("the statistics in a tenant's context", () => {
 
 describe("the schedules in a tenant's context", () => {
   class Reports {
-    @Recurring('@yearly', { id: 'purge' })
+    @Recurring('@yearly', { id: 'purge', tags: ['upkeep'] })
     purge(): void {}
   }
 
@@ -373,9 +373,25 @@ describe("the schedules in a tenant's context", () => {
     const recurring = await bootWithSchedules();
     await north(async () => {
       expect(await idsIn(recurring.listAll({ origin: 'annotation' }))).toEqual(['purge']);
-      await (await recurring.trigger('purge')).job!.result();
-      expect(await recurring.pause('purge')).toBe(true);
-      expect(await recurring.get('purge')).toMatchObject({ paused: true });
+      expect(await recurring.get('purge')).toMatchObject({ paused: false });
+    });
+  });
+
+  it('include no @Recurring schedule that the tenant could pause, resume or trigger for everyone', async () => {
+    const recurring = await bootWithSchedules();
+    await north(async () => {
+      await recurring.update('north', { tags: ['upkeep'] });
+      for (const call of ['pause', 'resume', 'trigger', 'delete'] as const)
+        await expect(recurring[call]('purge')).rejects.toMatchObject(WITHOUT_TENANT);
+      await expect(
+        recurring.cancelRecurringJobsByTag('upkeep', { pauseAnnotated: true }),
+      ).rejects.toMatchObject(WITHOUT_TENANT);
+      expect(await idsIn(recurring.listAll())).toEqual(['north']);
+      expect(await recurring.get('purge')).toMatchObject({ paused: false });
+      expect(await recurring.occurrences('purge')).toEqual([]);
+
+      await (await recurring.forAllTenants().trigger('purge')).job!.result();
+      expect(await recurring.forAllTenants().pause('purge')).toBe(true);
     });
   });
 
